@@ -181,6 +181,7 @@ impl Reporter {
             checkpointed: probe.checkpointed,
             leaving: facts.leaving,
             released: released.is_some(),
+            full: false,
         }
     }
 }

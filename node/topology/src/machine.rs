@@ -131,6 +131,7 @@ impl Topology {
             lease_ms: if primary.is_some() { shard.lease_until - now } else { 0 },
             reason: if primary.is_some() { String::new() } else { shard.reason(now) },
             synced: shard.sync && matches!(&shard.standbys[..], [set] if !set.members.is_empty()),
+            full: primary.is_some_and(|primary| primary.report.full || shard.awaits_full_standby()),
             instances: instances.collect(),
         }
     }

@@ -105,6 +105,9 @@ pub struct Report {
     /// Primary only: standbys that are connected but still catching up.
     #[prost(message, repeated, tag = "21")]
     pub catching_up: Vec<Id>,
+    /// Its volume has no room for more data.
+    #[prost(bool, tag = "22")]
+    pub full: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -237,6 +240,9 @@ pub struct ShardOverview {
     /// `mode: sync`, and every acknowledged write is also on a standby. No data is lost if the primary fails.
     #[prost(bool, tag = "6")]
     pub synced: bool,
+    /// The primary, or a standby that its writes wait for, has no room for more data.
+    #[prost(bool, tag = "7")]
+    pub full: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

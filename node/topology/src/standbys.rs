@@ -35,6 +35,12 @@ impl Shard {
         self.standbys.push(StandbySet { revision, members: wanted });
     }
 
+    /// Whether a standby of the set in use has no room for more data.
+    pub(crate) fn awaits_full_standby(&self) -> bool {
+        let mut members = self.standbys.last().into_iter().flat_map(|set| &set.members);
+        members.any(|id| self.instance(*id).is_some_and(|instance| instance.report.full))
+    }
+
     fn streaming(&self, now: u64) -> Vec<Id> {
         let streams = self.instances.values().filter(|instance| {
             let leaves = instance.report.leaving && is_reporting(instance, now);

@@ -14,6 +14,8 @@ pub struct View {
 pub struct Shard {
     /// Increases with every new primary.
     pub term: u64,
+    /// `mode: sync`: a write is confirmed only when a replica has it.
+    pub sync: bool,
     pub primary: Option<Primary>,
     pub replicas: Vec<Replica>,
 }
@@ -25,6 +27,8 @@ pub struct Primary {
     /// Routers send writes and confirm them to clients only before this time. After it, another instance may be the
     /// primary, and a paused manager cannot stop its PostgreSQL. Renewed several times per second.
     pub lease_until: Instant,
+    /// The primary, or a replica that its writes wait for, is short of space. Routers refuse statements that add data.
+    pub full: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +63,7 @@ impl Shard {
         let primary = shard.instances.iter().find(leads).map(|instance| Primary {
             address: instance.report.address.clone(),
             lease_until: asked + Duration::from_millis(shard.lease_ms),
+            full: shard.full,
         });
         // Without a primary no standby streams, but all can be read from.
         let reads = |instance: &&InstanceOverview| {
@@ -72,6 +77,11 @@ impl Shard {
                 replayed: instance.report.replayed,
             })
         });
-        Self { term: shard.term, replicas: replicas.collect(), primary }
+        // Each instance reports its own settings. They differ only while a change of the mode spreads.
+        let sync = shard.instances.iter().find(leads).map_or_else(
+            || shard.instances.iter().any(|instance| instance.report.sync),
+            |primary| primary.report.sync,
+        );
+        Self { term: shard.term, sync, replicas: replicas.collect(), primary }
     }
 }

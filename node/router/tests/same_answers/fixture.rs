@@ -211,7 +211,12 @@ impl Drop for Cluster {
 pub(crate) fn view(shards: &[Server], lease: Duration) -> View {
     let shard = |server: &Server| Shard {
         term: 1,
-        primary: Some(Primary { address: server.address(), lease_until: Instant::now() + lease }),
+        primary: Some(Primary {
+            address: server.address(),
+            lease_until: Instant::now() + lease,
+            full: false,
+        }),
+        sync: false,
         replicas: Vec::new(),
     };
     View { shards: shards.iter().map(shard).collect() }

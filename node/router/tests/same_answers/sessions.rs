@@ -235,7 +235,8 @@ fn writes_wait_for_a_primary_and_need_its_lease() {
         cluster.view.send_modify(|view| {
             view.shards[0].term = 2;
             let lease_until = Instant::now() + Duration::from_mins(10);
-            view.shards[0].primary = Some(Primary { address: cluster.shards[0].address(), lease_until });
+            view.shards[0].primary =
+                Some(Primary { address: cluster.shards[0].address(), lease_until, full: false });
         });
         assert_eq!(refused(&client, "COMMIT").await, "40001");
         run(&client, "ROLLBACK").await;

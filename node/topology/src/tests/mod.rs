@@ -335,6 +335,22 @@ fn routers_see_the_primary_while_its_lease_lasts() {
 }
 
 #[test]
+fn a_shard_is_full_if_its_primary_or_a_standby_that_writes_wait_for_is_full() {
+    for (sync, primary, standby, full) in [
+        (true, false, false, false),
+        (true, false, true, true),
+        (false, false, true, false),
+        (false, true, false, true),
+    ] {
+        let (mut fixture, mut first, mut second) = pair(sync);
+        (first.0.full, second.0.full) = (primary, standby);
+        pass(&mut fixture, 100, &mut [&mut first, &mut second]);
+        let shard = &crate::view::View::new(&fixture.overview(), std::time::Instant::now()).shards[0];
+        assert_eq!((shard.sync, shard.primary.as_ref().unwrap().full), (sync, full));
+    }
+}
+
+#[test]
 fn invalid_reports_are_rejected() {
     let mut fixture = Fixture::default();
     for wrong in [
