@@ -41,6 +41,11 @@ pub struct SmallVolumes {
 impl SmallVolumes {
     /// Creates the volumes. `class` is the name of the StorageClass and part of the volumes' names.
     pub async fn create(client: &Client, class: &str, mebibytes: u32) -> Result<Self> {
+        Self::create_many(client, class, mebibytes, 1).await
+    }
+
+    /// Like `create`, with several volumes on each worker.
+    pub async fn create_many(client: &Client, class: &str, mebibytes: u32, per_host: u32) -> Result<Self> {
         let mut fault = Fault::new(format!("volumes {class}"));
         let object = json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": class},
@@ -49,8 +54,9 @@ impl SmallVolumes {
         objects::apply(client, "", &object.to_string()).await?;
         // Volumes of a failed run are released, and would never be bound again.
         delete_volumes(client, class).await?;
-        for host in workers().await? {
-            let name = format!("{class}-{}", host.name);
+        let hosts = workers().await?;
+        for (host, number) in hosts.iter().flat_map(|host| (0..per_host).map(move |number| (host, number))) {
+            let name = format!("{class}-{}-{number}", host.name);
             fault.undo_in_host(&host.name, DELETE, &[&name]);
             shell(&host.name, CREATE, &[&name, &mebibytes.to_string()]).await?;
             let object = volume(&name, class, &host.name, mebibytes);
@@ -142,6 +148,10 @@ impl VolumeDir {
         self.wipe().await?;
         process::kill(user).await?;
         paused.heal().await
+    }
+
+    pub async fn used_mebibytes(&self) -> Result<u64> {
+        Ok(shell(&self.host, "du -sm \"$1\" | cut -f1", &[&self.path]).await?.trim().parse()?)
     }
 
     /// Paths of all files in the volume, without directories.

@@ -34,6 +34,7 @@ mod full_disk;
 mod galera;
 mod growth;
 mod image_change;
+mod limits;
 mod loaded;
 mod members_lost;
 mod monitoring;
@@ -97,7 +98,7 @@ impl Scenario {
 
 /// All scenarios. A kind with a folder has its list there.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    [ALL, galera::SCENARIOS].into_iter().flatten()
+    [ALL, galera::SCENARIOS, limits::SCENARIOS].into_iter().flatten()
 }
 
 const ALL: &[Scenario] = scenarios! {
