@@ -100,7 +100,10 @@ fn best_standby(shard: &Shard, now: u64) -> Result<Id, String> {
     };
     if shard.stopped_at > 0 {
         // The primary sent all WAL before it stopped, so a standby with its last checkpoint has everything.
-        match best(&|instance| instance.report.received > shard.stopped_at) {
+        // On an abandoned timeline, a higher position says nothing.
+        let follows =
+            |instance: &Instance| shard.stopped_on == 0 || instance.report.timeline == shard.stopped_on;
+        match best(&|instance| follows(instance) && instance.report.received > shard.stopped_at) {
             Some(id) => return Ok(id),
             None if now < shard.opened + HANDOVER_MS => return Err(WAITING_FOR_REPORTS.into()),
             None => {}

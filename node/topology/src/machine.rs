@@ -1,4 +1,7 @@
 //! The replicated state machine.
+//!
+//! A log must give the same state in every version. So a new rule that changes the state applies only to reports with
+//! fields that older managers do not send.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +147,7 @@ fn check(report: &Report) -> Result<(), String> {
     if report.id.ordinal >= INSTANCES_MAX || report.instances > INSTANCES_MAX {
         return Err(format!("a shard has at most {INSTANCES_MAX} instances"));
     }
-    let standbys = report.streaming.len().max(report.catching_up.len());
+    let standbys = report.streaming.len().max(report.catching_up.len()).max(report.silent.len());
     if report.address.len() > ADDRESS_BYTES_MAX || standbys > INSTANCES_MAX as usize {
         return Err("the report is too long".into());
     }
@@ -196,7 +199,7 @@ impl Shard {
     fn renew(&mut self, now: u64, report: &Report) {
         let current = report.term == self.term;
         if current && report.released {
-            self.stopped_at = report.received;
+            (self.stopped_at, self.stopped_on) = (report.received, report.timeline);
             self.lease_until = now;
             return;
         }
@@ -211,7 +214,7 @@ impl Shard {
         if report.checkpointed {
             self.timeline = report.timeline;
         }
-        for id in &report.streaming {
+        for id in report.streaming.iter().filter(|id| !report.silent.contains(id)) {
             let instance = self.instances.get_mut(&id.ordinal).filter(|instance| instance.report.id == *id);
             if let Some(instance) = instance {
                 instance.streamed = now;
@@ -241,7 +244,8 @@ impl Shard {
     }
 
     fn assign(&mut self, now: u64, id: Id) -> Assignment {
-        let mut assignment = Assignment { term: self.term, ..Assignment::default() };
+        let mut assignment =
+            Assignment { term: self.term, positions: self.positions(now), ..Assignment::default() };
         let Some(report) = self.instance(id).map(|instance| instance.report.clone()) else {
             return assignment;
         };
@@ -274,11 +278,24 @@ impl Shard {
         Upstream {
             id: primary.id,
             address: primary.address.clone(),
-            timeline: self.timeline,
+            timeline: if primary.role() == Role::Primary { self.timeline } else { 0 },
             streaming,
             connected: streaming || primary.term == self.term && primary.catching_up.contains(&id),
             awaits: self.sync && self.standbys.iter().any(|set| set.members.contains(&id)),
         }
+    }
+
+    fn positions(&self, now: u64) -> BTreeMap<u32, u64> {
+        let Some(Instance { report: primary, .. }) = self.serving_primary(now) else {
+            return BTreeMap::new();
+        };
+        let follows = |report: &&Report| {
+            self.streams(primary, report.id)
+                && report.role() == Role::Standby
+                && report.timeline == primary.timeline
+        };
+        let reports = self.instances.values().map(|instance| &instance.report);
+        reports.filter(follows).map(|report| (report.id.ordinal, report.received)).collect()
     }
 
     fn streams(&self, primary: &Report, id: Id) -> bool {
@@ -288,7 +305,8 @@ impl Shard {
     /// The duty of the lease holder.
     fn duty(&mut self, now: u64, report: &Report) -> Duty {
         if report.system == 0 {
-            return Duty::Found;
+            // It has lost its data since it was chosen, unless the shard never had any.
+            return if self.system == 0 { Duty::Found } else { Duty::Yield };
         }
         let slow = self.assigned_at > 0 && now >= self.assigned_at.max(self.served) + START_TIMEOUT_MS;
         if (report.leaving || slow) && self.assigned_at > 0 && elect::successor(self, now).is_some() {
@@ -304,7 +322,7 @@ impl Shard {
     fn start_leading(&mut self, now: u64, id: Id) {
         let before = self.renewed;
         (self.assigned_at, self.renewed, self.last) = (now, now, Some(id));
-        (self.stopped_at, self.forced) = (0, None);
+        (self.stopped_at, self.stopped_on, self.forced) = (0, 0, None);
         for instance in self.instances.values_mut() {
             if instance.report.id == id {
                 instance.streamed = 0;

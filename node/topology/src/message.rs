@@ -98,8 +98,8 @@ pub struct Report {
     /// The instance should not be the primary, because it is shutting down or the operator requested a switchover.
     #[prost(bool, tag = "19")]
     pub leaving: bool,
-    /// It has stopped PostgreSQL in this term, and will become primary again only with a new assignment. `received` is
-    /// the position of the last checkpoint: a standby with more WAL has all writes. 0 after a crash.
+    /// It has stopped PostgreSQL in this term, and will become primary again only with a new assignment. `timeline` and
+    /// `received` are those of the last checkpoint: a standby with more WAL has all writes. 0 after a crash.
     #[prost(bool, tag = "20")]
     pub released: bool,
     /// Primary only: standbys that are connected but still catching up.
@@ -108,6 +108,9 @@ pub struct Report {
     /// Its volume has no room for more data.
     #[prost(bool, tag = "22")]
     pub full: bool,
+    /// Primary only: those of `streaming` that lack WAL and have acknowledged none since the previous report.
+    #[prost(message, repeated, tag = "23")]
+    pub silent: Vec<Id>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -143,6 +146,9 @@ pub struct Assignment {
     /// For people: why there is no primary.
     #[prost(string, tag = "6")]
     pub reason: String,
+    /// The end of the received WAL of each standby that streams, by ordinal. It needs no older WAL.
+    #[prost(btree_map = "uint32, uint64", tag = "7")]
+    pub positions: BTreeMap<u32, u64>,
 }
 
 /// Standbys of which one must acknowledge each write. Empty: none must.
@@ -162,7 +168,7 @@ pub struct Upstream {
     pub id: Id,
     #[prost(string, tag = "2")]
     pub address: String,
-    /// 0 until other instances can be rewound to this primary.
+    /// 0 until other instances can be rewound to this primary, and while it accepts no connections.
     #[prost(uint32, tag = "3")]
     pub timeline: u32,
     /// The primary reports that the requesting instance streams from it.
@@ -321,6 +327,9 @@ pub struct Shard {
     /// When the holder last reported that it accepts connections.
     #[prost(uint64, tag = "17")]
     pub served: u64,
+    /// The timeline of `stopped_at`; 0 if the primary did not report it.
+    #[prost(uint32, tag = "18")]
+    pub stopped_on: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -7,7 +7,7 @@
 use crate::elect::is_reporting;
 use crate::message::{Id, Shard, StandbySet};
 
-/// A standby that has not streamed for longer is removed from the set. Until then, writes wait for it.
+/// A standby that has been disconnected or silent for longer is removed from the set. Until then, writes wait for it.
 pub(crate) const GRACE_MS: u64 = 2000;
 
 impl Shard {

@@ -1,5 +1,6 @@
 //! Tests of the state machine with scripted instances.
 
+mod safety;
 mod schedules;
 
 use prost::Message;
