@@ -130,7 +130,8 @@ words! {
         Healthy: "No problems detected.",
         MembersUnready: "Members do not answer, are not ready, or lag behind."
             => "See [A member is down](operations.md#a-member-is-down).",
-        VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes."
+        VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes. \
+            ShardedDatabase: a shard [refuses more data](sharded-database.md#a-full-volume)."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data.",
         ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
             => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \

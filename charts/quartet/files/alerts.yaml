@@ -102,6 +102,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: is neither primary nor standby"
+      - alert: QuartetShardVolumeFilling
+        expr: postgres_volume_free_bytes / postgres_volume_size_bytes < 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the volume is free"
+      - alert: QuartetShardVolumeFull
+        expr: postgres_volume_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: the volume has no room for more data"
       - alert: QuartetReplicaLag
         expr: max by (namespace, resource, shard) (database_instance_lag_seconds) > 60
         for: 10m

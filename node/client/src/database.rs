@@ -156,6 +156,17 @@ pub struct InstanceReport {
     /// Error while applying databases and users. Only the primary reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_error: Option<String>,
+    #[serde(default)]
+    pub volume: VolumeReport,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeReport {
+    pub size_bytes: u64,
+    pub free_bytes: u64,
+    /// There is no room for more data.
+    pub full: bool,
 }
 
 /// Expires after 20 s unless repeated.

@@ -8,6 +8,8 @@ use std::path::Path;
 use quartet_client::database::INTERNAL_USER;
 use quartet_topology::message::Id;
 
+use crate::space::{Pressure, Sizes};
+
 pub const FILE: &str = "postgresql.conf";
 pub const ACCESS_FILE: &str = "pg_hba.conf";
 pub const PASSWORD_FILE: &str = "pgpass";
@@ -25,6 +27,7 @@ pub struct Config<'a> {
     pub listen: SocketAddr,
     pub run_dir: &'a Path,
     pub volume_bytes: u64,
+    pub pressure: Pressure,
     /// Parameters set by the user.
     pub parameters: &'a BTreeMap<String, String>,
     pub own: Id,
@@ -44,12 +47,16 @@ impl Config<'_> {
             // Writing to a String never fails.
             let _ = writeln!(text, "{name} = {}", quoted(value));
         };
-        // WAL is kept for standbys that were disconnected, and for rewinds, which need it from before the timelines
-        // diverged. It is limited by size instead of by replication slots, so that a lost standby cannot fill the disk.
-        let eighth = self.volume_bytes / 8 / MIB;
         set("max_connections", "300");
         set("cluster_name", self.name);
         set("shared_buffers", "128MB");
+        set("hot_standby_feedback", "on");
+        // Sessions of a router that has vanished end, and release their locks.
+        set("tcp_keepalives_idle", "5s");
+        set("tcp_keepalives_interval", "5s");
+        set("tcp_keepalives_count", "5");
+        set("tcp_user_timeout", "30s");
+        set("client_connection_check_interval", "2s");
         for (name, value) in self.parameters {
             set(name, value);
         }
@@ -70,8 +77,22 @@ impl Config<'_> {
         set("hot_standby", "on");
         set("max_wal_senders", "20");
         set("max_prepared_transactions", "200");
-        set("wal_keep_size", &format!("{}MB", eighth.clamp(64, 1024)));
-        set("max_wal_size", &format!("{}MB", eighth.clamp(128, 1024)));
+        let (sizes, tight) = (Sizes::of(self.volume_bytes), self.pressure >= Pressure::Tight);
+        let megabytes = |bytes: u64| format!("{}MB", bytes / MIB);
+        set("min_wal_size", "32MB");
+        set("max_wal_size", &megabytes(sizes.wal));
+        // For the time in which a slot is missing.
+        set("wal_keep_size", &megabytes(sizes.wal / 2));
+        // Copying a standby again is better than refusing writes for its sake.
+        set("max_slot_wal_keep_size", &megabytes(if tight { sizes.wal } else { sizes.slots }));
+        if tight {
+            set("autovacuum_naptime", "5s");
+            set("autovacuum_vacuum_scale_factor", "0.02");
+        }
+        if self.pressure == Pressure::Exhausted {
+            // The checkpoint that frees WAL then needs only a few pages of a new segment.
+            set("wal_init_zero", "off");
+        }
         set("wal_sender_timeout", "5s");
         set("wal_receiver_timeout", "5s");
         set("wal_receiver_status_interval", "1s");
@@ -153,6 +174,7 @@ mod tests {
             listen: "0.0.0.0:5432".parse().unwrap(),
             run_dir: Path::new("/run/it's"),
             volume_bytes: 2 << 30,
+            pressure: Pressure::None,
             parameters,
             own: Id { ordinal: 1, incarnation: 0xab },
             upstream: Some("store-shard-0-0.store:5432"),
@@ -177,7 +199,7 @@ mod tests {
         assert_eq!(last(&text, "cluster_name"), "'store-shard-0-1'");
         assert_eq!(last(&text, "hba_file"), "'/run/it''s/pg_hba.conf'");
         assert_eq!(
-            (last(&text, "wal_keep_size"), last(&text, "recovery_min_apply_delay")),
+            (last(&text, "max_wal_size"), last(&text, "recovery_min_apply_delay")),
             ("'256MB'", "'5000ms'")
         );
         assert!(

@@ -11,6 +11,8 @@ pub enum Data {
     /// It was last used by a primary.
     Primary,
     Standby,
+    /// A promotion was interrupted. The data may not be on its new timeline yet.
+    Promoting,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub struct Situation {
     /// The primary has made a checkpoint since its promotion. Before that, its control file contains the old timeline,
     /// so `pg_rewind` would do nothing, and the old primary would keep rows that no other instance has.
     pub rewindable: bool,
-    /// The instance has not been able to stream from the primary for a while.
+    /// The instance has not been able to stream from the primary for a while, or its server fails to start.
     pub stuck: bool,
     /// The data was rewound since it last streamed.
     pub rewound: bool,
@@ -59,26 +61,26 @@ pub fn decide(situation: &Situation) -> Step {
         (Duty::Lead, Server::Down) => match data {
             Data::Primary => Step::StartPrimary,
             // If it were started as a primary, it would continue the timeline of the old primary.
-            Data::Standby => Step::StartStandby,
+            Data::Standby | Data::Promoting => Step::StartStandby,
             Data::Empty | Data::Broken => Step::Wait,
         },
         (Duty::Lead, Server::Standby) => Step::Promote,
         (Duty::Yield, _) => Step::Release,
         (Duty::Follow, Server::Primary) => Step::Kill,
-        (Duty::Follow, Server::Starting) if data == Data::Primary => Step::Kill,
-        (Duty::Follow, Server::Down) => match data {
-            Data::Empty | Data::Broken => Step::Clone,
-            Data::Primary if rewindable => Step::Rewind,
-            Data::Primary => Step::Wait,
-            Data::Standby => Step::StartStandby,
-        },
-        (Duty::Follow, Server::Starting | Server::Standby) if stuck && rewindable => {
+        (Duty::Follow, Server::Starting) if data != Data::Standby => Step::Kill,
+        (Duty::Follow, _) if data == Data::Standby && stuck && rewindable => {
             if rewound {
                 Step::Clone
             } else {
                 Step::Rewind
             }
         }
+        (Duty::Follow, Server::Down) => match data {
+            Data::Empty | Data::Broken | Data::Promoting => Step::Clone,
+            Data::Primary if rewindable => Step::Rewind,
+            Data::Primary => Step::Wait,
+            Data::Standby => Step::StartStandby,
+        },
         // A running standby can report its WAL position and be promoted.
         (Duty::Wait, Server::Down) if data == Data::Standby => Step::StartStandby,
         // Without an assignment, a primary continues until its lease expires.
@@ -91,7 +93,7 @@ mod tests {
     use super::*;
 
     const DUTIES: [Duty; 5] = [Duty::Wait, Duty::Found, Duty::Lead, Duty::Follow, Duty::Yield];
-    const DATA: [Data; 4] = [Data::Empty, Data::Broken, Data::Primary, Data::Standby];
+    const DATA: [Data; 5] = [Data::Empty, Data::Broken, Data::Primary, Data::Standby, Data::Promoting];
     const SERVERS: [Server; 4] = [Server::Down, Server::Starting, Server::Standby, Server::Primary];
 
     fn follows(data: Data, server: Server) -> Situation {
@@ -144,12 +146,14 @@ mod tests {
         assert_eq!(decide(&Situation { stuck: true, ..standby }), Step::Rewind);
         assert_eq!(decide(&Situation { stuck: true, rewound: true, ..standby }), Step::Clone);
         assert_eq!(decide(&follows(Data::Broken, Server::Down)), Step::Clone);
+        assert_eq!(decide(&Situation { stuck: true, server: Server::Down, ..standby }), Step::Rewind);
     }
 
     #[test]
     fn a_standby_is_promoted_and_never_started_as_a_primary() {
         let standby = Situation { duty: Duty::Lead, ..follows(Data::Standby, Server::Down) };
         assert_eq!(decide(&standby), Step::StartStandby);
+        assert_eq!(decide(&Situation { data: Data::Promoting, ..standby }), Step::StartStandby);
         assert_eq!(decide(&Situation { server: Server::Standby, ..standby }), Step::Promote);
     }
 }

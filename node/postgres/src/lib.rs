@@ -11,20 +11,27 @@
 //! | `reporter` | reports to the topology |
 //! | `manager` | the task that runs the steps |
 //! | `volume` | data, identity and unfinished operations on the volume |
-//! | `server`, `tools`, `sql` | PostgreSQL's processes, programs and SQL connections |
-//! | `schema` | databases and users |
+//! | [`space`], `reserve` | when the volume is full; what can be freed then |
+//! | `slots` | WAL for instances that are away |
+//! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
+//! | `schema`, `passwords` | databases and users |
 //! | `service` | HTTP for probes, metrics and the operator |
 
 pub mod config;
+mod control;
 pub mod decide;
 mod fence;
 pub mod inputs;
 mod manager;
+mod passwords;
 mod reporter;
+mod reserve;
 mod run;
 mod schema;
 mod server;
 mod service;
+mod slots;
+pub mod space;
 mod sql;
 mod tools;
 mod volume;

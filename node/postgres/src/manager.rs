@@ -2,6 +2,7 @@
 
 mod copy;
 mod jobs;
+mod room;
 mod state;
 mod steps;
 
@@ -21,6 +22,7 @@ use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
 use crate::run::Options;
 use crate::server::{Server, kill_all};
+use crate::space::Space;
 use crate::sql::{Local, SqlError};
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
@@ -38,6 +40,8 @@ pub(crate) enum StepError {
     Write { path: String, source: std::io::Error },
     #[error("cannot start PostgreSQL: {0}")]
     Start(#[source] std::io::Error),
+    #[error("PostgreSQL exited during its start ({0}). Its log says why")]
+    Exited(String),
     #[error("the lease has expired")]
     NoLease,
     #[error("the primary at {address} does not respond: {why}")]
@@ -72,6 +76,14 @@ pub(crate) struct Manager {
     following: Option<(Id, Instant)>,
     /// The data was rewound since it last streamed.
     rewound: bool,
+    /// The standbys that writes must wait for. They remain when the lease ends, as long as PostgreSQL may run.
+    standbys: Vec<Id>,
+    /// Whether the running server has accepted connections, and how many before it have not, in a row.
+    has_served: bool,
+    failed_starts: u32,
+    space: Space,
+    /// The volume has no room for more data.
+    full: bool,
     failures: u32,
     running_step: Option<Step>,
     message: Option<String>,
@@ -82,6 +94,8 @@ pub(crate) struct Manager {
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// The same for a standby that is still replaying WAL after its start and accepts no connections.
 const START_TIMEOUT: Duration = Duration::from_mins(5);
+/// A standby that fails to start this often has diverged from the primary, or is damaged.
+const FAILED_STARTS_MAX: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -96,6 +110,11 @@ impl Manager {
             written: String::new(),
             following: None,
             rewound: false,
+            standbys: Vec::new(),
+            has_served: false,
+            failed_starts: 0,
+            space: Space::default(),
+            full: false,
             failures: 0,
             running_step: None,
             message: None,
@@ -124,9 +143,10 @@ impl Manager {
     }
 
     async fn run_next_step(&mut self) -> Result<(), StepError> {
-        self.check_exit();
+        self.check_exit()?;
         let status = self.parts.status.borrow_and_update().clone();
-        self.check_replication(&status)?;
+        self.check_space(&status).await;
+        self.check_server(&status)?;
         self.configure(&status)?;
         self.update_facts();
         self.run_jobs(&status);
@@ -169,34 +189,48 @@ impl Manager {
         self.failures += 1;
         let status = self.parts.status.borrow().clone();
         self.publish(&status);
-        let pause = Duration::from_millis(100) * 2_u32.saturating_pow(self.failures.min(10));
-        tokio::time::sleep(pause.min(RETRY_MAX)).await;
+        let pause = Duration::from_millis(100) * 2_u32.pow(self.failures.max(self.failed_starts).min(10));
+        let task = |status: &Status| (status.assignment.term, status.assignment.duty);
+        let reassigned = self.parts.status.wait_for(|now| task(now) != task(&status));
+        let _ = tokio::time::timeout(pause.min(RETRY_MAX), reassigned).await;
     }
 
-    fn check_exit(&mut self) {
-        if let Some(how) = self.server.as_ref().and_then(Server::has_ended) {
-            tracing::warn!(how, "PostgreSQL exited");
-            self.server = None;
-            // Backends of a killed server continue until they notice it.
-            kill_all(&self.parts.volume.pgdata());
-            self.parts.fence.disarm();
-            // Avoids a busy loop if the server exits right after each start.
-            self.failures += 1;
+    fn check_exit(&mut self) -> Result<(), StepError> {
+        let Some(how) = self.server.as_ref().and_then(Server::has_ended) else { return Ok(()) };
+        tracing::warn!(how, "PostgreSQL exited");
+        self.server = None;
+        // Backends of a killed server continue until they notice it.
+        kill_all(&self.parts.volume.pgdata());
+        self.parts.fence.disarm();
+        self.update_facts();
+        if self.has_served {
+            return Ok(());
         }
+        self.failed_starts += 1;
+        Err(StepError::Exited(how))
     }
 
-    /// Records whether this standby is connected to its primary.
-    fn check_replication(&mut self, status: &Status) -> Result<(), VolumeError> {
+    /// Records what the server has achieved: its start, a promotion, the connection to its primary.
+    fn check_server(&mut self, status: &Status) -> Result<(), VolumeError> {
+        let current = status.server.is_some() && status.server == self.current_server();
+        let role = if current { status.probe.role } else { Role::Stopped };
+        if role != Role::Stopped {
+            (self.has_served, self.failed_starts) = (true, 0);
+        }
+        if role == Role::Primary {
+            self.parts.volume.save(|saved| saved.promoting = false)?;
+        }
         let Some(primary) = upstream(&status.assignment) else {
             self.following = None;
             return Ok(());
         };
-        let current = status.server.is_some() && status.server == self.current_server();
-        if primary.streaming && current && status.probe.role == Role::Standby {
+        if primary.streaming && role == Role::Standby {
             self.rewound = false;
             self.parts.volume.save(|saved| saved.joined = true)?;
         }
-        if primary.connected || self.following.is_none_or(|(id, _)| id != primary.id) {
+        // The time in which the primary is not ready does not count.
+        if primary.connected || primary.timeline == 0 || self.following.is_none_or(|(id, _)| id != primary.id)
+        {
             self.following = Some((primary.id, Instant::now()));
         }
         Ok(())
@@ -205,17 +239,19 @@ impl Manager {
     /// Writes and reloads the configuration if it has changed.
     fn configure(&mut self, status: &Status) -> Result<(), StepError> {
         let assignment = &status.assignment;
-        let (_, volume_bytes) = self.parts.volume.space();
         let inputs = self.parts.inputs.borrow_and_update().clone();
         let primary = upstream(assignment);
-        let standbys = assignment.standbys.as_ref().filter(|_| assignment.duty() == Duty::Lead);
+        if let Some(set) = &assignment.standbys {
+            self.standbys.clone_from(&set.members);
+        }
         let Options { shard, ordinal, .. } = &*self.parts.options;
         let name = format!("{}-shard-{shard}-{ordinal}", inputs.settings.name);
         let text = Config {
             name: &name,
             listen: self.parts.options.listen,
             run_dir: &self.parts.options.run_dir,
-            volume_bytes,
+            volume_bytes: self.space.total,
+            pressure: self.space.pressure(),
             parameters: &inputs.settings.parameters,
             own: self.id,
             upstream: primary.map(|primary| primary.address.as_str()),
@@ -225,7 +261,7 @@ impl Manager {
             } else {
                 0
             },
-            standbys: standbys.map_or(&[], |set| &set.members),
+            standbys: &self.standbys,
         }
         .text();
         let password = config::password_file(inputs.internal_password());
@@ -264,7 +300,7 @@ impl Manager {
 
     fn situation(&self, status: &Status) -> Situation {
         let Assignment { term, .. } = status.assignment;
-        let released = self.parts.facts.borrow().released.is_some_and(|(released, _)| released == term);
+        let released = self.parts.facts.borrow().released.is_some_and(|released| released.term == term);
         let server = match (self.current_server(), status.probe.role) {
             (None, _) => decide::Server::Down,
             (current, _) if current != status.server => decide::Server::Starting,
@@ -273,13 +309,16 @@ impl Manager {
             (_, Role::Primary) => decide::Server::Primary,
         };
         let limit = if server == decide::Server::Standby { STUCK_AFTER } else { START_TIMEOUT };
+        let disconnected = server != decide::Server::Down
+            && self.following.is_some_and(|(_, since)| since.elapsed() > limit);
+        let fails = server == decide::Server::Down && self.failed_starts >= FAILED_STARTS_MAX;
         Situation {
             duty: if released { Duty::Wait } else { status.assignment.duty() },
             data: self.parts.volume.data(),
             server,
             rewindable: upstream(&status.assignment).is_some_and(|primary| primary.timeline > 0),
             // The last assignment may be outdated while the topology cannot be reached.
-            stuck: status.error.is_none() && self.following.is_some_and(|(_, since)| since.elapsed() > limit),
+            stuck: status.error.is_none() && (disconnected || fails),
             rewound: self.rewound,
         }
     }
@@ -297,6 +336,7 @@ impl Manager {
                 led: saved.led,
                 joined: saved.joined,
                 leaving: stopping || draining,
+                full: self.full,
                 released: facts.released,
                 synced,
             };

@@ -22,10 +22,19 @@ pub(crate) struct Facts {
     pub(crate) led: u64,
     pub(crate) joined: bool,
     pub(crate) leaving: bool,
-    /// Term in which the lease was released, and the final WAL position.
-    pub(crate) released: Option<(u64, u64)>,
+    pub(crate) full: bool,
+    pub(crate) released: Option<Released>,
     /// Revision of the standby set that covers all writes.
     pub(crate) synced: u64,
+}
+
+/// The lease of a term was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Released {
+    pub(crate) term: u64,
+    /// Timeline and position of the shutdown checkpoint. A standby with more WAL has all writes. 0 after a crash.
+    pub(crate) timeline: u32,
+    pub(crate) position: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -67,12 +76,19 @@ struct LastProbe {
     term: u64,
     at: Instant,
     session: Option<(u64, Session)>,
+    silent: Vec<Id>,
+}
+
+impl LastProbe {
+    fn stopped(term: u64) -> Self {
+        Self { probe: Probe::default(), term, at: Instant::now(), session: None, silent: Vec::new() }
+    }
 }
 
 impl Reporter {
     /// Runs until the task is aborted.
     pub(crate) async fn run(mut self) {
-        let mut known = LastProbe { probe: Probe::default(), term: 0, at: Instant::now(), session: None };
+        let mut known = LastProbe::stopped(0);
         let mut sequence = 0;
         loop {
             let facts = self.facts.borrow_and_update().clone();
@@ -105,7 +121,9 @@ impl Reporter {
         (status.probe, status.server) = (known.probe.clone(), facts.server);
         match answer {
             Ok(assignment) => {
-                if assignment.lease_ms > 0 && facts.released.is_none_or(|(term, _)| term != assignment.term) {
+                if assignment.lease_ms > 0
+                    && facts.released.is_none_or(|released| released.term != assignment.term)
+                {
                     self.fence.extend(sent + Duration::from_millis(assignment.lease_ms));
                 }
                 (status.assignment, status.at, status.error) = (assignment, Some(sent), None);
@@ -125,24 +143,20 @@ impl Reporter {
     async fn probe(&self, facts: &Facts, known: &mut LastProbe) {
         let term = self.status.borrow().assignment.term;
         let Some(server) = facts.server else {
-            *known = LastProbe { probe: Probe::default(), term, at: Instant::now(), session: None };
+            *known = LastProbe::stopped(term);
             return;
         };
         let session = known.session.take().filter(|(of, _)| *of == server).map(|(_, session)| session);
         let asked = async {
-            let session = match session {
-                Some(session) => session,
-                None => self.local.connect("postgres").await?,
-            };
+            let session = self.local.reuse(session, "postgres").await?;
             let probe = session.probe().await?;
             Ok::<_, crate::sql::SqlError>((session, probe))
         };
         match tokio::time::timeout(PROBE_TIMEOUT, asked).await {
             Ok(Ok((session, probe))) => {
-                let timeline = if probe.role == Role::Standby { known.probe.timeline } else { 0 };
-                let timeline = probe.timeline.max(timeline);
                 *known = LastProbe {
-                    probe: Probe { timeline, ..probe },
+                    silent: probe.silent_since(&known.probe),
+                    probe,
                     term,
                     at: Instant::now(),
                     session: Some((server, session)),
@@ -158,7 +172,8 @@ impl Reporter {
     fn report(&self, facts: &Facts, known: &LastProbe, sequence: u64) -> Report {
         let settings = &self.inputs.borrow().settings;
         let probe = &known.probe;
-        let released = facts.released.filter(|(term, _)| *term == known.term && facts.server.is_none());
+        let released =
+            facts.released.filter(|released| released.term == known.term && facts.server.is_none());
         Report {
             shard: self.options.shard,
             id: self.id,
@@ -170,18 +185,19 @@ impl Reporter {
             term: known.term,
             system: facts.system,
             role: probe.role.into(),
-            timeline: probe.timeline,
-            received: released.map_or(probe.received, |(_, at)| at),
+            timeline: released.map_or(probe.timeline, |released| released.timeline),
+            received: released.map_or(probe.received, |released| released.position),
             replayed: probe.replayed,
             promotable: probe.role == Role::Standby && probe.complete && facts.joined,
             led: facts.led,
-            streaming: probe.streaming.clone(),
+            streaming: probe.streaming.keys().copied().collect(),
+            silent: known.silent.clone(),
             catching_up: probe.catching_up.clone(),
             synced: facts.synced,
             checkpointed: probe.checkpointed,
             leaving: facts.leaving,
             released: released.is_some(),
-            full: false,
+            full: facts.full,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quartet_client::database::{InstanceReport, InstanceState, Lsn};
+use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
 use quartet_serve::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
 use quartet_supervise::Children;
 use quartet_topology::client::{TopologyClient, TopologyError};
@@ -18,8 +18,8 @@ use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
 use crate::reporter::{Facts, Reporter, Status};
-use crate::server::kill_all;
 use crate::service::{self, ServiceState};
+use crate::slots;
 use crate::sql::{Local, socket};
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
@@ -110,16 +110,13 @@ pub async fn run(
         None => None,
     };
     let programs = Programs::find(options.bin_dir.as_deref())?;
-    let volume = Volume::open(&options.data, programs.clone())?;
+    let volume = Volume::open(&options.data, programs.clone(), &children).await?;
     prepare(&options.run_dir, &programs)?;
     let port = options.listen.port();
     if socket(&options.run_dir, port).as_os_str().len() > SOCKET_BYTES_MAX {
         return Err(RunError::LongFolder { path: options.run_dir });
     }
-    // Kill processes of a previous manager. Until now, no fence watches their lease.
-    let data = volume.pgdata();
-    kill_all(&data);
-    let fence = Fence::new(data).map_err(RunError::Thread)?;
+    let fence = Fence::new(volume.pgdata()).map_err(RunError::Thread)?;
     let options = Arc::new(options);
     let local = Local { run_dir: options.run_dir.clone(), port };
     let (facts_sender, facts) = watch::channel(Facts { system: volume.system(), ..Facts::default() });
@@ -142,6 +139,7 @@ pub async fn run(
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     serving
         .extend(admin.map(|(listener, token)| Server::start(listener, service::admin(state.clone(), token))));
+    let slots = slots::keep(local.clone(), options.ordinal, inputs.clone(), status.clone());
     let manager = Manager::new(Parts {
         options,
         programs,
@@ -159,6 +157,7 @@ pub async fn run(
     // Aborted when this function returns or is dropped.
     let mut reporting = JoinSet::new();
     reporting.spawn(reporter.run());
+    reporting.spawn(slots);
     manager.run().await;
     drop(reporting);
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;
@@ -187,5 +186,6 @@ fn initial_report(options: &Options) -> InstanceReport {
         message: None,
         draining: false,
         schema_error: None,
+        volume: VolumeReport::default(),
     }
 }

@@ -1,10 +1,10 @@
 //! Creates databases and users from the settings. The primary applies them at its start and after each change.
 
-use postgres_protocol::escape::{escape_identifier, escape_literal};
-use postgres_protocol::password::scram_sha_256;
+use postgres_protocol::escape::escape_identifier;
 use quartet_client::database::{Database, INTERNAL_USER, User};
 
 use crate::inputs::Inputs;
+use crate::passwords::ensure_user;
 use crate::sql::{Local, Session, SqlError};
 
 /// Parameter of a database that marks `initSql` as done. Set in the same transaction.
@@ -64,17 +64,6 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         let what = format!("initSql of database {}", database.name);
         initialise(local, database, owner).await.map_err(failed(&what))?;
     }
-    Ok(())
-}
-
-/// Sends only the hash of the password, so that the password never appears in a log.
-async fn ensure_user(session: &Session, name: &str, password: &str) -> Result<(), SqlError> {
-    let found = session.query_opt("SELECT FROM pg_roles WHERE rolname = $1", &[&name]).await?;
-    let (verb, rights) = if found.is_some() { ("ALTER", "") } else { ("CREATE", " LOGIN") };
-    let secret = escape_literal(&scram_sha_256(password.as_bytes()));
-    session
-        .batch_execute(&format!("{verb} ROLE {}{rights} PASSWORD {secret}", escape_identifier(name)))
-        .await?;
     Ok(())
 }
 

@@ -85,5 +85,8 @@ async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Ref
     gauge("postgres_timeline", "PostgreSQL's timeline", instance.timeline.into());
     gauge("postgres_wal_received_bytes", "Position of received WAL", instance.received.0);
     gauge("postgres_wal_replayed_bytes", "Position of replayed WAL", instance.replayed.0);
+    gauge("postgres_volume_size_bytes", "Size of the volume", instance.volume.size_bytes);
+    gauge("postgres_volume_free_bytes", "Free space on the volume", instance.volume.free_bytes);
+    gauge("postgres_volume_full", "1 if the volume has no room for more data", instance.volume.full.into());
     metrics::answer(&[&registry])
 }

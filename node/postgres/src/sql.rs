@@ -1,5 +1,6 @@
 //! SQL connections of the manager as the internal superuser, mostly over the Unix socket.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -64,6 +65,14 @@ impl Local {
         config.host_path(&self.run_dir).port(self.port);
         connect(config, database).await
     }
+
+    /// Connects unless the session is still open.
+    pub(crate) async fn reuse(&self, session: Option<Session>, database: &str) -> Result<Session, SqlError> {
+        match session.filter(|session| !session.is_closed()) {
+            Some(session) => Ok(session),
+            None => self.connect(database).await,
+        }
+    }
 }
 
 /// Connects to the server of another instance.
@@ -106,25 +115,40 @@ pub(crate) struct Probe {
     pub(crate) receiving: bool,
     /// Primary only: its control file contains its timeline, which `pg_rewind` needs.
     pub(crate) checkpointed: bool,
-    pub(crate) streaming: Vec<Id>,
+    /// Primary only: the standbys that stream, with the end of the WAL that they have acknowledged.
+    pub(crate) streaming: BTreeMap<Id, u64>,
     pub(crate) catching_up: Vec<Id>,
 }
 
+impl Probe {
+    /// The standbys that have acknowledged nothing since an earlier probe, although they lacked WAL then.
+    pub(crate) fn silent_since(&self, earlier: &Self) -> Vec<Id> {
+        let is_silent =
+            |id, flushed: u64| earlier.streaming.get(id) == Some(&flushed) && flushed < earlier.received;
+        self.streaming.iter().filter(|(id, flushed)| is_silent(id, **flushed)).map(|(id, _)| *id).collect()
+    }
+}
+
+/// A standby's timeline is that of its newest WAL file: the control file lags behind by a checkpoint, and a WAL receiver
+/// exists only while there is a primary.
 const PROBE_SQL: &str = "
-    SELECT standby, coalesce(timeline, controlled)::int8, (received - '0/0'::pg_lsn)::int8, \
-           (coalesce(replayed, received) - '0/0'::pg_lsn)::int8, complete, timeline = controlled, \
-           (SELECT coalesce(array_agg(application_name), '{}') FROM pg_stat_replication WHERE state = 'streaming'), \
-           (SELECT coalesce(array_agg(application_name), '{}') FROM pg_stat_replication WHERE state = 'catchup'), \
-           EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') \
-    FROM (SELECT true AS standby, (SELECT received_tli FROM pg_stat_wal_receiver) AS timeline, \
-                 greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received, \
-                 pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete \
-          WHERE pg_is_in_recovery() \
-          UNION ALL \
-          SELECT false, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int4, \
-                 pg_current_wal_flush_lsn(), NULL, true \
-          WHERE NOT pg_is_in_recovery()) AS server, \
-         (SELECT timeline_id AS controlled FROM pg_control_checkpoint()) AS control";
+    SELECT standby, ('x' || left(segment, 8))::bit(32)::int8, (received - '0/0'::pg_lsn)::int8,
+           (coalesce(replayed, received) - '0/0'::pg_lsn)::int8, complete,
+           (SELECT timeline_id::int8 FROM pg_control_checkpoint()), streaming, flushed, catching_up,
+           EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
+    FROM (SELECT true AS standby, segment,
+                 greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received,
+                 pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete
+          FROM (SELECT max(name) AS segment FROM pg_ls_waldir() WHERE length(name) = 24) AS files
+          WHERE pg_is_in_recovery()
+          UNION ALL
+          SELECT false, pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_flush_lsn(), NULL, true
+          WHERE NOT pg_is_in_recovery()) AS server,
+         (SELECT coalesce(array_agg(application_name) FILTER (WHERE state = 'streaming'), '{}') AS streaming,
+                 coalesce(array_agg(coalesce(flush_lsn - '0/0', 0)::int8) FILTER (WHERE state = 'streaming'), '{}')
+                     AS flushed,
+                 coalesce(array_agg(application_name) FILTER (WHERE state = 'catchup'), '{}') AS catching_up
+          FROM pg_stat_replication) AS standbys";
 
 impl Session {
     pub(crate) async fn checkpoint(&self) -> Result<(), SqlError> {
@@ -133,17 +157,24 @@ impl Session {
 
     pub(crate) async fn probe(&self) -> Result<Probe, SqlError> {
         let row = self.query_one(PROBE_SQL, &[]).await?;
-        let standby: bool = row.try_get(0)?;
+        let (standby, flushed): (bool, Vec<i64>) = (row.try_get(0)?, row.try_get(7)?);
+        let mut streaming = BTreeMap::new();
+        // A standby that has reconnected may be listed twice.
+        for (id, at) in
+            instances(&row, 6)?.zip(flushed).filter_map(|(id, at)| Some((id?, at.cast_unsigned())))
+        {
+            streaming.entry(id).and_modify(|known| *known = at.max(*known)).or_insert(at);
+        }
         Ok(Probe {
             role: if standby { Role::Standby } else { Role::Primary },
             timeline: number(&row, 1)?.try_into().unwrap_or_default(),
             received: number(&row, 2)?,
             replayed: number(&row, 3)?,
             complete: row.try_get(4)?,
-            checkpointed: !standby && row.try_get::<_, Option<bool>>(5)? == Some(true),
-            streaming: instances(&row, 6)?,
-            catching_up: instances(&row, 7)?,
-            receiving: row.try_get(8)?,
+            checkpointed: !standby && number(&row, 5)? == number(&row, 1)?,
+            streaming,
+            catching_up: instances(&row, 8)?.flatten().collect(),
+            receiving: row.try_get(9)?,
         })
     }
 }
@@ -153,13 +184,29 @@ fn number(row: &Row, column: usize) -> Result<u64, SqlError> {
     Ok(number.and_then(|number| u64::try_from(number).ok()).unwrap_or_default())
 }
 
-/// Ignores other replication clients, such as backups.
-fn instances(row: &Row, column: usize) -> Result<Vec<Id>, SqlError> {
+/// None for other replication clients, such as backups.
+fn instances(row: &Row, column: usize) -> Result<impl Iterator<Item = Option<Id>>, SqlError> {
     let names: Vec<String> = row.try_get(column)?;
-    Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    Ok(names.into_iter().map(|name| name.parse().ok()))
 }
 
 /// The path of the Unix socket. Its length is limited.
 pub(crate) fn socket(run_dir: &Path, port: u16) -> PathBuf {
     run_dir.join(format!(".s.PGSQL.{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_is_silent_if_it_lacks_wal_and_makes_no_progress() {
+        let id = Id { ordinal: 1, incarnation: 1 };
+        let probe =
+            |received, flushed| Probe { received, streaming: [(id, flushed)].into(), ..Probe::default() };
+        assert_eq!(probe(20, 10).silent_since(&probe(20, 10)), [id]);
+        assert_eq!(probe(30, 11).silent_since(&probe(20, 10)), []);
+        assert_eq!(probe(20, 10).silent_since(&probe(10, 10)), [], "it has had no time yet");
+        assert_eq!(probe(20, 10).silent_since(&Probe::default()), []);
+    }
 }

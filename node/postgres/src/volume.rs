@@ -7,10 +7,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock, statvfs, syncfs};
+use quartet_supervise::Children;
+use rustix::fs::{FlockOperation, flock, syncfs};
 use serde::{Deserialize, Serialize};
 
+use crate::control::Control;
 use crate::decide::Data;
+use crate::reserve;
+use crate::server::kill_all;
+use crate::space::{Pressure, Space};
 use crate::tools::Programs;
 
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +42,9 @@ pub(crate) struct SavedState {
     pub(crate) led: u64,
     /// It has streamed from a primary since it was one itself, or was rewound or copied. So its data is valid.
     pub(crate) joined: bool,
+    /// A promotion was requested, and the server has not been seen as a primary since.
+    #[serde(default)]
+    pub(crate) promoting: bool,
 }
 
 #[derive(Debug)]
@@ -59,7 +67,11 @@ const OLD: &str = "old";
 const STANDBY: &str = "standby.signal";
 
 impl Volume {
-    pub(crate) fn open(root: &Path, programs: Programs) -> Result<Self, VolumeError> {
+    pub(crate) async fn open(
+        root: &Path,
+        programs: Programs,
+        children: &Children,
+    ) -> Result<Self, VolumeError> {
         let manager = root.join("manager");
         writing(&manager, || fs::create_dir_all(&manager))?;
         // The system reports the working directories of PostgreSQL's processes as canonical paths.
@@ -73,8 +85,11 @@ impl Volume {
         if volume.saved.incarnation == 0 {
             volume.saved.incarnation = uuid::Uuid::new_v4().as_u64_pair().0.max(1);
         }
-        volume.save(|saved| saved.boots += 1)?;
+        // Processes of a previous manager. No fence watches their lease.
+        kill_all(&volume.pgdata());
         volume.finish_replacement()?;
+        volume.make_room(children).await;
+        volume.save(|saved| saved.boots += 1)?;
         Ok(volume)
     }
 
@@ -126,6 +141,8 @@ impl Volume {
             Data::Empty
         } else if data.join(STANDBY).exists() {
             Data::Standby
+        } else if self.saved.promoting {
+            Data::Promoting
         } else {
             Data::Primary
         }
@@ -192,7 +209,11 @@ impl Volume {
     /// Deletes the data to free space for a copy of the primary.
     pub(crate) fn delete_data(&self) -> Result<(), VolumeError> {
         let data = self.pgdata();
-        writing(&data, || remove(&data))
+        writing(&data, || {
+            // First, so that partly deleted data counts as none.
+            remove(&data.join("global/pg_control"))?;
+            remove(&data)
+        })
     }
 
     pub(crate) fn begin_rewind(&self) -> Result<(), VolumeError> {
@@ -223,10 +244,25 @@ impl Volume {
         fs::set_permissions(self.pgdata(), fs::Permissions::from_mode(0o700))
     }
 
-    /// Free and total bytes.
-    pub(crate) fn space(&self) -> (u64, u64) {
-        statvfs(&self.root)
-            .map_or((0, 0), |space| (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize))
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub(crate) fn space(&self) -> Space {
+        reserve::measure(&self.root)
+    }
+
+    /// Frees enough space for PostgreSQL to start, if possible. It must not run.
+    pub(crate) async fn make_room(&self, children: &Children) {
+        let is_exhausted = || self.space().pressure() == Pressure::Exhausted;
+        if is_exhausted() {
+            reserve::release(&self.root);
+        }
+        if is_exhausted()
+            && let Some(control) = Control::read(&self.programs, children, &self.pgdata()).await
+        {
+            reserve::prune(&self.pgdata(), control.redo);
+        }
     }
 
     fn sync(&self, folder: &str) -> io::Result<()> {
@@ -248,9 +284,9 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn open(folder: &Path) -> Volume {
+    async fn open(folder: &Path) -> Volume {
         let programs = Programs::find(None).expect("PostgreSQL is installed: package postgresql");
-        Volume::open(folder, programs).unwrap()
+        Volume::open(folder, programs, &Children::default()).await.unwrap()
     }
 
     fn fill(data: &Path, system: u64) {
@@ -258,29 +294,32 @@ mod tests {
         fs::write(data.join("global/pg_control"), [&system.to_ne_bytes()[..], b"rest"].concat()).unwrap();
     }
 
-    #[test]
-    fn identity_and_number_of_starts_survive_a_restart() {
+    #[tokio::test]
+    async fn identity_and_number_of_starts_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
-        let first = open(folder.path()).saved();
+        let first = open(folder.path()).await.saved();
         assert!(first.incarnation != 0 && first.boots == 1);
-        let mut volume = open(folder.path());
+        let mut volume = open(folder.path()).await;
         assert_eq!(volume.saved(), SavedState { boots: 2, ..first });
         volume.save(|saved| saved.led = 7).unwrap();
         let programs = Programs::find(None).unwrap();
-        assert!(matches!(Volume::open(folder.path(), programs), Err(VolumeError::Used { .. })));
+        assert!(matches!(
+            Volume::open(folder.path(), programs, &Children::default()).await,
+            Err(VolumeError::Used { .. })
+        ));
         drop(volume);
-        assert_eq!(open(folder.path()).saved().led, 7);
+        assert_eq!(open(folder.path()).await.saved().led, 7);
     }
 
-    #[test]
-    fn only_complete_new_data_replaces_the_old_data() {
+    #[tokio::test]
+    async fn only_complete_new_data_replaces_the_old_data() {
         let folder = tempfile::tempdir().unwrap();
-        let volume = open(folder.path());
+        let volume = open(folder.path()).await;
         assert_eq!((volume.data(), volume.system()), (Data::Empty, 0));
         fill(&volume.pgdata(), 5);
         fill(&volume.create_new().unwrap(), 6);
         drop(volume);
-        let volume = open(folder.path());
+        let volume = open(folder.path()).await;
         assert_eq!((volume.data(), volume.system()), (Data::Primary, 5), "the copy was interrupted");
         volume.begin_rewind().unwrap();
         assert_eq!((volume.data(), volume.system()), (Data::Broken, 0));
@@ -290,7 +329,7 @@ mod tests {
         // The manager crashes between the two steps.
         fs::rename(&new, volume.root.join(READY)).unwrap();
         drop(volume);
-        let volume = open(folder.path());
+        let volume = open(folder.path()).await;
         assert_eq!((volume.data(), volume.system()), (Data::Standby, 6));
         assert!(!volume.root.join(OLD).exists());
     }

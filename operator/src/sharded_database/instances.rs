@@ -1,11 +1,12 @@
 //! The instances of a shard: PostgreSQL with its instance manager.
 
 use k8s_openapi::api::{
-    core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec, Service},
+    core::v1::{Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, Service, Volume},
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
 use quartet_client::{admin, database::CHECK_PORT};
+use quartet_crds::{common::Resources, quantity};
 
 use super::{PASSWORDS, POSTGRES_PORT, SETTINGS, TOPOLOGY_PORT, settings, validate::Valid};
 use crate::{
@@ -27,12 +28,28 @@ const USER: i64 = 999;
 const DATA: &str = "/data";
 const ADMIN: &str = "/etc/quartet/admin";
 const RUN: &str = "/run/postgresql";
+/// The default request.
+const MEMORY: &str = "512Mi";
 /// Longer than the handover to another instance and the shutdown of the server.
 const GRACE_SECONDS: i64 = 60;
 
 pub fn template<'a>(valid: &'a Valid, set: &'a Set, number: u16) -> Template<'a> {
     let (storage, policy) = (&valid.spec.storage, valid.spec.common.deletion_policy);
     Template { set, pod: pod(valid, set, number), storage, policy }
+}
+
+/// PostgreSQL's cache: a quarter of the memory limit, or else of the request.
+pub fn shared_buffers(resources: &Resources) -> String {
+    let mut given = [&resources.limits, &resources.requests].into_iter().flatten();
+    let memory = given.find_map(|amounts| amounts.memory.as_ref()).map_or(MEMORY, |memory| &memory.0);
+    let mebibytes = (quantity::milli(memory).unwrap_or(0) / 1000) >> 20;
+    format!("{}MB", (mebibytes / 4).max(16))
+}
+
+/// Parallel queries need more than the 64 MB that a container has. This counts towards the memory limit.
+fn shared_memory() -> Volume {
+    let memory = EmptyDirVolumeSource { medium: Some("Memory".to_owned()), size_limit: None };
+    Volume { empty_dir: Some(memory), ..pod::empty_dir("shm") }
 }
 
 fn pod(valid: &Valid, set: &Set, number: u16) -> PodTemplateSpec {
@@ -45,6 +62,7 @@ fn pod(valid: &Valid, set: &Set, number: u16) -> PodTemplateSpec {
             pod::empty_dir("node"),
             pod::empty_dir("run"),
             pod::empty_dir("tmp"),
+            shared_memory(),
             pod::config("settings", names::settings(&parent.name)),
             pod::secret("passwords", names::passwords(&parent.name)),
             pod::secret("admin", names::admin(&parent.name)),
@@ -71,13 +89,14 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
         startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 60)),
         liveness_probe: Some(pod::probe("/healthz", CHECK_PORT, 10, 6)),
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 2, 2)),
-        resources: Some(pod::resources(&valid.spec.resources, "100m", "256Mi")),
+        resources: Some(pod::resources(&valid.spec.resources, "100m", MEMORY)),
         security_context: Some(pod::restricted()),
         volume_mounts: Some(vec![
             mount(names::VOLUME, DATA),
             read_only("node", NODE),
             mount("run", RUN),
             mount("tmp", "/tmp"),
+            mount("shm", "/dev/shm"),
             read_only("settings", SETTINGS),
             read_only("passwords", PASSWORDS),
             read_only("admin", ADMIN),

@@ -9,6 +9,7 @@ use quartet_crds::sharded_database::ReplicationMode;
 
 use super::{
     TOPOLOGY_PORT,
+    instances::shared_buffers,
     validate::{Valid, milliseconds},
 };
 use crate::{console::access::USER, names};
@@ -54,7 +55,7 @@ fn instances(valid: &Valid) -> Settings {
             })
             .chain(console(valid))
             .collect(),
-        ..Settings::default()
+        parameters: [("shared_buffers".to_owned(), shared_buffers(&spec.resources))].into(),
     }
 }
 

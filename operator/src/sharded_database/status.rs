@@ -147,7 +147,7 @@ fn observations(
         if degraded.status == conditions::Status::True || hibernated || view.recorded.cluster.is_none() {
             return degraded;
         }
-        instances_degraded(valid, seen).unwrap_or(degraded)
+        volumes_full(valid, seen).or_else(|| instances_degraded(valid, seen)).unwrap_or(degraded)
     });
     let accepted = shared.accepted();
     let settled = format!(
@@ -162,6 +162,23 @@ fn observations(
         .chain(rest)
         .flatten()
         .collect()
+}
+
+fn volumes_full(valid: &Valid, seen: &Observed) -> Option<Observation> {
+    let of_shard = |(number, seen): (u16, &Shard)| -> Vec<String> {
+        let set = shard(&valid.parent, number).name;
+        let full = seen.reports.iter().filter(|(_, report)| report.volume.full);
+        full.map(|(ordinal, _)| names::member(&set, *ordinal)).collect()
+    };
+    let full: Vec<String> = (0..).zip(&seen.shards).flat_map(of_shard).collect();
+    (!full.is_empty()).then(|| {
+        let message = format!(
+            "The volume of {} is nearly full. A full shard refuses statements that add data. Increase \
+             spec.storage.size if the StorageClass allows it, or delete rows and run VACUUM.",
+            list(&full)
+        );
+        Observation::new(Type::Degraded, true, Reason::VolumeNearlyFull, message)
+    })
 }
 
 fn instances_degraded(valid: &Valid, seen: &Observed) -> Option<Observation> {

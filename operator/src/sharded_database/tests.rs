@@ -11,7 +11,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time},
 };
 use quartet_client::{
-    database::{InstanceReport, InstanceState, Lsn},
+    database::{InstanceReport, InstanceState, Lsn, VolumeReport},
     sharding,
 };
 use quartet_crds::{
@@ -102,6 +102,7 @@ fn instance(ordinal: u16, state: InstanceState, lsn: u64) -> InstanceReport {
         message: None,
         draining: false,
         schema_error: None,
+        volume: VolumeReport::default(),
     }
 }
 
@@ -264,6 +265,34 @@ fn a_shard_without_a_primary_is_reported() {
     );
     assert!(condition(Type::Available).message.contains("store-shard-0"), "{:?}", condition(Type::Available));
     assert_eq!(status.primaries.as_deref(), Some("1/2"));
+}
+
+#[test]
+fn a_full_volume_is_reported_with_its_pod() {
+    let (store, mut seen) = running();
+    seen.shards[1].reports.get_mut(&1).unwrap().volume.full = true;
+    let status = status(&store, &seen, 100);
+    let condition = |of: Type| -> &Condition { conditions::find(&status.conditions, of).unwrap() };
+    assert_eq!(
+        (condition(Type::Available).status.as_str(), condition(Type::Ready).status.as_str()),
+        ("True", "False")
+    );
+    assert_eq!(condition(Type::Degraded).reason, "VolumeNearlyFull");
+    assert!(condition(Type::Degraded).message.contains("store-shard-1-1"));
+}
+
+#[test]
+fn the_cache_of_postgresql_follows_its_memory() {
+    for (resources, cache) in [
+        (json!({}), "128MB"),
+        (json!({"limits": {"cpu": "1"}, "requests": {"memory": "4Gi"}}), "1024MB"),
+        (json!({"limits": {"memory": "256Mi"}, "requests": {"memory": "128Mi"}}), "64MB"),
+    ] {
+        let valid = ShardedDatabases::restore(&store(&json!({"resources": resources})), &inputs(0)).unwrap();
+        let files = super::settings::config_map(&valid).data.unwrap();
+        let settings: Value = serde_json::from_str(&files["settings.json"]).unwrap();
+        assert_eq!(settings["parameters"]["shared_buffers"], cache);
+    }
 }
 
 #[test]

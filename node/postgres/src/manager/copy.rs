@@ -1,13 +1,39 @@
 //! The steps that create or replace data: initialization, rewind, copy of the primary.
 
-use quartet_client::database::INTERNAL_USER;
+use std::time::Instant;
 
-use super::{Manager, StepError};
-use crate::config;
+use quartet_client::database::INTERNAL_USER;
+use quartet_topology::message::{Duty, Upstream};
+
+use super::{Manager, StepError, upstream};
+use crate::control::Control;
+use crate::decide::{Data, Step};
+use crate::reporter::Status;
 use crate::sql::connect_to;
+use crate::{config, reserve};
 
 /// Space for the WAL that is written during a copy, in addition to the databases.
 const SPARE_BYTES: u64 = 256 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Repair {
+    Restart,
+    Rewind,
+    Copy,
+}
+
+/// `pg_rewind` compares only the timelines of two checkpoints. Where these mislead it, it keeps data that has diverged.
+fn repair(data: Data, own: Control, primary_timeline: u32) -> Repair {
+    let is_standby = data == Data::Standby;
+    if is_standby && own.newest_timeline == primary_timeline {
+        Repair::Restart
+    } else if own.newest_timeline >= primary_timeline || is_standby && own.newest_timeline != own.timeline {
+        // Two instances get the same timeline if the second is promoted before it has heard of the first.
+        Repair::Copy
+    } else {
+        Repair::Rewind
+    }
+}
 
 impl Manager {
     pub(super) async fn initialise(&mut self) -> Result<(), StepError> {
@@ -41,10 +67,52 @@ impl Manager {
         Ok(())
     }
 
-    /// Discards writes that the primary does not have.
-    pub(super) async fn rewind(&mut self, address: &str) -> Result<(), StepError> {
-        self.check_primary(address).await?;
+    /// Rewinds or copies. Gives up when another instance becomes the primary, because the old one may never answer.
+    pub(super) async fn resynchronize(&mut self, step: Step, primary: &Upstream) -> Result<(), StepError> {
+        let mut status = self.parts.status.clone();
+        let is_outdated = |status: &Status| match upstream(&status.assignment) {
+            Some(now) => now.id != primary.id,
+            None => status.assignment.duty() != Duty::Wait,
+        };
+        let outdated = async move { drop(status.wait_for(is_outdated).await) };
+        let done = async {
+            let size = self.check_primary(&primary.address).await?;
+            if !self.withdraw().await {
+                return Ok(());
+            }
+            let repair = match self.control().await.filter(|_| step == Step::Rewind) {
+                Some(control) => repair(self.parts.volume.data(), control, primary.timeline),
+                None => Repair::Copy,
+            };
+            match repair {
+                Repair::Restart => {}
+                Repair::Rewind => self.rewind(&primary.address).await?,
+                Repair::Copy => self.clone_from(&primary.address, size).await?,
+            }
+            (self.rewound, self.failed_starts) = (repair != Repair::Copy, 0);
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = outdated => Ok(()),
+            done = done => done,
+        }
+    }
+
+    /// Stops the server, and waits until the topology knows it. Until then, this instance could be chosen as the primary
+    /// for data that it is about to replace. False if it has no primary to follow any more.
+    async fn withdraw(&mut self) -> bool {
         self.stop().await;
+        self.update_facts();
+        let stopped = Instant::now();
+        let is_known = |status: &Status| {
+            status.server.is_none() && status.error.is_none() && status.at.is_some_and(|at| at > stopped)
+        };
+        self.parts.status.wait_for(is_known).await.is_ok_and(|status| upstream(&status.assignment).is_some())
+    }
+
+    /// Discards writes that the primary does not have.
+    async fn rewind(&mut self, address: &str) -> Result<(), StepError> {
         let data = self.parts.volume.pgdata();
         // The process ID in this file may belong to another process by now.
         let _ = std::fs::remove_file(data.join("postmaster.pid"));
@@ -64,20 +132,21 @@ impl Manager {
         self.parts.volume.flush().await?;
         self.parts.volume.make_standby(&data)?;
         self.parts.volume.end_rewind()?;
-        self.rewound = true;
         tracing::info!(address, output = output.trim(), "rewound to the primary");
         Ok(())
     }
 
-    pub(super) async fn clone_from(&mut self, address: &str) -> Result<(), StepError> {
-        let size = self.check_primary(address).await?;
-        self.stop().await;
-        let (free, _) = self.parts.volume.space();
-        if size + SPARE_BYTES > free && self.parts.volume.pgdata().exists() {
+    /// `size`: that of the primary's databases, in bytes.
+    async fn clone_from(&mut self, address: &str, size: u64) -> Result<(), StepError> {
+        self.running_step = Some(Step::Clone);
+        self.publish(&self.parts.status.borrow());
+        let new = self.parts.volume.create_new()?;
+        let free = self.parts.volume.space().free;
+        if size + SPARE_BYTES > free {
             tracing::warn!(size, free, "not enough space for two copies, deleting the old data first");
             self.parts.volume.delete_data()?;
+            reserve::release(self.parts.volume.root());
         }
-        let new = self.parts.volume.create_new()?;
         let arguments = [
             "-D",
             &new.display().to_string(),
@@ -93,7 +162,6 @@ impl Manager {
         self.parts.volume.make_standby(&new)?;
         self.parts.volume.save(|saved| saved.joined = false)?;
         self.parts.volume.activate_new()?;
-        self.rewound = false;
         tracing::info!(address, "copied the primary");
         Ok(())
     }
@@ -115,5 +183,27 @@ impl Manager {
             return Err(unreachable("it is not promoted yet".into()));
         }
         Ok(u64::try_from(size).unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_is_rewound_only_from_an_older_timeline_that_its_checkpoint_shows() {
+        let on = |timeline, newest_timeline| Control {
+            shut_down: false,
+            checkpoint: 9,
+            redo: 9,
+            timeline,
+            newest_timeline,
+        };
+        assert_eq!(repair(Data::Primary, on(1, 1), 2), Repair::Rewind);
+        assert_eq!(repair(Data::Primary, on(1, 2), 3), Repair::Rewind, "its recovery makes a checkpoint");
+        assert_eq!(repair(Data::Primary, on(1, 2), 2), Repair::Copy);
+        assert_eq!(repair(Data::Standby, on(1, 1), 2), Repair::Rewind);
+        assert_eq!(repair(Data::Standby, on(1, 2), 3), Repair::Copy);
+        assert_eq!(repair(Data::Standby, on(1, 2), 2), Repair::Restart);
     }
 }

@@ -1,16 +1,20 @@
-//! Background jobs of a primary: the checkpoint after a promotion, databases and users, and new standby sets.
+//! Background jobs of a primary: the checkpoint after a promotion, databases and users, new standby sets, and
+//! the free space inside of tables.
 
 use std::time::Duration;
 
 use quartet_topology::message::{Duty, Role, StandbySet};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::room::measure_tables;
 use super::{Manager, RETRY_MAX};
 use crate::config::synchronous_standby_names;
 use crate::inputs::Inputs;
 use crate::reporter::Status;
-use crate::schema;
+use crate::space::Pressure;
 use crate::sql::{Local, SqlError};
+use crate::{passwords, schema};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -29,6 +33,10 @@ pub(super) struct Jobs {
     covering: u64,
     /// The last revision that covers all writes.
     pub(super) synced: u64,
+    passwords: JoinSet<()>,
+    measure: JoinSet<()>,
+    /// The result of `measure`.
+    pub(super) reusable: watch::Sender<u64>,
 }
 
 impl Manager {
@@ -46,6 +54,17 @@ impl Manager {
         self.make_checkpoint(status);
         self.apply_schema();
         self.cover_writes(status);
+        let (local, inputs) = (&self.parts.local, &self.parts.inputs);
+        keep_running(&mut self.jobs.passwords, "cannot set the passwords", || {
+            passwords::keep(local.clone(), inputs.clone())
+        });
+        if self.space.pressure() == Pressure::None {
+            (self.jobs.measure, self.jobs.reusable) = Default::default();
+        } else {
+            let measure =
+                || measure_tables(local.clone(), inputs.borrow().clone(), self.jobs.reusable.clone());
+            keep_running(&mut self.jobs.measure, "cannot measure the free space of tables", measure);
+        }
     }
 
     /// After this checkpoint, other instances can be rewound to this primary.
@@ -99,6 +118,23 @@ impl Manager {
             let (local, set) = (self.parts.local.clone(), set.clone());
             self.jobs.cover.spawn(async move { wait_until_covered(&local, &set).await });
         }
+    }
+}
+
+/// Starts a job that has no end, and again a second after it has failed.
+fn keep_running<F>(job: &mut JoinSet<()>, failure: &'static str, start: impl FnOnce() -> F)
+where
+    F: Future<Output = Result<(), SqlError>> + Send + 'static,
+{
+    job.try_join_next();
+    if job.is_empty() {
+        let running = start();
+        job.spawn(async move {
+            if let Err(error) = running.await {
+                tracing::warn!(error = error.text(), "{failure}");
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! The instance's status for probes, people and the operator.
 
-use quartet_client::database::{InstanceReport, InstanceState, Lsn};
+use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
 use quartet_topology::message::Role;
 
 use super::{Manager, upstream};
@@ -24,6 +24,11 @@ impl Manager {
             message: self.message.clone().or_else(|| status.error.clone()).or(reason),
             draining: self.parts.facts.borrow().leaving,
             schema_error: self.jobs.schema_error.clone(),
+            volume: VolumeReport {
+                size_bytes: self.space.total,
+                free_bytes: self.space.free,
+                full: self.full,
+            },
         };
         self.parts.report.send_if_modified(|current| {
             let changed = *current != report;

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use quartet_topology::message::{Assignment, Duty, Role};
 
 use super::{Manager, StepError, upstream};
+use crate::control::Control;
 use crate::decide::{Data, Step};
+use crate::reporter::Released;
 use crate::server::{Server, kill_all};
 use crate::sql::socket;
 
@@ -33,8 +35,7 @@ impl Manager {
                 self.stop_server(false).await;
                 Ok(())
             }
-            (Step::Rewind, Some(primary)) => self.rewind(&primary.address).await,
-            (Step::Clone, Some(primary)) => self.clone_from(&primary.address).await,
+            (Step::Rewind | Step::Clone, Some(primary)) => self.resynchronize(step, primary).await,
             (Step::Wait | Step::Rewind | Step::Clone, _) => Ok(()),
         }
     }
@@ -50,7 +51,11 @@ impl Manager {
     }
 
     fn start_standby(&mut self) -> Result<(), StepError> {
-        kill_all(&self.parts.volume.pgdata());
+        let data = self.parts.volume.pgdata();
+        kill_all(&data);
+        if self.parts.volume.data() == Data::Promoting {
+            self.parts.volume.make_standby(&data)?;
+        }
         let server = self.spawn()?;
         self.started(server);
         Ok(())
@@ -71,7 +76,7 @@ impl Manager {
 
     fn started(&mut self, server: Server) {
         self.server_number += 1;
-        self.server = Some(server);
+        (self.server, self.has_served) = (Some(server), false);
         if let Some((_, since)) = &mut self.following {
             *since = Instant::now();
         }
@@ -79,6 +84,7 @@ impl Manager {
 
     async fn promote(&mut self, term: u64) -> Result<(), StepError> {
         self.record_term(term)?;
+        self.parts.volume.save(|saved| saved.promoting = true)?;
         self.parts.fence.run_with_lease(|| ()).ok_or(StepError::NoLease)?;
         let started = Instant::now();
         let session = self.parts.local.connect("postgres").await?;
@@ -88,6 +94,7 @@ impl Manager {
         }
         // Earlier probes report a standby.
         self.server_number += 1;
+        self.parts.volume.save(|saved| saved.promoting = false)?;
         tracing::info!(term, took_ms = started.elapsed().as_millis(), "promoted");
         Ok(())
     }
@@ -96,10 +103,12 @@ impl Manager {
     /// Returns the time of the release; the next report contains it.
     async fn release(&mut self, term: u64) -> Instant {
         self.stop().await;
-        let at = self.stopped_at().await;
+        let control = self.control().await.filter(|control| control.shut_down);
+        let (timeline, position) = control.map_or((0, 0), |control| (control.timeline, control.checkpoint));
+        let at = Released { term, timeline, position };
         self.parts.fence.revoke();
         let released = Instant::now();
-        self.parts.facts.send_modify(|facts| (facts.released, facts.server) = (Some((term, at)), None));
+        self.parts.facts.send_modify(|facts| (facts.released, facts.server) = (Some(at), None));
         released
     }
 
@@ -122,17 +131,15 @@ impl Manager {
         match &mut self.server {
             Some(server) if cleanly => server.stop(STOP_TIMEOUT, &data).await,
             Some(server) => server.kill(&data).await,
-            None => {}
+            // An interrupted `pg_rewind` may have left a server.
+            None => kill_all(&data),
         }
         self.server = None;
         self.parts.fence.disarm();
     }
 
-    /// Position of the shutdown checkpoint. A standby with more WAL has all writes. 0 if there was no clean shutdown.
-    async fn stopped_at(&self) -> u64 {
-        let data = self.parts.volume.pgdata().display().to_string();
-        let output = self.parts.programs.run(&self.parts.children, "pg_controldata", &["-D", &data]).await;
-        output.map_or(0, |output| last_checkpoint(&output).unwrap_or(0))
+    pub(super) async fn control(&self) -> Option<Control> {
+        Control::read(&self.parts.programs, &self.parts.children, &self.parts.volume.pgdata()).await
     }
 
     /// Stops the instance after another one has taken over, if there is one.
@@ -148,7 +155,7 @@ impl Manager {
         }
         let leads = self.parts.status.borrow().assignment.lease_ms > 0;
         let term = self.parts.status.borrow().assignment.term;
-        if leads && matches!(self.parts.volume.data(), Data::Primary | Data::Standby) {
+        if leads && matches!(self.parts.volume.data(), Data::Primary | Data::Standby | Data::Promoting) {
             let released = self.release(term).await;
             let reported = self.parts.status.wait_for(|status| status.at.is_some_and(|at| at > released));
             let _ = tokio::time::timeout(REPORT_TIMEOUT, reported).await;
@@ -179,30 +186,5 @@ impl Manager {
                 return;
             }
         }
-    }
-}
-
-/// The last checkpoint in the output of `pg_controldata`, if the server was shut down cleanly.
-fn last_checkpoint(output: &str) -> Option<u64> {
-    let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-    let at: quartet_client::database::Lsn = field("Latest checkpoint location:")?.parse().ok()?;
-    (field("Database cluster state:")? == "shut down").then_some(at.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_clean_shutdown_has_a_final_position() {
-        let output = |state: &str| {
-            format!(
-                "Database cluster state:               {state}\nLatest checkpoint location:           1/20\n"
-            )
-        };
-        assert_eq!(last_checkpoint(&output("shut down")), Some((1 << 32) + 0x20));
-        assert_eq!(last_checkpoint(&output("in production")), None);
-        assert_eq!(last_checkpoint(&output("shut down in recovery")), None);
-        assert_eq!(last_checkpoint(""), None);
     }
 }

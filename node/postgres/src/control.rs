@@ -1,0 +1,73 @@
+//! PostgreSQL's control file, as `pg_controldata` shows it.
+
+use std::path::Path;
+
+use quartet_client::database::Lsn;
+use quartet_supervise::Children;
+
+use crate::tools::Programs;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Control {
+    /// It was a primary, and was shut down cleanly.
+    pub(crate) shut_down: bool,
+    /// Position of the last checkpoint.
+    pub(crate) checkpoint: u64,
+    /// Recovery starts here.
+    pub(crate) redo: u64,
+    /// Timeline of the last checkpoint.
+    pub(crate) timeline: u32,
+    /// The newest timeline that has changed the data.
+    pub(crate) newest_timeline: u32,
+}
+
+impl Control {
+    /// None if there is no data, or the file cannot be read.
+    pub(crate) async fn read(programs: &Programs, children: &Children, data: &Path) -> Option<Self> {
+        Self::parse(
+            &programs.run(children, "pg_controldata", &["-D", &data.display().to_string()]).await.ok()?,
+        )
+    }
+
+    fn parse(output: &str) -> Option<Self> {
+        let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let position = |name: &str| Some(field(name)?.parse::<Lsn>().ok()?.0);
+        let timeline: u32 = field("Latest checkpoint's TimeLineID:")?.parse().ok()?;
+        Some(Self {
+            shut_down: field("Database cluster state:")? == "shut down",
+            checkpoint: position("Latest checkpoint location:")?,
+            redo: position("Latest checkpoint's REDO location:")?,
+            timeline,
+            newest_timeline: timeline.max(field("Min recovery ending loc's timeline:")?.parse().ok()?),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clean_shutdown_of_a_primary_is_final() {
+        let parse = |state: &str| {
+            Control::parse(&format!(
+                "Database cluster state:               {state}\n\
+                 Latest checkpoint location:           1/20\n\
+                 Latest checkpoint's REDO location:    0/10\n\
+                 Latest checkpoint's TimeLineID:       2\n\
+                 Min recovery ending loc's timeline:   3\n"
+            ))
+        };
+        let control = Control {
+            shut_down: true,
+            checkpoint: (1 << 32) + 0x20,
+            redo: 0x10,
+            timeline: 2,
+            newest_timeline: 3,
+        };
+        assert_eq!(parse("shut down"), Some(control));
+        assert_eq!(parse("in production"), Some(Control { shut_down: false, ..control }));
+        assert_eq!(parse("shut down in recovery"), Some(Control { shut_down: false, ..control }));
+        assert_eq!(Control::parse(""), None);
+    }
+}

@@ -1,0 +1,98 @@
+//! Keeps the passwords in PostgreSQL equal to those of the Secrets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, Mac};
+use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::password::scram_sha_256;
+use sha2::Sha256;
+use tokio::sync::watch;
+
+use crate::inputs::Inputs;
+use crate::sql::{Local, Session, SqlError};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Creates the user if necessary. Sends only the hash of the password, so that the password never appears in a log.
+pub(crate) async fn ensure_user(session: &Session, name: &str, password: &str) -> Result<(), SqlError> {
+    if session.query_opt("SELECT FROM pg_roles WHERE rolname = $1", &[&name]).await?.is_none() {
+        let secret = escape_literal(&scram_sha_256(password.as_bytes()));
+        session
+            .batch_execute(&format!("CREATE ROLE {} LOGIN PASSWORD {secret}", escape_identifier(name)))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Sets passwords that have changed in a Secret or in PostgreSQL. Runs on a primary until an error occurs.
+pub(crate) async fn keep(local: Local, mut inputs: watch::Receiver<Inputs>) -> Result<(), SqlError> {
+    let session = local.connect("postgres").await?;
+    // By user: a password and a verifier that belong together. Checking them takes milliseconds.
+    let mut checked = BTreeMap::new();
+    loop {
+        let passwords = inputs.borrow_and_update().passwords.clone();
+        let names: Vec<&String> = passwords.keys().collect();
+        let list =
+            "SELECT rolname::text, coalesce(rolpassword, '') FROM pg_authid WHERE rolname::text = ANY ($1)";
+        for row in session.query(list, &[&names]).await? {
+            let (name, verifier): (String, String) = (row.try_get(0)?, row.try_get(1)?);
+            let Some(password) = passwords.get(&name) else { continue };
+            let pair = (password.clone(), verifier);
+            if checked.get(&name) == Some(&pair) || verifies(&pair.1, password).is_some() {
+                checked.insert(name, pair);
+                continue;
+            }
+            let secret = escape_literal(&scram_sha_256(password.as_bytes()));
+            session
+                .batch_execute(&format!("ALTER ROLE {} PASSWORD {secret}", escape_identifier(&name)))
+                .await?;
+            tracing::info!(user = name, "set the password from the Secret");
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, inputs.changed()).await {
+            return Ok(());
+        }
+    }
+}
+
+/// Plays the server of a SCRAM exchange (RFC 5802, section 3). The client accepts only the key of its password.
+fn verifies(verifier: &str, password: &str) -> Option<()> {
+    // A user can choose any number of iterations, and so any duration of this check.
+    let (salt, keys) = verifier.strip_prefix("SCRAM-SHA-256$4096:")?.split_once('$')?;
+    let (stored_key, server_key) = keys.split_once(':')?;
+    let sign = |key: &str, text: &str| {
+        let mac = Hmac::<Sha256>::new_from_slice(&STANDARD.decode(key).ok()?).ok()?;
+        Some(mac.chain_update(text).finalize().into_bytes())
+    };
+    let mut client = ScramSha256::new(password.as_bytes(), ChannelBinding::unsupported());
+    let first = str::from_utf8(client.message()).ok()?.strip_prefix("n,,")?.to_owned();
+    let challenge = format!("r={},s={salt},i=4096", first.split_once(",r=")?.1);
+    client.update(challenge.as_bytes()).ok()?;
+    let (last, proof) = str::from_utf8(client.message()).ok()?.rsplit_once(",p=")?;
+    let exchange = format!("{first},{challenge},{last}");
+    let client_key: Vec<u8> =
+        STANDARD.decode(proof).ok()?.iter().zip(sign(stored_key, &exchange)?).map(|(a, b)| a ^ b).collect();
+    (STANDARD.encode(<Sha256 as sha2::Digest>::digest(client_key)) == stored_key).then_some(())?;
+    client.finish(format!("v={}", STANDARD.encode(sign(server_key, &exchange)?)).as_bytes()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_verifier_matches_only_its_password() {
+        for password in ["secret", "with space ", "pä,ss=\u{a0}word"] {
+            let verifier = scram_sha_256(password.as_bytes());
+            assert!(verifies(&verifier, password).is_some(), "{password}");
+            assert!(verifies(&verifier, "other").is_none());
+            assert!(verifies(&verifier.replace("$4096:", "$2000000000:"), password).is_none());
+        }
+        for verifier in ["", "md5abc", "SCRAM-SHA-256$4096:", "SCRAM-SHA-256$4096:?$?:?"] {
+            assert!(verifies(verifier, "secret").is_none(), "{verifier}");
+        }
+    }
+}

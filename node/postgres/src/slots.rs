@@ -1,0 +1,76 @@
+//! Replication slots, which keep WAL for instances that are away.
+//!
+//! Every instance has a slot for each of the others, so a new primary has the WAL, too. No standby connects through a
+//! slot, because it would then hold back `VACUUM` while it is away. The manager advances the slots instead.
+
+use std::time::Duration;
+
+use quartet_topology::message::{Assignment, Role};
+use tokio::sync::watch;
+
+use crate::inputs::Inputs;
+use crate::reporter::Status;
+use crate::sql::{Local, Session, SqlError};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+const LIST: &str = "
+    SELECT substr(slot_name, 9)::int8, (restart_lsn - '0/0')::int8,
+           (coalesce(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
+                     '0/0') - '0/0')::int8,
+           (SELECT redo_lsn - '0/0' FROM pg_control_checkpoint())::int8
+    FROM pg_replication_slots WHERE slot_name ~ '^quartet_[0-9]{1,4}$'";
+
+/// Runs until the task is aborted. `own`: the ordinal of this instance.
+pub(crate) async fn keep(
+    local: Local,
+    own: u32,
+    inputs: watch::Receiver<Inputs>,
+    status: watch::Receiver<Status>,
+) {
+    let (mut session, mut failing) = (None, false);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Status { assignment, probe, .. } = status.borrow().clone();
+        if probe.role == Role::Stopped {
+            continue;
+        }
+        let others = (0..inputs.borrow().settings.instances).filter(|ordinal| *ordinal != own).collect();
+        let updated = async {
+            let open = local.reuse(session.take(), "postgres").await?;
+            update(session.insert(open), others, &assignment).await
+        };
+        let error = updated.await.err();
+        if let Some(error) = error.as_ref().filter(|_| !failing) {
+            tracing::warn!(error = error.text(), "cannot update the replication slots");
+        }
+        failing = error.is_some();
+    }
+}
+
+async fn update(session: &Session, mut missing: Vec<u32>, assignment: &Assignment) -> Result<(), SqlError> {
+    for slot in session.query(LIST, &[]).await? {
+        let number =
+            |column| slot.try_get::<_, Option<i64>>(column).map(|number| number.map(i64::cast_unsigned));
+        let ordinal = u32::try_from(number(0)?.unwrap_or_default()).unwrap_or_default();
+        // A slot that exceeded its limit has no position.
+        let Some(position) = number(1)?.filter(|_| missing.contains(&ordinal)) else {
+            session.batch_execute(&format!("SELECT pg_drop_replication_slot('quartet_{ordinal}')")).await?;
+            continue;
+        };
+        missing.retain(|other| *other != ordinal);
+        // After a failover, the old primary is rewound to a checkpoint that both have.
+        let leads = assignment.primary.as_ref().is_some_and(|primary| primary.id.ordinal == ordinal);
+        let needed = if leads { number(3)? } else { assignment.positions.get(&ordinal).copied() };
+        if let Some(needed) = needed.min(number(2)?).filter(|needed| *needed > position) {
+            let advance =
+                format!("SELECT pg_replication_slot_advance('quartet_{ordinal}', '0/0'::pg_lsn + {needed})");
+            session.batch_execute(&advance).await?;
+        }
+    }
+    for ordinal in missing {
+        let create = format!("SELECT pg_create_physical_replication_slot('quartet_{ordinal}', true)");
+        session.batch_execute(&create).await?;
+    }
+    Ok(())
+}
