@@ -24,6 +24,7 @@ impl Kind for ShardedDatabase {
 /// A client of the router. Reconnects after an error.
 pub struct Client {
     config: Config,
+    timeout: Duration,
     connected: Option<tokio_postgres::Client>,
 }
 
@@ -35,7 +36,7 @@ impl Subject<ShardedDatabase> {
         let uri = secret.data.as_ref().and_then(|data| data.get("uri")).context("the Secret has no uri")?;
         let mut config: Config = std::str::from_utf8(&uri.0)?.parse()?;
         config.hostaddr(self.stage.service_address(service).await?.parse()?).connect_timeout(CONNECT);
-        Ok(Client { config, connected: None })
+        Ok(Client { config, timeout: STATEMENT, connected: None })
     }
 
     /// The pod of a shard's primary, from the status.
@@ -47,6 +48,12 @@ impl Subject<ShardedDatabase> {
 }
 
 impl Client {
+    /// For statements that take long.
+    #[must_use]
+    pub fn waiting(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
     async fn connected(&mut self) -> Result<&tokio_postgres::Client> {
         if self.connected.as_ref().is_none_or(tokio_postgres::Client::is_closed) {
             let connecting = tokio::time::timeout(CONNECT, self.config.connect(NoTls));
@@ -59,7 +66,7 @@ impl Client {
 
     /// Returns the rows as text.
     pub async fn rows(&mut self, query: &str) -> Result<Vec<String>> {
-        let asked = tokio::time::timeout(STATEMENT, self.connected().await?.simple_query(query)).await;
+        let asked = tokio::time::timeout(self.timeout, self.connected().await?.simple_query(query)).await;
         let answer = asked.context("the statement timed out").and_then(|answer| Ok(answer?));
         if answer.is_err() {
             self.connected = None;

@@ -3,6 +3,7 @@
 //!
 //! A kind implements [`Filled`] in its own file and has an entry in [`SCENARIOS`].
 
+mod sharded_database;
 mod sync_cluster;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,8 @@ use crate::subject::{Kind, Subject};
 use crate::wait::until;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "limits-sharded" = run::<sharded_database::Rows>, on_kind, exclusive, within_mins(30):
+        "a default ShardedDatabase filled until it refuses, then killed: all rows are read, deleting makes room";
     "limits-sync" = run::<sync_cluster::Backlog>, on_kind, exclusive, within_mins(30):
         "a default SyncCluster filled until it refuses, then killed: locks work, every message is delivered";
 };
