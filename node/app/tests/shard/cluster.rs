@@ -1,195 +1,247 @@
-//! One shard, with the routers that elect its primary.
+//! A ShardedDatabase: shards, and the routers that elect their primaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
+use std::path::Path;
 use std::time::Duration;
 
 use quartet_client::admin::GroupRole;
 use quartet_client::database::{Database, Mode, Settings, User};
-use quartet_client::sharding;
+use quartet_client::sharding::Table;
 use quartet_client::status::RaftStatus;
 use quartet_topology::client::{Access, TopologyClient};
 use quartet_topology::message::{InstanceOverview, ShardOverview};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio_postgres::{Client, Config, NoTls};
 
 use super::instance::Instance;
+use super::router::Router;
 use super::writer::Writer;
-use crate::processes::{PATIENCE, Process, free_ports, pause};
+use crate::processes::{PATIENCE, pause, until};
+
+/// What a test starts. The database and its user are called `app`.
+pub(crate) struct Layout {
+    pub(crate) routers: usize,
+    /// The number of instances of each shard, with its primary.
+    pub(crate) shards: Vec<usize>,
+    pub(crate) mode: Mode,
+    pub(crate) apply_delay: Duration,
+    pub(crate) init_sql: &'static str,
+    pub(crate) tables: Vec<Table>,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self {
+            routers: 1,
+            shards: vec![2],
+            mode: Mode::Sync,
+            apply_delay: Duration::ZERO,
+            init_sql: "CREATE TABLE data (id bigint PRIMARY KEY)",
+            tables: Vec::new(),
+        }
+    }
+}
 
 pub(crate) struct Cluster {
-    pub(crate) instances: Vec<Instance>,
-    /// Routers, by HTTP address.
-    routers: BTreeMap<String, Process>,
-    /// Their addresses for PostgreSQL clients.
-    ports: Vec<u16>,
+    /// The instances of each shard.
+    pub(crate) shards: Vec<Vec<Instance>>,
+    pub(crate) routers: Vec<Router>,
     access: Access,
     client: TopologyClient,
-    _folder: TempDir,
+    pub(crate) folder: TempDir,
 }
 
 impl Cluster {
     /// Returns when all replicas are streaming.
-    pub(crate) async fn start(routers: usize, instances: usize, mode: Mode, apply_delay: Duration) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        // PostgreSQL runs as another user, which needs access.
-        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-        let path = |name: &str| folder.path().join(name);
-        let local = |port: &u16| format!("127.0.0.1:{port}");
-        let (listen, http, ports) = (free_ports(routers), free_ports(routers), free_ports(routers));
-        let topology: Vec<String> = http.iter().map(local).collect();
-        let database = Settings {
-            name: "store".into(),
-            instances: instances.try_into().unwrap(),
-            mode,
-            apply_delay_ms: apply_delay.as_millis().try_into().unwrap(),
-            topology: topology.clone(),
-            databases: vec![Database {
-                name: "app".into(),
-                init_sql: Some("CREATE TABLE data (id bigint PRIMARY KEY)".into()),
-            }],
-            users: vec![User { name: "app".into(), database: Some("app".into()), reads_only: false }],
-            parameters: BTreeMap::from([("shared_buffers".into(), "16MB".into())]),
-        };
-        let sharding = sharding::Settings {
-            shards: 1,
-            topology: topology.clone(),
-            users: vec!["app".into()],
-            tables: Vec::new(),
-            reference_tables: Vec::new(),
-            reads: sharding::Reads::default(),
-        };
-        std::fs::write(path("database.json"), serde_json::to_vec(&database).unwrap()).unwrap();
-        std::fs::write(path("sharding.json"), serde_json::to_vec(&sharding).unwrap()).unwrap();
-        std::fs::write(path("token"), "token\n").unwrap();
-        std::fs::create_dir(path("passwords")).unwrap();
-        std::fs::write(path("passwords/quartet"), "internal").unwrap();
-        std::fs::write(path("passwords/app"), "secret\n").unwrap();
-        let peers: Vec<_> =
-            listen.iter().map(local).zip(0..).map(|(peer, id)| format!("{id}={peer}")).collect();
-        let router = |id: usize| {
-            let data = path(&format!("router-{id}"));
-            std::fs::create_dir(&data).unwrap();
-            let child = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
-                .args(["router", "--id", &id.to_string(), "--peers", &peers.join(",")])
-                .args(["--http", &topology[id], "--postgres", &local(&ports[id]), "--data"])
-                .arg(data)
-                .env("QUARTET_SETTINGS", path("sharding.json"))
-                .env("QUARTET_PASSWORDS", path("passwords"))
-                .env("QUARTET_TOPOLOGY_TOKEN_FILE", path("token"))
-                .stdin(Stdio::null())
-                .spawn();
-            (topology[id].clone(), Process(child.unwrap()))
-        };
-        let routers = (0..routers).map(router).collect();
-        let mut instances: Vec<_> =
-            (0..instances).map(|ordinal| Instance::new(folder.path(), ordinal)).collect();
-        instances.iter_mut().for_each(Instance::start);
-        let access = Access { members: topology, token: "token".into() };
-        let client = TopologyClient::new().unwrap();
-        let cluster = Self { instances, routers, ports, access, client, _folder: folder };
-        cluster.streaming().await;
+    pub(crate) async fn start(layout: Layout) -> Self {
+        let mut cluster = Self::new(&layout);
+        cluster.start_all().await;
         cluster
     }
 
+    /// Starts no process yet.
+    pub(crate) fn new(layout: &Layout) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        // PostgreSQL runs as another user, which needs access.
+        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        let routers = Router::all(folder.path(), layout.routers);
+        let members: Vec<String> = routers.iter().map(|router| router.http.clone()).collect();
+        write_settings(folder.path(), layout, &members);
+        let shard = |(shard, instances): (usize, &usize)| {
+            (0..*instances).map(|ordinal| Instance::new(folder.path(), shard, ordinal)).collect()
+        };
+        let shards = layout.shards.iter().enumerate().map(shard).collect();
+        let access = Access { members, token: "token".into() };
+        Self { shards, routers, access, client: TopologyClient::new().unwrap(), folder }
+    }
+
+    pub(crate) async fn start_all(&mut self) {
+        self.routers.iter_mut().for_each(Router::start);
+        self.shards.iter_mut().flatten().for_each(Instance::start);
+        self.streaming().await;
+        for shard in 0..self.shards.len() {
+            let done = "SELECT WHERE current_setting('quartet.initialised', true) = 'true'";
+            let primary = &self.shards[shard][self.primary(shard).await];
+            until("initSql has run", async || primary.superuser().await?.query_one(done, &[]).await.ok())
+                .await;
+        }
+    }
+
+    /// The routers' ports for PostgreSQL clients.
+    pub(crate) fn ports(&self) -> Vec<u16> {
+        self.routers.iter().map(|router| router.port).collect()
+    }
+
+    /// A session through the first router that runs.
+    pub(crate) async fn session(&self) -> Client {
+        until("a router accepts a connection", async || connect(&self.ports()).await).await
+    }
+
     pub(crate) async fn writer(&self) -> Writer {
-        let writer = Writer::start(self.ports.clone());
+        let writer = Writer::start(self.ports());
         writer.goes_on().await;
         writer
     }
 
     /// Simulates the loss of a pod and its volume.
-    pub(crate) async fn wipe(&mut self, ordinal: usize) {
-        self.instances[ordinal].kill();
+    pub(crate) async fn wipe(&mut self, shard: usize, ordinal: usize) {
+        self.shards[shard][ordinal].kill();
         let gone = |shard: &ShardOverview| (!shard.instances[ordinal].streaming).then_some(());
-        self.until("a killed instance streams", gone).await;
-        std::fs::remove_dir_all(self.instances[ordinal].data()).unwrap();
+        self.until(shard, "a killed instance streams", gone).await;
+        std::fs::remove_dir_all(self.shards[shard][ordinal].data()).unwrap();
     }
 
-    async fn until<T>(&self, what: &str, seen: impl Fn(&ShardOverview) -> Option<T>) -> T {
+    /// None while the topology does not answer.
+    pub(crate) async fn overview(&self, shard: usize) -> Option<ShardOverview> {
+        self.client.overview(&self.access).await.ok()?.shards.remove(&shard.try_into().unwrap())
+    }
+
+    /// `what` describes the failure.
+    pub(crate) async fn until<T>(
+        &self,
+        shard: usize,
+        what: &str,
+        seen: impl Fn(&ShardOverview) -> Option<T>,
+    ) -> T {
         let looked = async {
             loop {
-                let overview = self.client.overview(&self.access).await.unwrap_or_default();
-                if let Some(found) = overview.shards.get(&0).and_then(&seen) {
+                if let Some(found) = self.overview(shard).await.as_ref().and_then(&seen) {
                     return found;
                 }
                 pause().await;
             }
         };
-        let Ok(found) = tokio::time::timeout(PATIENCE, looked).await else { self.give_up(what).await };
-        found
-    }
-
-    async fn give_up(&self, what: &str) -> ! {
-        for instance in &self.instances {
-            let text = std::fs::read_to_string(instance.log()).unwrap_or_default();
-            let lines: Vec<_> = text.lines().collect();
-            println!(
-                "--- {}\n{}",
-                instance.log().display(),
-                lines[lines.len().saturating_sub(50)..].join("\n")
-            );
+        match tokio::time::timeout(PATIENCE, looked).await {
+            Ok(found) => found,
+            Err(_) => panic!("shard {shard}: {what}: {:?}", self.overview(shard).await),
         }
-        panic!("{what}: {:#?}", self.client.overview(&self.access).await)
     }
 
     /// Kills the leader of the topology, without a handover.
     pub(crate) async fn lose_leader(&mut self) {
-        for member in &self.access.members {
-            let answer = reqwest::get(format!("http://{member}/raft/status")).await.unwrap();
+        for router in &mut self.routers {
+            let answer = reqwest::get(format!("http://{}/raft/status", router.http)).await.unwrap();
             if answer.json::<RaftStatus>().await.unwrap().groups[0].role == GroupRole::Leader {
-                self.routers.remove(member).unwrap();
+                router.kill();
                 return;
             }
         }
         panic!("the topology has no leader");
     }
 
-    pub(crate) async fn term(&self) -> u64 {
-        self.until("there is no shard", |shard| Some(shard.term)).await
+    pub(crate) async fn term(&self, shard: usize) -> u64 {
+        self.until(shard, "there is no shard", |shard| Some(shard.term)).await
     }
 
-    pub(crate) async fn primary(&self) -> usize {
-        self.until("there is no primary", |shard| shard.primary).await as usize
+    pub(crate) async fn primary(&self, shard: usize) -> usize {
+        self.until(shard, "there is no primary", |shard| shard.primary).await as usize
     }
 
-    /// Waits until there is a primary and all others are streaming from it.
+    /// Waits until every shard has a primary and all other instances are streaming from it.
     pub(crate) async fn streaming(&self) {
-        let count = self.instances.len();
-        let joined = |instance: &&InstanceOverview| instance.streaming && instance.report.promotable;
-        let streams = |shard: &ShardOverview| {
-            let all = shard.primary.is_some() && shard.instances.iter().filter(joined).count() + 1 == count;
-            let covered = shard.synced || !shard.instances.iter().any(|instance| instance.report.sync);
-            (all && covered).then_some(())
-        };
-        self.until("not all instances join", streams).await;
+        for (number, instances) in self.shards.iter().enumerate() {
+            let joined = |instance: &&InstanceOverview| instance.streaming && instance.report.promotable;
+            let streams = |shard: &ShardOverview| {
+                let all = shard.instances.iter().filter(joined).count() + 1 == instances.len();
+                let covered = shard.synced || !shard.instances.iter().any(|instance| instance.report.sync);
+                (shard.primary.is_some() && all && covered).then_some(())
+            };
+            self.until(number, "not all instances join", streams).await;
+        }
     }
 
-    pub(crate) async fn rows(&self, ordinal: usize) -> BTreeSet<i64> {
+    /// The keys in the table `data` of one instance.
+    pub(crate) async fn rows(&self, shard: usize, ordinal: usize) -> BTreeSet<i64> {
+        let read = async |ordinal: usize| -> Option<BTreeSet<i64>> {
+            let client = self.shards[shard][ordinal].superuser().await?;
+            Some(client.query("SELECT id FROM data", &[]).await.ok()?.iter().map(|row| row.get(0)).collect())
+        };
         // A standby applies the last write with a small delay.
-        let primary = self.primary().await;
-        let count = self.read(primary).await.len();
-        crate::processes::until("the standby shows all rows", async || {
-            Some(self.read(ordinal).await).filter(|rows| rows.len() == count)
+        until("the standby shows all rows", async || {
+            let count = read(self.primary(shard).await).await?.len();
+            read(ordinal).await.filter(|rows| rows.len() == count)
         })
         .await
     }
+}
 
-    async fn read(&self, ordinal: usize) -> BTreeSet<i64> {
-        let client = connect(&[self.instances[ordinal].port]).await.unwrap();
-        client.query("SELECT id FROM data", &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
+/// Keeps the logs of a failed test.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(self.folder.path().file_name().unwrap());
+        let _ = std::fs::create_dir_all(&kept);
+        let logs =
+            self.shards.iter().flatten().map(Instance::log).chain(self.routers.iter().map(Router::log));
+        for log in logs {
+            let _ = std::fs::copy(&log, kept.join(log.file_name().unwrap()));
+        }
+        println!("the logs are in {}", kept.display());
     }
 }
 
-/// Connects to the first router that accepts connections.
-pub(crate) async fn connect(ports: &[u16]) -> Option<Client> {
-    let mut config = Config::new();
-    config.user("app").password("secret").dbname("app").connect_timeout(Duration::from_secs(2));
-    for port in ports {
-        config.host("127.0.0.1").port(*port);
+fn write_settings(folder: &Path, layout: &Layout, topology: &[String]) {
+    let database = |instances: usize| Settings {
+        name: "store".into(),
+        instances: instances.try_into().unwrap(),
+        mode: layout.mode,
+        apply_delay_ms: layout.apply_delay.as_millis().try_into().unwrap(),
+        topology: topology.to_vec(),
+        databases: vec![Database { name: "app".into(), init_sql: Some(layout.init_sql.into()) }],
+        users: vec![User { name: "app".into(), database: Some("app".into()), reads_only: false }],
+        parameters: BTreeMap::from([("shared_buffers".into(), "16MB".into())]),
+    };
+    let sharding = json!({"shards": layout.shards.len(), "topology": topology, "users": ["app"], "tables": layout.tables});
+    for (shard, instances) in layout.shards.iter().enumerate() {
+        let settings = serde_json::to_vec(&database(*instances)).unwrap();
+        std::fs::write(folder.join(format!("database-{shard}.json")), settings).unwrap();
     }
-    let (client, connection) = config.connect(NoTls).await.ok()?;
-    tokio::spawn(connection);
-    Some(client)
+    std::fs::write(folder.join("sharding.json"), sharding.to_string()).unwrap();
+    std::fs::write(folder.join("token"), "token\n").unwrap();
+    std::fs::create_dir(folder.join("passwords")).unwrap();
+    std::fs::write(folder.join("passwords/quartet"), "internal").unwrap();
+    std::fs::write(folder.join("passwords/app"), "secret\n").unwrap();
+}
+
+/// Connects as `app` to the first port that accepts connections.
+pub(crate) async fn connect(ports: &[u16]) -> Option<Client> {
+    connect_as("app", "secret", ports).await
+}
+
+pub(crate) async fn connect_as(user: &str, password: &str, ports: &[u16]) -> Option<Client> {
+    for port in ports {
+        let mut config = Config::new();
+        config.user(user).password(password).dbname("app").host("127.0.0.1").port(*port);
+        // A paused process accepts the connection, but does not answer.
+        let connected = tokio::time::timeout(Duration::from_secs(5), config.connect(NoTls)).await;
+        if let Ok(Ok((client, connection))) = connected {
+            tokio::spawn(connection);
+            return Some(client);
+        }
+    }
+    None
 }

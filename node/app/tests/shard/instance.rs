@@ -6,13 +6,15 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quartet_client::admin::AdminClient;
-use quartet_client::database::{Drain, InstanceClient, InstanceState};
+use quartet_client::database::{Drain, InstanceClient};
+use tokio_postgres::Client;
 
-use super::cluster::connect;
+use super::cluster::{connect, connect_as};
 use crate::processes::{Process, free_ports, signal, until};
 
 pub(crate) struct Instance {
     folder: PathBuf,
+    shard: usize,
     ordinal: usize,
     pub(crate) port: u16,
     http: u16,
@@ -21,31 +23,32 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    pub(crate) fn new(folder: &Path, ordinal: usize) -> Self {
+    pub(crate) fn new(folder: &Path, shard: usize, ordinal: usize) -> Self {
         let [port, http, admin] = free_ports(3)[..] else { panic!("no free ports") };
-        Self { folder: folder.to_owned(), ordinal, port, http, admin, process: None }
+        Self { folder: folder.to_owned(), shard, ordinal, port, http, admin, process: None }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.join(format!("data-{}", self.ordinal))
+        self.folder.join(format!("data-{}-{}", self.shard, self.ordinal))
     }
 
     pub(crate) fn log(&self) -> PathBuf {
-        self.folder.join(format!("log-{}", self.ordinal))
+        self.folder.join(format!("log-{}-{}", self.shard, self.ordinal))
     }
 
     pub(crate) fn start(&mut self) {
+        self.kill();
         let log = std::fs::File::options().create(true).append(true).open(self.log()).unwrap();
         let local = |port: u16| format!("127.0.0.1:{port}");
         let child = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
-            .args(["postgres", "--shard", "0", "--id", &self.ordinal.to_string()])
+            .args(["postgres", "--shard", &self.shard.to_string(), "--id", &self.ordinal.to_string()])
             .args(["--address", &local(self.port), "--listen", &local(self.port)])
             .args(["--http", &local(self.http), "--admin", &local(self.admin), "--drain-timeout", "10s"])
             .arg("--data")
             .arg(self.data())
             .arg("--run-dir")
-            .arg(self.folder.join(format!("run-{}", self.ordinal)))
-            .env("QUARTET_SETTINGS", self.folder.join("database.json"))
+            .arg(self.folder.join(format!("run-{}-{}", self.shard, self.ordinal)))
+            .env("QUARTET_SETTINGS", self.folder.join(format!("database-{}.json", self.shard)))
             .env("QUARTET_PASSWORDS", self.folder.join("passwords"))
             .env("QUARTET_ADMIN_TOKEN_FILE", self.folder.join("token"))
             .stdin(Stdio::null())
@@ -55,8 +58,11 @@ impl Instance {
         self.process = Some(Process(child.unwrap()));
     }
 
+    /// Signals the manager.
     pub(crate) fn signal(&self, name: &str) {
-        signal(self.process.as_ref().unwrap().0.id(), name);
+        if let Some(process) = &self.process {
+            signal(process.0.id(), name);
+        }
     }
 
     /// Kills the manager and its PostgreSQL, as when a pod is killed.
@@ -65,25 +71,39 @@ impl Instance {
         self.kill_server();
     }
 
-    /// All processes of PostgreSQL, found by their working directory.
     pub(crate) fn kill_server(&self) {
-        let data = self.data().join("pgdata");
-        let works_there =
-            |process: &PathBuf| std::fs::read_link(process.join("cwd")).is_ok_and(|folder| folder == data);
-        loop {
-            let mut processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
-            let Some(process) = processes.find(works_there) else { return };
-            signal(process.file_name().unwrap().to_str().unwrap().parse().unwrap(), "KILL");
-        }
+        while self.signal_server("KILL", "") {}
     }
 
-    /// Requests a switchover, as the operator does.
-    pub(crate) async fn drain(&self) {
+    /// Signals the processes of PostgreSQL that have `title` in their command line. False if there is none.
+    pub(crate) fn signal_server(&self, name: &str, title: &str) -> bool {
+        let data = self.data().join("pgdata");
+        let is_meant = |process: &PathBuf| {
+            std::fs::read_link(process.join("cwd")).is_ok_and(|folder| folder == data)
+                && std::fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains(title))
+        };
+        let processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
+        let ids: Vec<_> =
+            processes.filter(is_meant).map(|path| path.file_name().unwrap().to_owned()).collect();
+        if !ids.is_empty() {
+            Command::new("kill").arg(format!("-{name}")).args(&ids).stderr(Stdio::null()).status().unwrap();
+        }
+        !ids.is_empty()
+    }
+
+    fn admin(&self) -> InstanceClient {
         let client = AdminClient::new(Duration::from_secs(5)).unwrap();
-        let address = SocketAddr::from(([127, 0, 0, 1], self.admin));
-        let client = InstanceClient::new(client.member(address, "token"));
-        assert_eq!(client.report().await.unwrap().state, InstanceState::Primary);
-        client.drain(&Drain { operation: uuid::Uuid::new_v4() }).await.unwrap();
+        InstanceClient::new(client.member(SocketAddr::from(([127, 0, 0, 1], self.admin)), "token"))
+    }
+
+    /// Requests a switchover, as the operator does. False if the manager does not answer.
+    pub(crate) async fn drain(&self) -> bool {
+        self.admin().drain(&Drain { operation: uuid::Uuid::new_v4() }).await.is_ok()
+    }
+
+    /// A session in the database `app` that bypasses the routers.
+    pub(crate) async fn superuser(&self) -> Option<Client> {
+        connect_as("quartet", "internal", &[self.port]).await
     }
 
     pub(crate) async fn has_ended(&mut self) {

@@ -1,0 +1,98 @@
+//! Sequences of faults in which the wrong choice of a primary loses confirmed writes.
+
+use std::ops::Range;
+
+use quartet_client::database::Mode;
+use quartet_topology::message::ShardOverview;
+use tokio_postgres::Client;
+
+use super::cluster::{Cluster, Layout};
+use super::nothing_is_lost;
+use crate::processes::until;
+
+async fn insert(session: &Client, ids: Range<i64>) -> Vec<i64> {
+    for id in ids.clone() {
+        session.batch_execute(&format!("INSERT INTO data VALUES ({id})")).await.unwrap();
+    }
+    ids.collect()
+}
+
+/// Returns the new primary.
+pub(super) async fn switch_over(cluster: &Cluster) -> usize {
+    let old = cluster.primary(0).await;
+    assert!(cluster.shards[0][old].drain().await);
+    let new =
+        cluster.until(0, "no switchover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    new as usize
+}
+
+/// The instance that is chosen in a term after `term`, even if it cannot be promoted.
+async fn chosen_after(cluster: &Cluster, term: u64) -> usize {
+    let chosen = |shard: &ShardOverview| {
+        let becoming = || shard.reason.strip_prefix("Instance ")?.split(' ').next()?.parse().ok();
+        shard.primary.or_else(becoming).filter(|_| shard.term > term)
+    };
+    cluster.until(0, "no failover", chosen).await as usize
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_replica_with_the_newest_writes_takes_over() {
+    let mut cluster = Cluster::start(Layout { shards: vec![3], ..Layout::default() }).await;
+    let behind = cluster.primary(0).await;
+    let primary = switch_over(&cluster).await;
+    cluster.streaming().await;
+    let (ahead, term) = (3 - primary - behind, cluster.term(0).await);
+    let session = cluster.session().await;
+    assert!(cluster.shards[0][behind].signal_server("STOP", "walreceiver"));
+    let confirmed = insert(&session, 0..20).await;
+    cluster.shards[0][primary].kill();
+    cluster.shards[0][ahead].start();
+    assert_eq!(chosen_after(&cluster, term).await, ahead);
+    nothing_is_lost(&confirmed, &cluster.rows(0, ahead).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_that_hands_over_still_waits_for_its_replica() {
+    let mut cluster = Cluster::start(Layout::default()).await;
+    let (old, term, session) = (cluster.primary(0).await, cluster.term(0).await, cluster.session().await);
+    insert(&session, 0..1).await;
+    assert!(cluster.shards[0][old].signal_server("STOP", "walsender"));
+    let (answer, _) =
+        tokio::join!(session.batch_execute("INSERT INTO data VALUES (1)"), cluster.shards[0][old].drain());
+    cluster.shards[0][old].kill();
+    // If the replica has left the standby set in the meantime, only the old primary can continue.
+    let is_decided = |shard: &ShardOverview| shard.primary.is_some() || !shard.synced;
+    cluster.until(0, "no election", |shard| (shard.term > term && is_decided(shard)).then_some(())).await;
+    cluster.shards[0][old].start();
+    let confirmed: &[i64] = if answer.is_ok() { &[0, 1] } else { &[0] };
+    nothing_is_lost(confirmed, &cluster.rows(0, cluster.primary(0).await).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_received_more_than_the_new_primary_rejoins_after_a_restart() {
+    let mut cluster =
+        Cluster::start(Layout { shards: vec![3], mode: Mode::Async, ..Layout::default() }).await;
+    let (old, term, session) = (cluster.primary(0).await, cluster.term(0).await, cluster.session().await);
+    let (ahead, behind) = ((old + 1) % 3, (old + 2) % 3);
+    cluster.rows(0, behind).await;
+    cluster.shards[0][behind].kill();
+    insert(&session, 0..20).await;
+    cluster.rows(0, ahead).await;
+    // A clean shutdown records its position, after which it cannot start on a timeline that lacks it.
+    cluster.shards[0][ahead].signal("TERM");
+    cluster.shards[0][ahead].has_ended().await;
+    cluster.shards[0][old].kill();
+    cluster.shards[0][behind].start();
+    assert_eq!(chosen_after(&cluster, term).await, behind);
+    cluster.primary(0).await;
+    cluster.shards[0][ahead].start();
+    let history = cluster.shards[0][ahead].data().join("pgdata/pg_wal/00000002.history");
+    until("it learns of the new timeline", async || history.exists().then_some(())).await;
+    cluster.shards[0][ahead].start();
+    cluster.shards[0][old].start();
+    cluster.streaming().await;
+    insert(&cluster.session().await, 20..21).await;
+    for instance in [old, ahead] {
+        assert_eq!(cluster.rows(0, instance).await, [20].into());
+    }
+}

@@ -1,0 +1,173 @@
+//! Volumes that fill up with rows or with WAL. Mounting them needs root, as `cargo e2e test` does.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use tokio_postgres::Client;
+
+use super::cluster::{Cluster, Layout};
+use super::elections::switch_over;
+use super::instance::Instance;
+use crate::processes::until;
+
+/// A cluster of one shard on the smallest volumes that the operator allows.
+struct Small {
+    cluster: Cluster,
+    mounts: Vec<PathBuf>,
+}
+
+impl Small {
+    async fn start(instances: usize) -> Option<Self> {
+        if Command::new("id").arg("-u").output().unwrap().stdout != b"0\n" {
+            println!("not run: mounting a small volume needs root");
+            return None;
+        }
+        let init_sql = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
+        let cluster = Cluster::new(&Layout { shards: vec![instances], init_sql, ..Layout::default() });
+        let mounts = cluster.shards[0].iter().map(Instance::data).collect();
+        let mut small = Self { cluster, mounts };
+        for mount in &small.mounts {
+            std::fs::create_dir(mount).unwrap();
+            let status =
+                Command::new("mount").args(["-t", "tmpfs", "-o", "size=512m", "tmpfs"]).arg(mount).status();
+            assert!(status.unwrap().success());
+        }
+        small.cluster.start_all().await;
+        Some(small)
+    }
+
+    async fn primary(&self) -> Client {
+        let cluster = &self.cluster;
+        until("the primary answers", async || cluster.shards[0][cluster.primary(0).await].superuser().await)
+            .await
+    }
+
+    async fn restart(&mut self) {
+        let instances = &mut self.cluster.shards[0];
+        instances.iter_mut().for_each(Instance::kill);
+        instances.iter_mut().for_each(Instance::start);
+        self.primary().await;
+        self.cluster.streaming().await;
+    }
+
+    async fn is(&self, full: bool) {
+        self.cluster
+            .until(0, "the wrong answer to whether it is full", |shard| {
+                (shard.primary.is_some() && shard.full == full).then_some(())
+            })
+            .await;
+    }
+
+    async fn run(&self, statement: &str) {
+        until(statement, async || self.cluster.session().await.batch_execute(statement).await.ok()).await;
+    }
+
+    async fn count(&self) -> i64 {
+        self.primary().await.query_one("SELECT count(*) FROM data", &[]).await.unwrap().get(0)
+    }
+}
+
+impl Drop for Small {
+    fn drop(&mut self) {
+        self.cluster.shards[0].iter_mut().for_each(Instance::kill);
+        for mount in &self.mounts {
+            let _ = Command::new("umount").arg("-l").arg(mount).status();
+        }
+    }
+}
+
+/// Rows of 1 kB.
+fn insert(first: i64, count: i64) -> String {
+    format!(
+        "INSERT INTO data SELECT {first} + n, repeat('x', 1000) FROM generate_series(0, {count} - 1) AS n"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_survives_a_statement_larger_than_its_volume_and_a_volume_without_a_free_byte() {
+    let Some(mut small) = Small::start(2).await else { return };
+    small.run(&insert(0, 1000)).await;
+    // The manager is too late to cancel it.
+    let (primary, session) = (small.cluster.primary(0).await, small.primary().await);
+    small.cluster.shards[0][primary].signal("STOP");
+    small.cluster.routers[0].signal("STOP");
+    let error = session.batch_execute(&insert(1000, 1_000_000)).await.unwrap_err();
+    println!("the statement ended with {error:?}");
+    small.cluster.routers[0].signal("CONT");
+    small.cluster.shards[0][primary].signal("CONT");
+    small.run("VACUUM data").await;
+    small.is(false).await;
+    small.run(&insert(1000, 1000)).await;
+    small.cluster.streaming().await;
+    assert_eq!(small.count().await, 2000);
+
+    // As a version without the reserve leaves it.
+    small.run(&insert(2000, 100_000)).await;
+    small.cluster.shards[0].iter_mut().for_each(Instance::kill);
+    for mount in &small.mounts {
+        let _ = std::fs::remove_file(mount.join("manager/reserve"));
+        let mut file = std::fs::File::create(mount.join("other")).unwrap();
+        std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
+    }
+    small.restart().await;
+    assert_eq!(small.count().await, 102_000);
+    small.is(true).await;
+    small.run("TRUNCATE data").await;
+    small.is(false).await;
+    small.run(&insert(0, 1000)).await;
+}
+
+/// Writes this many segments of 16 MiB, with checkpoints that delete all WAL that nothing keeps.
+async fn write_wal(small: &Small, segments: usize) {
+    let primary = small.primary().await;
+    for _ in 0..segments {
+        for statement in
+            ["SELECT pg_logical_emit_message(true, '', '')", "SELECT pg_switch_wal()", "CHECKPOINT"]
+        {
+            primary.batch_execute(statement).await.unwrap();
+        }
+    }
+}
+
+async fn slots(session: &Client) -> Vec<String> {
+    let held = "SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL ORDER BY 1";
+    session.query(held, &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
+    let Some(mut small) = Small::start(3).await else { return };
+    let copies = |small: &Small| {
+        std::fs::read_to_string(small.cluster.shards[0][2].log())
+            .unwrap()
+            .matches("copied the primary")
+            .count()
+    };
+    for instance in &small.cluster.shards[0] {
+        until("all slots exist", async || {
+            (slots(&instance.superuser().await?).await.len() == 2).then_some(())
+        })
+        .await;
+    }
+    small.cluster.shards[0][2].kill();
+    write_wal(&small, 6).await;
+    assert_eq!(switch_over(&small.cluster).await, 1);
+    write_wal(&small, 1).await;
+    small.cluster.shards[0][2].start();
+    small.cluster.streaming().await;
+    assert_eq!(copies(&small), 1, "only when it was new");
+
+    small.cluster.shards[0][2].kill();
+    write_wal(&small, 16).await;
+    let primary = small.primary().await;
+    let size: i64 =
+        primary.query_one("SELECT sum(size)::int8 FROM pg_ls_waldir()", &[]).await.unwrap().get(0);
+    assert!(size < 224 << 20, "{size}");
+    let file = small.cluster.folder.path().join("database-0.json");
+    let settings = std::fs::read_to_string(&file).unwrap().replace(r#""instances":3"#, r#""instances":2"#);
+    std::fs::write(file, settings).unwrap();
+    until("the slot of a removed replica is dropped", async || {
+        (slots(&primary).await == ["quartet_0"]).then_some(())
+    })
+    .await;
+}
