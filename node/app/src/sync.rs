@@ -31,6 +31,9 @@ pub(crate) struct Cluster {
     /// Default TTL of locks
     #[arg(long, env = "QUARTET_LOCK_DEFAULT_TTL", value_parser = between("1ms", "24h"), default_value = "30s")]
     pub(crate) lock_default_ttl: Duration,
+    /// Memory that a member may use; it refuses data beyond that [default: the limit of its container]
+    #[arg(long, env = "QUARTET_MEMORY_LIMIT", value_parser = large)]
+    pub(crate) memory_limit: Option<u64>,
     #[command(flatten)]
     pub(crate) queue: Queue,
     #[command(flatten)]
@@ -98,6 +101,7 @@ impl Cluster {
             lock_default_ttl: self.lock_default_ttl,
             queue: self.queue.settings(),
             cache: self.cache.limits(),
+            memory_limit_bytes: self.memory_limit,
         })
     }
 }

@@ -4,5 +4,6 @@
 mod cluster;
 mod managed;
 mod processes;
+mod queues;
 mod shard;
 mod storage;

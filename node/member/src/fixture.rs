@@ -220,6 +220,8 @@ impl<S: StateMachine> Member for Single<S> {
             damage: None,
             trouble: None,
             short_of_space: false,
+            size: quartet_replica::Size::default(),
+            capacity_bytes: 0,
             groups: (0..state.machines.len())
                 .map(|group| GroupReport {
                     role: if state.learns && group == 0 { Role::Learner } else { Role::Leader },

@@ -57,6 +57,7 @@ impl Metrics {
             self.request_seconds.clone(),
         );
         register_groups(&mut now, role.group_word(), report);
+        register_size(&mut now, report);
         register_counters(&mut now, counted);
         register_process(&mut now);
         metrics::answer(&[&now])
@@ -79,6 +80,13 @@ fn register_groups(now: &mut Registry, word: &'static str, report: &Report) {
     let help = format!("Role of this member in each {word}: 0 follower, 1 candidate, 2 leader, 3 learner");
     now.register("raft_role", help, role);
     now.register("raft_term", format!("Term of each {word}"), term);
+}
+
+fn register_size(now: &mut Registry, report: &Report) {
+    let gauge = |bytes: u64| ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+    now.register("state_bytes", "Estimated size of the replicated state", gauge(report.size.bytes()));
+    let help = "Size of the replicated state that the volume and the memory of this member allow";
+    now.register("state_capacity_bytes", help, gauge(report.capacity_bytes));
 }
 
 fn register_counters(now: &mut Registry, counted: &Counted) {

@@ -25,6 +25,10 @@ pub(crate) struct Ledger {
     /// Size of all queues, including deduplication IDs.
     pub(crate) bytes: u64,
     pub(crate) in_flight: u64,
+    /// Number of messages.
+    pub(crate) messages: u64,
+    /// Number of groups with messages.
+    pub(crate) groups: u64,
     /// Deadlines with their queue.
     due: BTreeMap<(LogTime, Due), Name>,
     waits: BTreeMap<Index, Name>,

@@ -17,6 +17,7 @@ mod message;
 mod model;
 mod queries;
 mod queue;
+mod size;
 mod snapshot;
 mod table;
 #[cfg(test)]
@@ -32,7 +33,7 @@ pub use table::{Answers, Table};
 
 /// How long a deduplication ID is stored.
 pub const DEDUPLICATION_MS: u64 = 5 * 60 * 1000;
-/// Size of a message in addition to its body, group and deduplication ID: roughly its memory overhead.
+/// Size of a message in addition to its body, group and deduplication ID: counted towards the limit of its partition.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 /// Limit for all bodies of one delivery, unless the first one alone is larger.
 pub const DELIVERY_BYTES_MAX: usize = 4 << 20;

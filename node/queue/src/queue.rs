@@ -101,8 +101,10 @@ impl Queue {
     pub(crate) fn insert(&mut self, id: u64, message: Stored, ledger: &mut Ledger) {
         self.bytes += message.cost();
         ledger.bytes += message.cost();
+        ledger.messages += 1;
         let (group, state) = (message.group.clone(), message.state);
         if let Some(group) = &group {
+            ledger.groups += u64::from(!self.groups.contains_key(group));
             self.groups.entry(group.clone()).or_default().ids.insert(id);
         }
         self.messages.insert(id, message);
@@ -113,8 +115,10 @@ impl Queue {
         let message = self.messages.remove(&id)?;
         self.bytes -= message.cost();
         ledger.bytes -= message.cost();
+        ledger.messages -= 1;
         if let Some(group) = message.group.as_ref().and_then(|group| self.groups.get_mut(group)) {
             group.ids.remove(&id);
+            ledger.groups -= u64::from(group.ids.is_empty());
         }
         self.unindex(id, message.group.as_ref(), message.state, ledger);
         Some(message)

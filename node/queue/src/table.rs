@@ -85,6 +85,15 @@ impl Table {
         }
     }
 
+    /// The command that ends the wait with this ticket, if it is a consumer's.
+    pub fn cancellation(&self, ticket: Index) -> Option<Command> {
+        let name = self.ledger.queue_of_wait(ticket)?;
+        let waits = &self.queues.get(&name)?.waits;
+        let wait = waits.get(waits.binary_search_by_key(&ticket, |wait| wait.ticket).ok()?)?;
+        let cancel = CancelWait { queue: name.to_string(), request: wait.consume.request.clone() };
+        Some(command::Kind::CancelWait(cancel).into())
+    }
+
     /// Whether the command may add state. A consumer must get its messages even if the disk is full, but must not wait
     /// then.
     pub fn may_grow(&self, command: &Command) -> bool {

@@ -10,6 +10,8 @@ pub mod disk;
 mod early_ends;
 pub mod engine;
 #[cfg(test)]
+mod generated;
+#[cfg(test)]
 mod journal;
 mod pieces;
 pub mod runtime;
@@ -19,7 +21,7 @@ pub mod wire;
 
 pub use early_ends::EarlyEnds;
 pub use pieces::Pieces;
-pub use state_machine::{Answer, At, CorruptSnapshot, Settled, StateMachine};
+pub use state_machine::{Absence, Answer, At, CorruptSnapshot, Settled, Size, StateMachine};
 
 /// A Raft group: a partition of a SyncCluster. Numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -19,10 +19,26 @@ pub trait StateMachine: Send + 'static {
     /// No client waits for these tickets any more. Those that are still waiting must be ended.
     fn abandon(&mut self, _at: At, _tickets: &[Index], _settled: &mut Settled) {}
 
-    /// Whether the command can make the state larger. Such commands are refused while the disk is almost full, or while
-    /// the table of idempotency keys is full. The result must be the same on all members.
+    /// The command that ends the wait of this ticket, whose client's member is absent. None: it goes on waiting until
+    /// it is abandoned.
+    fn cancellation(&self, _ticket: Index, _absence: Absence) -> Option<Bytes> {
+        None
+    }
+
+    /// Whether the command can make the state larger. Such commands are refused while the member has no room, or while
+    /// the table of idempotency keys is full. The result must be the same on all members, whatever their versions.
     fn may_grow(&self, _command: &[u8]) -> bool {
         true
+    }
+
+    /// Whether a command that may grow the state adds to [`Size::backlog_bytes`]. Such commands are refused first.
+    fn adds_backlog(&self, _command: &[u8]) -> bool {
+        false
+    }
+
+    /// Called often. A state that reports no size is limited only by the free space of the volume.
+    fn size(&self) -> Size {
+        Size::default()
     }
 
     /// Completes a settled answer before it is sent to the client. Settled answers are stored for retries and in every
@@ -41,6 +57,29 @@ pub trait StateMachine: Send + 'static {
 
     /// Replaces the state with that of a snapshot.
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot>;
+}
+
+/// An estimate of the memory that a state uses. At least the size of its snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    /// Data that clients can pile up, such as messages.
+    pub backlog_bytes: u64,
+    pub other_bytes: u64,
+}
+
+impl Size {
+    pub fn bytes(self) -> u64 {
+        self.backlog_bytes + self.other_bytes
+    }
+}
+
+/// Whether the client of a wait is gone with its member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Absence {
+    /// The member may still be running, or the client may retry through another member.
+    Possible,
+    /// The member's process has ended.
+    Certain,
 }
 
 /// A log index and its replicated time.

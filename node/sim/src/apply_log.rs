@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
-use quartet_replica::{At, CorruptSnapshot, GroupId, Pieces, Settled, StateMachine};
+use quartet_replica::{Absence, At, CorruptSnapshot, GroupId, Pieces, Settled, Size, StateMachine};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One applied command.
@@ -45,6 +45,18 @@ const DIGEST_EVERY: u64 = 16;
 impl StateMachine for RecordedMachine {
     fn may_grow(&self, command: &[u8]) -> bool {
         self.inner.may_grow(command)
+    }
+
+    fn adds_backlog(&self, command: &[u8]) -> bool {
+        self.inner.adds_backlog(command)
+    }
+
+    fn size(&self) -> Size {
+        self.inner.size()
+    }
+
+    fn cancellation(&self, ticket: Index, absence: Absence) -> Option<Bytes> {
+        self.inner.cancellation(ticket, absence)
     }
 
     fn advance(&mut self, at: At, settled: &mut Settled) {

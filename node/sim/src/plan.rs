@@ -58,6 +58,7 @@ impl Plan {
             requests_max: 256,
             keys_max: 4096,
             key_lifetime: Duration::from_mins(10),
+            state_bytes_max: u64::MAX,
             // Shorter than many network partitions and waits, so that sessions expire.
             session_timeout: Duration::from_secs(2),
             time_step_max: Duration::from_millis(rng.between(200, 1500)),

@@ -5,6 +5,7 @@
 //! with replicated state share. Not here: consensus, disks, the operator's port, Kubernetes, arguments and signals.
 
 pub mod lock;
+mod memory;
 pub mod partition;
 mod run;
 pub mod service;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use quartet_queue as queue;
 use quartet_raft::{Index, LogTime};
-use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
+use quartet_replica::{Absence, At, CorruptSnapshot, Pieces, Settled, Size, StateMachine};
 
 use crate::lock;
 
@@ -211,6 +211,26 @@ impl StateMachine for Partition {
         self.lock(settled, |locks, answers| locks.abandon(tickets, answers));
         self.queue(settled, |queues, answers| queues.abandon(tickets, answers));
         self.observe();
+    }
+
+    /// The member of a consumer waits again if it is still running. A request for a lock would lose its place.
+    fn cancellation(&self, ticket: Index, absence: Absence) -> Option<Bytes> {
+        let kind = match self.queues.cancellation(ticket) {
+            Some(cancel) => command::Kind::Queue(cancel),
+            None if absence == Absence::Certain => command::Kind::Lock(self.locks.cancellation(ticket)?),
+            None => return None,
+        };
+        Some(Command { kind: Some(kind) }.encode_to_vec().into())
+    }
+
+    fn size(&self) -> Size {
+        let queues = self.queues.size();
+        Size { other_bytes: queues.other_bytes + self.locks.size_bytes(), ..queues }
+    }
+
+    fn adds_backlog(&self, command: &[u8]) -> bool {
+        let kind = Command::decode(command).map(|command| command.kind);
+        matches!(kind, Ok(Some(command::Kind::Queue(command))) if self.queues.adds_backlog(&command))
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
+use quartet_replica::engine::EngineSettings;
 
+use crate::memory::{Budget, avoid_huge_pages, container_limit};
 use crate::service::{self, Service};
 use crate::{Gauges, Partition};
 
@@ -19,6 +21,8 @@ pub struct Settings {
     pub lock_default_ttl: Duration,
     pub queue: service::QueueSettings,
     pub cache: quartet_cache::Limits,
+    /// The memory that the member may use. None: the limit of its container, if there is one.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// Starts a member. It serves requests when this returns, as soon as its partitions have a leader.
@@ -29,6 +33,22 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
         Partition::with_gauges(partition_gauges.get(usize::from(group.0)).cloned().unwrap_or_default())
     };
     let lock_default_ttl_ms = u64::try_from(settings.lock_default_ttl.as_millis()).unwrap_or(u64::MAX);
-    let service = service::Settings { lock_default_ttl_ms, queue: settings.queue, cache: settings.cache };
-    quartet_member::start(settings.member, partition, |shell| Service::new(service, shell, gauges)).await
+    let limit = settings.memory_limit_bytes.or_else(container_limit);
+    let budget = Budget::new(limit, settings.cache.bytes_max as u64);
+    if let Some(limit) = limit {
+        avoid_huge_pages();
+        tracing::info!(limit, state = budget.state, cache = budget.cache, "bytes of memory");
+    }
+    let bytes_max = usize::try_from(budget.cache).unwrap_or(usize::MAX);
+    let service = service::Settings {
+        lock_default_ttl_ms,
+        queue: settings.queue,
+        cache: quartet_cache::Limits { bytes_max, ..settings.cache },
+        upload_bytes_max: budget.requests,
+    };
+    let tune = |engine: &mut EngineSettings| engine.state_bytes_max = budget.state;
+    quartet_member::start_tuned(settings.member, tune, partition, |shell| {
+        Service::new(service, shell, gauges)
+    })
+    .await
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::{Configuration, Index, LogTime, MemberId, Position, Progress, Role, Standing, Term};
 
-use crate::GroupId;
 use crate::store::{Batch, Identity, Written};
 use crate::wire::{Failure, Key, PeerMessage};
+use crate::{GroupId, Size};
 
 #[derive(Clone, Debug)]
 pub struct EngineSettings {
@@ -27,6 +27,9 @@ pub struct EngineSettings {
     /// Maximum number of idempotency keys per group.
     pub keys_max: usize,
     pub key_lifetime: Duration,
+    /// Limit for the [`crate::Size`] of all groups together, by the memory of the process. The volume may limit it
+    /// further.
+    pub state_bytes_max: u64,
     /// Waiting requests of a member are abandoned when no command of that member was committed for this long, in
     /// replicated time.
     pub session_timeout: Duration,
@@ -52,6 +55,7 @@ impl Default for EngineSettings {
             requests_max: 16_384,
             keys_max: 65_536,
             key_lifetime: Duration::from_mins(10),
+            state_bytes_max: u64::MAX,
             // Enough for three lost retries in a row.
             session_timeout: Duration::from_secs(10),
             time_step_max: Duration::from_secs(1),
@@ -174,6 +178,10 @@ pub struct Report {
     /// A temporary problem that prevents the member from working.
     pub trouble: Option<String>,
     pub short_of_space: bool,
+    /// The state of all groups.
+    pub size: Size,
+    /// Limit for `size`.
+    pub capacity_bytes: u64,
     pub groups: Vec<GroupReport>,
 }
 
@@ -186,6 +194,8 @@ impl Report {
             damage,
             trouble: None,
             short_of_space: false,
+            size: Size::default(),
+            capacity_bytes: 0,
             groups: Vec::new(),
         }
     }

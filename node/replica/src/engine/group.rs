@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::{
     Effects, Entry, Index, Input, LogTime, MemberId, Payload, Proposal, Raft, ReadId, Refusal, Role,
-    SnapshotMeta,
 };
 
 use super::EngineSettings;
@@ -15,8 +14,9 @@ use super::broken::BrokenRule;
 use super::clock::LogClock;
 use super::envelope::{Envelope, Session};
 use super::once::{Begin, Once};
+use super::orphans::Orphans;
 use super::outbox::Outbox;
-use super::state::State;
+use super::state::{OwnSnapshot, Saved, Skipped, State};
 use super::transfer::{Incoming, Outgoing, RefusedSnapshot};
 use crate::GroupId;
 use crate::state_machine::{At, CorruptSnapshot, Settled, StateMachine};
@@ -51,14 +51,21 @@ pub(super) struct Group<S> {
     pub(super) applied_time: LogTime,
     /// Size of the entries applied since the last snapshot was started.
     pub(super) log_bytes: u64,
-    /// Size of the last snapshot.
-    pub(super) snapshot_bytes: u64,
+    /// Size of the entries that are not applied yet. Includes replaced ones until the whole log is applied.
+    pub(super) unapplied_bytes: u64,
+    /// The snapshot on disk.
+    pub(super) saved: Saved,
     /// This member's own snapshot that is being written.
-    pub(super) snapshot_pending: Option<SnapshotMeta>,
+    pub(super) snapshot_pending: Option<OwnSnapshot>,
+    /// Set if the volume had no room for the last snapshot.
+    pub(super) skipped: Option<Skipped>,
     /// The last index of the newest snapshot that was sent to the disk, whether taken here or received. An older one
     /// must not follow: it would replace the newer one without the log that belongs to it.
     pub(super) snapshot_submitted: Index,
     pub(super) commands: Vec<PendingCommand>,
+    /// Size of `commands`.
+    pub(super) admitted_bytes: u64,
+    pub(super) orphans: Orphans,
     pub(super) queries: Vec<(Requester, Bytes)>,
     next_read: u64,
     /// Queries that wait for a read confirmation.
@@ -90,6 +97,8 @@ impl<S: StateMachine> Group<S> {
         };
         let mut raft_settings = settings.raft.clone();
         raft_settings.seed ^= u64::from(id.0) << 32;
+        let unapplied_bytes = entry_bytes(&opened.recovered.entries);
+        let saved = Saved { snapshot_bytes, state_bytes: state.bytes() };
         Ok(Self {
             id,
             settings,
@@ -101,10 +110,14 @@ impl<S: StateMachine> Group<S> {
             applied: meta.last.index,
             applied_time: meta.time,
             log_bytes: 0,
-            snapshot_bytes,
+            unapplied_bytes,
+            saved,
             snapshot_pending: None,
+            skipped: None,
             snapshot_submitted: meta.last.index,
             commands: Vec::new(),
+            admitted_bytes: 0,
+            orphans: Orphans::default(),
             queries: Vec::new(),
             next_read: 0,
             reads: BTreeMap::new(),
@@ -136,6 +149,7 @@ impl<S: StateMachine> Group<S> {
             out.records.push(Record::HardState { group: self.id, state });
         }
         if let Some(last) = effects.append.last() {
+            self.unapplied_bytes += entry_bytes(&effects.append);
             out.positions.push((self.id, last.position()));
             out.records.push(Record::Entries { group: self.id, entries: effects.append });
         }
@@ -148,6 +162,9 @@ impl<S: StateMachine> Group<S> {
         }
         for entry in effects.apply {
             self.apply(entry, out);
+        }
+        if self.applied == self.raft.last().index {
+            self.unapplied_bytes = 0;
         }
         // All entries up to the read index are applied by now.
         let time = self.read_clock(now);
@@ -171,7 +188,9 @@ impl<S: StateMachine> Group<S> {
         if !leads {
             self.clock = None;
             self.outgoing.clear();
+            self.orphans = Orphans::default();
         } else if self.clock.is_none() {
+            self.orphans = Orphans::taking_over(self.raft.last().index);
             let own = self.settings.breaks(BrokenRule::StampByOwnClock);
             let last = if own { LogTime(now.as_secs() * 1000) } else { self.raft.last_time() };
             self.proposed_time = last;
@@ -193,6 +212,8 @@ impl<S: StateMachine> Group<S> {
         self.applied = entry.index;
         self.applied_time = entry.time;
         self.log_bytes += entry.size_bytes() as u64;
+        self.unapplied_bytes = self.unapplied_bytes.saturating_sub(entry.size_bytes() as u64);
+        self.once.remove_expired_keys(at.time);
         let mut settled = Settled::default();
         self.machine.advance(at, &mut settled);
         match entry.payload {
@@ -242,6 +263,12 @@ impl<S: StateMachine> Group<S> {
         }
     }
 
+    /// Adds an admitted command to the next proposal.
+    pub(super) fn enqueue(&mut self, command: PendingCommand) {
+        self.admitted_bytes += command.entry.len() as u64;
+        self.commands.push(command);
+    }
+
     /// Passes all new commands and queries to the Raft core, in one step each.
     pub(super) fn flush(&mut self, now: Duration, out: &mut Outbox) {
         self.propose(now, out);
@@ -249,6 +276,12 @@ impl<S: StateMachine> Group<S> {
     }
 
     fn propose(&mut self, now: Duration, out: &mut Outbox) {
+        if self.orphans.takeover.is_some() {
+            // They will be proposed even if their requests time out first.
+            out.proposed.extend(self.commands.iter().map(|command| command.session));
+            return;
+        }
+        self.admitted_bytes = 0;
         let members = self.raft.configuration();
         // Commands of removed members are refused here. In the log, after the configuration that removes the member,
         // they would be ignored and never answered.
@@ -297,11 +330,6 @@ impl<S: StateMachine> Group<S> {
         commands
     }
 
-    /// Whether the command can make the state larger. False for a command that is already waiting in the state machine.
-    pub(super) fn may_grow(&self, session: &Session, command: &[u8]) -> bool {
-        !self.once.is_waiting(session) && self.machine.may_grow(command)
-    }
-
     fn start_read(&mut self, now: Duration, out: &mut Outbox) {
         if self.queries.is_empty() {
             return;
@@ -324,11 +352,14 @@ impl<S: StateMachine> Group<S> {
         let _ = self.step(now, Input::StepDown, out);
     }
 
-    /// Runs a Raft tick. The leader also advances replicated time if something waits for it.
-    pub(super) fn tick(&mut self, now: Duration, out: &mut Outbox) {
+    /// Runs a Raft tick. The leader also advances replicated time if something waits for it. `is_full`: commands were
+    /// refused for lack of room, which expired keys and IDs give back only when time advances.
+    pub(super) fn tick(&mut self, now: Duration, is_full: bool, out: &mut Outbox) {
         // Never refused.
         let _ = self.step(now, Input::Tick, out);
-        let Some(deadline) = self.machine.deadline() else {
+        self.retry_skipped_snapshot(out);
+        let may_free = is_full && self.size().bytes() > 0;
+        let Some(deadline) = self.machine.deadline().or(may_free.then_some(LogTime(u64::MAX))) else {
             self.read_clock(now);
             return;
         };
@@ -353,6 +384,10 @@ impl<S: StateMachine> Group<S> {
 /// Interval at which replicated time is committed while something waits for it. A change of leader delays expiries by
 /// at most this.
 const TIME_COMMIT_MS: u64 = 1000;
+
+fn entry_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(|entry| entry.size_bytes() as u64).sum()
+}
 
 fn after(time: LogTime, duration: Duration) -> LogTime {
     LogTime(time.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))

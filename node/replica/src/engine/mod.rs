@@ -9,8 +9,10 @@ mod envelope;
 mod group;
 mod members;
 mod once;
+mod orphans;
 mod outbox;
 mod requests;
+mod room;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -33,14 +35,15 @@ pub use broken::BrokenRule;
 
 use crate::GroupId;
 use crate::state_machine::{CorruptSnapshot, StateMachine};
-use crate::store::{Batch, Identity, Opened, OpenedGroup, Written};
+use crate::store::{Batch, Identity, Opened, OpenedGroup, Space, Written};
 use crate::wire::{Failure, Forwarded, PeerMessage};
 #[cfg(not(feature = "broken-rules"))]
 use broken::BrokenRule;
 use disk::DiskWatch;
 use envelope::Envelope;
-use group::{Group, PendingCommand, Requester};
+use group::{Group, Requester};
 use members::Joining;
+use orphans::Suspicions;
 use outbox::{Install, Outbox};
 use requests::{Leader, Requests, Step};
 use transfer::Chunk;
@@ -61,6 +64,10 @@ pub struct Engine<S> {
     unsynced: VecDeque<Unsynced>,
     disk: DiskWatch,
     short_of_space: bool,
+    space: Option<Space>,
+    /// A command was refused for lack of room since the last tick.
+    refused_growth: bool,
+    suspicions: Suspicions,
     answers: Vec<(RequestId, Result<Bytes, Failure>)>,
     command_results: Vec<(RequestId, CommandResult)>,
     stood: Vec<(GroupId, Standing)>,
@@ -103,6 +110,9 @@ impl<S: StateMachine> Engine<S> {
             unsynced: VecDeque::new(),
             disk: DiskWatch::default(),
             short_of_space: false,
+            space: None,
+            refused_growth: false,
+            suspicions: Suspicions::default(),
             answers: Vec::new(),
             command_results: Vec::new(),
             stood: Vec::new(),
@@ -143,7 +153,10 @@ impl<S: StateMachine> Engine<S> {
         match event {
             Event::Tick => self.tick(now),
             Event::Message { from, message } => self.receive(now, from, message),
-            Event::Disconnected { peer } => self.requests.disconnected(now, peer),
+            Event::Disconnected { peer } => {
+                self.suspicions.disconnected(peer);
+                self.requests.disconnected(now, peer);
+            }
             Event::Gone { peer } => self.suspect_leader(now, peer),
             Event::Joined { cluster, groups } => self.join(cluster, groups),
             Event::Synced { batch, written } => self.handle_synced(now, batch, &written),
@@ -155,6 +168,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Returns the results of all events since the last call.
     pub fn take_output(&mut self, now: Duration) -> Output {
+        self.cancel_orphans();
         for group in self.groups.values_mut() {
             group.flush(now, &mut self.outbox);
         }
@@ -213,6 +227,8 @@ impl<S: StateMachine> Engine<S> {
             damage: None,
             trouble: self.trouble(),
             short_of_space: self.short_of_space,
+            size: self.size(),
+            capacity_bytes: self.capacity_bytes(),
             groups: groups.collect(),
         }
     }
@@ -226,13 +242,14 @@ impl<S: StateMachine> Engine<S> {
 
     fn tick(&mut self, now: Duration) {
         self.disk.tick(self.settings.tick, self.next_batch - 1 > self.synced);
-        let disk_hangs = self.disk_hangs();
+        self.suspicions.tick();
+        let (disk_hangs, is_full) = (self.disk_hangs(), std::mem::take(&mut self.refused_growth));
         let patience = self.settings.tick * self.settings.raft.election_ticks * LEADERLESS_ELECTIONS;
         for group in self.groups.values_mut() {
             if disk_hangs {
                 group.step_down(now, &mut self.outbox);
             } else {
-                group.tick(now, &mut self.outbox);
+                group.tick(now, is_full, &mut self.outbox);
                 group.tick_transfers(now, &mut self.outbox);
             }
             if group.leaderless_since.is_some_and(|since| now.saturating_sub(since) >= patience) {
@@ -247,6 +264,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn suspect_leader(&mut self, now: Duration, peer: MemberId) {
+        self.suspicions.gone(peer);
         for group in self.groups.values_mut() {
             // Never refused.
             let _ = group.step(now, Input::Gone(peer), &mut self.outbox);
@@ -254,6 +272,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn receive(&mut self, now: Duration, from: MemberId, message: PeerMessage) {
+        self.suspicions.heard(from);
         match message {
             PeerMessage::Raft { group, message } => {
                 if let Some(group) = self.groups.get_mut(&group) {
@@ -265,10 +284,12 @@ impl<S: StateMachine> Engine<S> {
                 self.answers.extend(self.requests.receive_reply(now, id, result));
             }
             PeerMessage::SnapshotChunk { group: id, term, meta, total_bytes, offset, data } => {
+                let others = self.groups.values().filter(|group| group.id != id).map(Group::incoming_bytes);
+                let space = self.space.map(|space| space.without(others.sum()));
                 if let Some(group) = self.groups.get_mut(&id) {
                     let chunk = Chunk { term, meta, total: total_bytes, offset, data };
                     let make = &self.make;
-                    group.receive_chunk(from, chunk, || make(id), &mut self.outbox);
+                    group.receive_chunk(from, chunk, space, || make(id), &mut self.outbox);
                 }
             }
             PeerMessage::SnapshotAck { group, index, received_bytes, installed, .. } => {
@@ -302,10 +323,9 @@ impl<S: StateMachine> Engine<S> {
             Forwarded::Query { query } => group.queries.push((requester, query)),
             Forwarded::Execute { entry } => match Envelope::decode(entry.clone()) {
                 Some(envelope) if envelope.session.member == from => {
-                    if self.short_of_space && group.may_grow(&envelope.session, &envelope.command) {
-                        self.outbox.send.push(refuse(Failure::NoSpace));
-                    } else {
-                        group.commands.push(PendingCommand { requester, session: envelope.session, entry });
+                    let group = group.id;
+                    if let Err(failure) = self.submit(group, requester, envelope.session, entry) {
+                        self.outbox.send.push(refuse(failure));
                     }
                 }
                 _ => self.outbox.send.push(refuse(Failure::Unavailable)),
@@ -353,17 +373,11 @@ impl<S: StateMachine> Engine<S> {
         }
         match self.requests.route(now, sequence, leader) {
             Step::Wait => {}
-            Step::Propose { session, command, .. }
-                if self.short_of_space && group.may_grow(&session, &command) =>
-            {
-                self.answers.extend(self.requests.refused(now, sequence, Failure::NoSpace));
-            }
-            Step::Propose { session, entry, .. } => {
-                group.commands.push(PendingCommand {
-                    requester: Requester::Here { sequence },
-                    session,
-                    entry,
-                });
+            Step::Propose { session, entry } => {
+                let group = group.id;
+                if let Err(failure) = self.submit(group, Requester::Here { sequence }, session, entry) {
+                    self.answers.extend(self.requests.refused(now, sequence, failure));
+                }
             }
             Step::Query { sequence, query } => group.queries.push((Requester::Here { sequence }, query)),
             Step::Forward { to, message } => self.outbox.send.push((to, message)),
@@ -377,7 +391,7 @@ impl<S: StateMachine> Engine<S> {
             self.disk.record_progress();
         }
         self.synced = self.synced.max(batch);
-        self.short_of_space = written.short_of_space;
+        (self.short_of_space, self.space) = (written.short_of_space, written.space);
         if let Err(error) = self.continue_join(now, batch) {
             self.outbox.fatal = Some(error.to_string());
         }
@@ -399,13 +413,15 @@ impl<S: StateMachine> Engine<S> {
                 }
             }
         }
-        for (id, last) in &written.snapshots {
-            if let Some(group) = self.groups.get_mut(id) {
-                group.compact(now, *last, &mut self.outbox);
+        let share = self.capacity_bytes() / self.groups.len().max(1) as u64;
+        for (id, group) in &mut self.groups {
+            if let Some(last) = written.snapshots.get(id) {
+                group.compact(now, *last, usize::try_from(share).unwrap_or(usize::MAX), &mut self.outbox);
             }
-        }
-        for id in &written.pinning {
-            if let Some(group) = self.groups.get_mut(id) {
+            if let Some(last) = written.skipped.get(id) {
+                group.skip_snapshot(*last);
+            }
+            if written.pinning.contains(id) || (written.holding.contains(id) && group.is_small()) {
                 group.take_snapshot_if_due(true, &mut self.outbox);
             }
         }

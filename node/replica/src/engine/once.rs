@@ -10,12 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime, MemberId};
 
-use super::envelope::{Envelope, Session, decode_member, encode_member};
-use crate::state_machine::{Answer, At, CorruptSnapshot};
+use super::envelope::{Envelope, Session};
+use crate::state_machine::{Answer, At};
 use crate::wire::{Failure, Key};
 
+mod snapshot;
 #[cfg(test)]
 mod tests;
+
+pub(super) use snapshot::OnceWire;
 
 pub(super) type Outcome = Result<Bytes, Failure>;
 
@@ -37,6 +40,8 @@ pub(super) struct Once {
     runs: BTreeMap<MemberId, Run>,
     keys: BTreeMap<String, KeyState>,
     expiries: BTreeSet<(LogTime, String)>,
+    /// The memory of the keys in `expiries`.
+    key_bytes: u64,
     /// The sessions and the key that wait for each ticket. Derived from the fields above.
     waiting: BTreeMap<Index, Waiting>,
     /// Tickets whose client stopped waiting in this step.
@@ -134,6 +139,23 @@ impl Once {
         begin
     }
 
+    /// Whether this request, or another one with its key, was applied before.
+    pub(super) fn knows(&self, Envelope { session, key, .. }: &Envelope) -> bool {
+        let slot = self.run(session).and_then(|run| run.slots.get(&session.slot));
+        slot.is_some_and(|slot| slot.sequence >= session.sequence)
+            || key.as_ref().is_some_and(|key| self.keys.contains_key(&key.name))
+    }
+
+    /// The memory of the remembered answers to idempotency keys.
+    pub(super) fn key_bytes(&self) -> u64 {
+        self.key_bytes
+    }
+
+    /// The tickets that are not settled, each with its sessions, and whether it has a key.
+    pub(super) fn waits(&self) -> impl Iterator<Item = (Index, &[Session], bool)> {
+        self.waiting.iter().map(|(ticket, waiting)| (*ticket, &waiting.sessions[..], waiting.key.is_some()))
+    }
+
     /// Whether this key is stored or there is room for it.
     pub(super) fn has_room_for(&mut self, now: LogTime, key: &Key, keys_max: usize) -> bool {
         self.remove_expired_keys(now);
@@ -185,6 +207,7 @@ impl Once {
                 let expires = LogTime(at.time.0.saturating_add(key_lifetime_ms));
                 if let Some(key) = self.keys.get_mut(&name) {
                     key.progress = Progress::Done((answer.body.clone(), expires));
+                    self.key_bytes += key_bytes(&name, &answer.body);
                     self.expiries.insert((expires, name));
                 }
             } else {
@@ -267,139 +290,20 @@ impl Once {
         run.slots.get_mut(&session.slot).filter(|slot| slot.sequence == session.sequence)
     }
 
-    fn remove_expired_keys(&mut self, now: LogTime) {
+    pub(super) fn remove_expired_keys(&mut self, now: LogTime) {
         while let Some((expires, name)) = self.expiries.first() {
             if *expires > now {
                 break;
             }
-            self.keys.remove(name);
+            if let Some(KeyState { progress: Progress::Done((body, _)), .. }) = self.keys.remove(name) {
+                self.key_bytes -= key_bytes(name, &body);
+            }
             self.expiries.pop_first();
         }
     }
-
-    pub(super) fn encode(&self) -> OnceWire {
-        let sessions = self.runs.iter().map(|(member, run)| {
-            let (ordinal, incarnation) = encode_member(*member);
-            let slots = run.slots.iter().map(|(number, slot)| encode_slot(*number, slot)).collect();
-            let expires_ms = run.expires.map(|expires| expires.0);
-            SessionsWire { ordinal, incarnation, boots: run.boots, slots, expires_ms }
-        });
-        let keys = self.keys.iter().map(|(name, key)| {
-            let (ticket, body, expires_ms) = match &key.progress {
-                Progress::Pending(ticket) => (ticket.0, Bytes::new(), 0),
-                Progress::Done((body, expires)) => (0, body.clone(), expires.0),
-            };
-            KeyWire { name: name.clone(), digest: key.digest.to_vec(), ticket, body, expires_ms }
-        });
-        OnceWire { sessions: sessions.collect(), keys: keys.collect() }
-    }
-
-    pub(super) fn decode(wire: OnceWire) -> Result<Self, CorruptSnapshot> {
-        let corrupt = |what: &str| CorruptSnapshot(format!("sessions: {what}"));
-        let mut once = Self::default();
-        for sessions in wire.sessions {
-            let member = decode_member(sessions.ordinal, sessions.incarnation);
-            let member = member.ok_or_else(|| corrupt("invalid member"))?;
-            let mut slots = BTreeMap::new();
-            for slot in sessions.slots {
-                let session =
-                    Session { member, boots: sessions.boots, slot: slot.number, sequence: slot.sequence };
-                let progress = decode_progress(&slot).ok_or_else(|| corrupt("invalid failure"))?;
-                if let Progress::Pending(ticket) = progress {
-                    once.waiting.entry(ticket).or_default().sessions.push(session);
-                }
-                slots.insert(slot.number, Slot { sequence: slot.sequence, progress });
-            }
-            let expires = sessions.expires_ms.map(LogTime);
-            once.runs.insert(member, Run { boots: sessions.boots, expires, slots });
-        }
-        for key in wire.keys {
-            let digest = key.digest.try_into().map_err(|_| corrupt("invalid digest"))?;
-            let progress = if key.ticket > 0 {
-                once.waiting.entry(Index(key.ticket)).or_default().key = Some(key.name.clone());
-                Progress::Pending(Index(key.ticket))
-            } else {
-                once.expiries.insert((LogTime(key.expires_ms), key.name.clone()));
-                Progress::Done((key.body, LogTime(key.expires_ms)))
-            };
-            once.keys.insert(key.name, KeyState { digest, progress });
-        }
-        Ok(once)
-    }
 }
 
-const FAILED_KEY_REUSED: u32 = 1;
-const FAILED_FULL: u32 = 2;
-
-fn encode_slot(number: u32, slot: &Slot) -> SlotWire {
-    let mut wire = SlotWire { number, sequence: slot.sequence, ..SlotWire::default() };
-    match &slot.progress {
-        Progress::Pending(ticket) => wire.ticket = ticket.0,
-        Progress::Done(Ok(body)) => wire.body = body.clone(),
-        Progress::Done(Err(Failure::KeyReused)) => wire.failure = FAILED_KEY_REUSED,
-        Progress::Done(Err(_)) => wire.failure = FAILED_FULL,
-    }
-    wire
-}
-
-fn decode_progress(slot: &SlotWire) -> Option<Progress<Outcome>> {
-    match (slot.ticket, slot.failure) {
-        (0, 0) => Some(Progress::Done(Ok(slot.body.clone()))),
-        (0, FAILED_KEY_REUSED) => Some(Progress::Done(Err(Failure::KeyReused))),
-        (0, FAILED_FULL) => Some(Progress::Done(Err(Failure::Full))),
-        (0, _) => None,
-        (ticket, _) => Some(Progress::Pending(Index(ticket))),
-    }
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct OnceWire {
-    #[prost(message, repeated, tag = "1")]
-    sessions: Vec<SessionsWire>,
-    #[prost(message, repeated, tag = "2")]
-    keys: Vec<KeyWire>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct SessionsWire {
-    #[prost(uint32, tag = "1")]
-    ordinal: u32,
-    #[prost(bytes = "vec", tag = "2")]
-    incarnation: Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    boots: u64,
-    #[prost(message, repeated, tag = "4")]
-    slots: Vec<SlotWire>,
-    #[prost(uint64, optional, tag = "5")]
-    expires_ms: Option<u64>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct SlotWire {
-    #[prost(uint32, tag = "1")]
-    number: u32,
-    #[prost(uint64, tag = "2")]
-    sequence: u64,
-    /// The index of the pending command. 0: done.
-    #[prost(uint64, tag = "3")]
-    ticket: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    body: Bytes,
-    #[prost(uint32, tag = "5")]
-    failure: u32,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct KeyWire {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(bytes = "vec", tag = "2")]
-    digest: Vec<u8>,
-    /// The index of the pending command. 0: done.
-    #[prost(uint64, tag = "3")]
-    ticket: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    body: Bytes,
-    #[prost(uint64, tag = "5")]
-    expires_ms: u64,
+/// The name is in two maps.
+fn key_bytes(name: &str, answer: &[u8]) -> u64 {
+    (384 + 2 * name.len() + answer.len()) as u64
 }

@@ -56,13 +56,13 @@ struct Pending {
 }
 
 enum Content {
-    Execute { session: Session, entry: Bytes, command: Bytes },
+    Execute { session: Session, entry: Bytes },
     Query { query: Bytes },
 }
 
 /// The next action for a request.
 pub(super) enum Step {
-    Propose { session: Session, entry: Bytes, command: Bytes },
+    Propose { session: Session, entry: Bytes },
     Query { sequence: u64, query: Bytes },
     Forward { to: MemberId, message: PeerMessage },
     Wait,
@@ -140,8 +140,14 @@ impl Requests {
             self.slots - 1
         });
         let session = Session { member: self.member, boots: self.boots, slot, sequence };
-        let entry = Envelope { session, key, command: command.clone() }.encode();
-        Content::Execute { session, entry, command }
+        let entry = Envelope { session, key, command }.encode();
+        Content::Execute { session, entry }
+    }
+
+    /// A session for a command of this member itself, whose answer nobody waits for.
+    pub(super) fn unawaited_session(&mut self) -> Session {
+        self.next_sequence += 1;
+        Session { member: self.member, boots: self.boots, slot: u32::MAX, sequence: self.next_sequence - 1 }
     }
 
     pub(super) fn group(&self, sequence: u64) -> Option<GroupId> {
@@ -162,9 +168,9 @@ impl Requests {
             Leader::Unknown => Step::Wait,
             Leader::Here(term) => match &pending.content {
                 Content::Execute { .. } if pending.proposed_in == Some(term) => Step::Wait,
-                Content::Execute { session, entry, command } => {
+                Content::Execute { session, entry } => {
                     pending.proposed_in = Some(term);
-                    Step::Propose { session: *session, entry: entry.clone(), command: command.clone() }
+                    Step::Propose { session: *session, entry: entry.clone() }
                 }
                 Content::Query { query } => Step::Query { sequence, query: query.clone() },
             },

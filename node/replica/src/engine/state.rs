@@ -18,6 +18,28 @@ use crate::{CorruptSnapshot, Pieces, StateMachine};
 /// Maximum size of the entries kept before a snapshot for slightly slower followers. They are in memory.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
+/// A skipped snapshot is tried again after this many ticks, or when the state has become smaller.
+const SKIPPED_TICKS: u32 = 200;
+
+/// The sizes of a snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct Saved {
+    pub(super) snapshot_bytes: u64,
+    /// The [`crate::Size`] of its state.
+    pub(super) state_bytes: u64,
+}
+
+pub(super) struct OwnSnapshot {
+    meta: SnapshotMeta,
+    saved: Saved,
+}
+
+/// A snapshot for which the volume had no room.
+pub(super) struct Skipped {
+    state_bytes: u64,
+    ticks: u32,
+}
+
 /// The replicated state of a group.
 pub(super) struct State<S> {
     pub(super) once: Once,
@@ -32,6 +54,14 @@ impl<S: StateMachine> State<S> {
         empty.restore(machine)?;
         Ok(Self { once, machine: empty })
     }
+
+    pub(super) fn encode(&self) -> Pieces {
+        join(&self.once.encode(), self.machine.snapshot())
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.machine.size().bytes() + self.once.key_bytes()
+    }
 }
 
 impl<S: StateMachine> Group<S> {
@@ -40,45 +70,72 @@ impl<S: StateMachine> Group<S> {
     }
 
     pub(super) fn take_snapshot_if_due(&mut self, wanted: bool, out: &mut Outbox) {
-        // A large state is written again only when the log has grown by as much.
-        let due = wanted || self.log_bytes > self.settings.snapshot_after_bytes.max(self.snapshot_bytes);
+        let (after_bytes, state_bytes) = (self.settings.snapshot_after_bytes, self.size().bytes());
+        // A large state is written again only when the log has grown by as much, or when that frees half of its space.
+        let due = wanted
+            || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes)
+            || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16;
         let newer = self.snapshot_submitted < self.applied;
-        if !due || !newer || self.snapshot_pending.is_some() {
+        if !due || !newer || self.snapshot_pending.is_some() || self.skipped.is_some() {
             return;
         }
         let Some(meta) = self.raft.meta_at(self.applied) else {
             return;
         };
         self.log_bytes = 0;
-        self.snapshot_pending = Some(meta.clone());
         self.snapshot_submitted = meta.last.index;
         let data = self.encode_state();
-        self.snapshot_bytes = data.len() as u64;
+        let saved = Saved { snapshot_bytes: data.len() as u64, state_bytes };
+        self.snapshot_pending = Some(OwnSnapshot { meta: meta.clone(), saved });
         out.records.push(Record::OwnSnapshot { group: self.id, meta, data });
     }
 
+    /// Whether a snapshot costs so little that it is worth taking to free a single segment of the log.
+    pub(super) fn is_small(&self) -> bool {
+        self.size().bytes().max(self.saved.snapshot_bytes) <= self.settings.snapshot_after_bytes / 8
+    }
+
+    /// The volume had no room for this member's own snapshot at `last`. The log still has all its entries.
+    pub(super) fn skip_snapshot(&mut self, last: Index) {
+        if let Some(own) = self.snapshot_pending.take_if(|own| own.meta.last.index == last) {
+            self.skipped = Some(Skipped { state_bytes: own.saved.state_bytes, ticks: SKIPPED_TICKS });
+        }
+    }
+
+    pub(super) fn retry_skipped_snapshot(&mut self, out: &mut Outbox) {
+        let state_bytes = self.size().bytes();
+        let Some(skipped) = &mut self.skipped else { return };
+        skipped.ticks -= 1;
+        if skipped.ticks == 0 || state_bytes < skipped.state_bytes / 8 * 7 {
+            self.skipped = None;
+            self.take_snapshot_if_due(true, out);
+        }
+    }
+
     /// A snapshot that ends at `last` is on disk. If this member's own pending snapshot is not newer, removes the log
-    /// up to it.
-    pub(super) fn compact(&mut self, now: Duration, last: Index, out: &mut Outbox) {
-        let Some(meta) = self.snapshot_pending.take_if(|own| own.last.index <= last) else { return };
+    /// up to it. `share_bytes`: this group's equal share of the member's capacity, which limits the entries it keeps.
+    pub(super) fn compact(&mut self, now: Duration, last: Index, share_bytes: usize, out: &mut Outbox) {
+        let own = self.snapshot_pending.take_if(|own| own.meta.last.index <= last);
+        let Some(OwnSnapshot { meta, saved }) = own else { return };
         let index = meta.last.index;
         if self.raft.snapshot().last.index >= index {
             return;
         }
-        let keep = self.settings.keep_entries.min(self.raft.count_within(index, KEPT_BYTES_MAX));
-        let keep = keep.max(self.kept_for_followers(index));
+        self.saved = saved;
+        let keep = self.raft.count_within(index, KEPT_BYTES_MAX.min(share_bytes / 8));
+        let keep = keep.min(self.settings.keep_entries).max(self.kept_for_followers(index, share_bytes / 2));
         // Refused only if a newer snapshot was received from the leader meanwhile.
         let _ = self.step(now, Input::Compact { meta, keep }, out);
     }
 
     /// Replaces the state with that of a received snapshot.
     pub(super) fn install(&mut self, meta: &SnapshotMeta, snapshot_bytes: u64, state: State<S>) {
+        self.saved = Saved { snapshot_bytes, state_bytes: state.bytes() };
         self.once = state.once;
         self.machine = state.machine;
         self.applied = meta.last.index;
         self.applied_time = meta.time;
         self.log_bytes = 0;
-        self.snapshot_bytes = snapshot_bytes;
     }
 }
 
@@ -126,8 +183,58 @@ fn split(mut state: Pieces) -> Result<(OnceWire, Pieces), CorruptSnapshot> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use quartet_raft::LogTime;
 
     use super::*;
+    use crate::engine::envelope::{Envelope, Session};
+    use crate::generated::{self, bytes, damage, member, number, within};
+    use crate::wire::Key;
+    use crate::{Answer, At};
+
+    /// Sessions and keys, some of them with answers.
+    fn once() -> impl Strategy<Value = Once> {
+        let request = (0..4_u32, number(), proptest::option::of(".{1,8}"), proptest::option::of(bytes()));
+        (member(), vec(request, 0..6)).prop_map(|(member, requests)| {
+            let mut once = Once::default();
+            once.keep_members(&[member].into());
+            for (index, (slot, sequence, name, answer)) in (1..).zip(requests) {
+                let (at, key) = (
+                    At { index: Index(index), time: LogTime(index) },
+                    name.map(|name| Key { name, digest: [1; 16] }),
+                );
+                let session = Session { member, boots: 1, slot, sequence };
+                once.begin(at, &Envelope { session, key, command: Bytes::new() }, 10);
+                if let Some(body) = answer {
+                    once.settle(at, at.index, &Answer { body, decided: true }, 1000);
+                }
+            }
+            once
+        })
+    }
+
+    fn read(snapshot: &[u8], cut: usize) -> Result<(Once, Pieces), CorruptSnapshot> {
+        let mut pieces = Pieces::default();
+        snapshot.chunks(cut).for_each(|piece| pieces.push(Bytes::copy_from_slice(piece)));
+        split(pieces).and_then(|(once, machine)| Ok((Once::decode(once)?, machine)))
+    }
+
+    proptest! {
+        #![proptest_config(generated::config(1000))]
+
+        #[test]
+        fn a_snapshot_is_read_back_and_a_damaged_one_takes_little_memory(
+            once in once(), machine in bytes(), cut in 8..100_usize, damage in damage(),
+        ) {
+            let snapshot = join(&once.encode(), machine.clone().into()).joined();
+            let (restored, rest) = read(&snapshot, cut).unwrap();
+            prop_assert_eq!((restored.encode(), restored.key_bytes()), (once.encode(), once.key_bytes()));
+            prop_assert_eq!(rest.joined(), machine);
+            let damaged = damage.of(&snapshot);
+            within(8192 + 64 * damaged.len(), || drop(read(&damaged, cut)));
+        }
+    }
 
     /// The same message, encoded by prost.
     #[derive(Clone, PartialEq, Message)]

@@ -11,7 +11,7 @@ use super::outbox::{Install, Outbox};
 use super::state::State;
 use crate::Pieces;
 use crate::state_machine::StateMachine;
-use crate::store::Record;
+use crate::store::{Record, Space};
 use crate::wire::PeerMessage;
 
 /// Maximum number of unacknowledged chunks.
@@ -47,7 +47,7 @@ pub(super) struct Incoming {
     writing: bool,
 }
 
-/// A received snapshot that cannot be restored, for example because it is damaged or from another version. It is not
+/// A received snapshot that cannot be restored, because it is damaged, from another version or too large. It is not
 /// written to disk, where it would replace this member's own state.
 pub(super) struct RefusedSnapshot {
     pub(super) last: Position,
@@ -116,14 +116,14 @@ impl<S: StateMachine> Group<S> {
     /// How many entries before `index` to keep for active followers. A follower that is receiving or has just installed
     /// a snapshot must be able to continue from the log. Otherwise, if the transfer takes longer than the interval
     /// between snapshots, it would always need another one.
-    pub(super) fn kept_for_followers(&self, index: Index) -> u64 {
+    pub(super) fn kept_for_followers(&self, index: Index, bytes_max: usize) -> u64 {
         let sent = self.outgoing.values().map(|outgoing| outgoing.meta.last.index);
         let progress = self.raft.progress();
         let first = self.raft.first_index();
         let active = progress.values().filter(|peer| peer.active && peer.matched.next() >= first);
         let oldest = sent.chain(active.map(|peer| peer.matched)).min();
         let kept = oldest.map_or(0, |oldest| index.0.saturating_sub(oldest.0)).min(KEPT_FOR_FOLLOWERS_MAX);
-        kept.min(self.raft.count_within(index, KEPT_FOR_FOLLOWERS_BYTES_MAX))
+        kept.min(self.raft.count_within(index, KEPT_FOR_FOLLOWERS_BYTES_MAX.min(bytes_max)))
     }
 
     pub(super) fn tick_transfers(&mut self, now: Duration, out: &mut Outbox) {
@@ -131,6 +131,9 @@ impl<S: StateMachine> Group<S> {
             refused.ticks -= 1;
             self.refused.take_if(|refused| refused.ticks == 0);
         }
+        // The log has caught up without it.
+        let committed = self.raft.committed();
+        self.incoming.take_if(|incoming| incoming.meta.last.index <= committed);
         let (mut resend, mut failed) = (Vec::new(), Vec::new());
         for (to, outgoing) in &mut self.outgoing {
             outgoing.quiet_ticks += 1;
@@ -193,11 +196,17 @@ impl<S: StateMachine> Group<S> {
         }
     }
 
-    /// `make` creates an empty state machine.
+    /// Size of the snapshot that is being received.
+    pub(super) fn incoming_bytes(&self) -> u64 {
+        self.incoming.as_ref().map_or(0, |incoming| incoming.total)
+    }
+
+    /// `space`: what the snapshots of other groups leave. `make` creates an empty state machine.
     pub(super) fn receive_chunk(
         &mut self,
         from: MemberId,
         chunk: Chunk,
+        space: Option<Space>,
         make: impl FnOnce() -> S,
         out: &mut Outbox,
     ) {
@@ -227,6 +236,12 @@ impl<S: StateMachine> Group<S> {
                 // A delayed chunk of an older snapshot.
                 return;
             }
+            if space.is_some_and(|space| !space.fits(chunk.total, self.saved.snapshot_bytes)) {
+                let why = format!("the volume has no room for its {} bytes", chunk.total);
+                self.refused = Some(RefusedSnapshot { last: chunk.meta.last, why, ticks: NO_ROOM_TICKS });
+                self.incoming = None;
+                return;
+            }
             let (term, meta, received) = (chunk.term, chunk.meta.clone(), Pieces::default());
             self.incoming = Some(Incoming { from, term, meta, total: chunk.total, received, writing: false });
         }
@@ -250,10 +265,9 @@ impl<S: StateMachine> Group<S> {
             // A newer one is already being written.
             return;
         }
-        let data = std::mem::take(&mut incoming.received);
         let meta = chunk.meta;
-        match State::decode(data.clone(), make()) {
-            Ok(state) => self.received.insert(index, state),
+        let state = match State::decode(std::mem::take(&mut incoming.received), make()) {
+            Ok(state) => state,
             Err(why) => {
                 self.incoming = None;
                 let why = why.to_string();
@@ -261,6 +275,9 @@ impl<S: StateMachine> Group<S> {
                 return;
             }
         };
+        // Decoding has freed the chunks. The new encoding shares its large parts with the state.
+        let data = state.encode();
+        self.received.insert(index, state);
         self.snapshot_submitted = index;
         self.refused = None;
         let bytes = data.len() as u64;
@@ -308,6 +325,8 @@ impl<S: StateMachine> Group<S> {
 
 /// A refused snapshot is ignored for this long.
 const REFUSED_TICKS: u32 = 1200;
+/// The same if there was no room for it, which may change soon.
+const NO_ROOM_TICKS: u32 = 100;
 /// Limits of the log kept for followers.
 const KEPT_FOR_FOLLOWERS_MAX: u64 = 1 << 14;
 const KEPT_FOR_FOLLOWERS_BYTES_MAX: usize = 64 << 20;

@@ -219,7 +219,8 @@ fn open<D: Disk>(settings: &RuntimeSettings, disk: D) -> Result<Volume<D>, Start
     let (ordinal, path) = (settings.ordinal, &settings.data);
     let lock = lock(path)?;
     let total = disk.total_bytes().map_err(|source| StartError::Data { path: path.clone(), source })?;
-    let store = settings.store.clone().unwrap_or_else(|| StoreSettings::for_volume(total));
+    let store = StoreSettings::for_volume(total).for_state(settings.engine.state_bytes_max);
+    let store = settings.store.clone().unwrap_or(store);
     let (mut store, opened) = Store::open(disk, store)?;
     let identity = match &opened.identity {
         Some(Identity { id, .. }) if id.ordinal != ordinal => {

@@ -1,24 +1,23 @@
 //! The writer thread. It writes all queued batches and then syncs once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quartet_raft::Index;
 use tokio::sync::{oneshot, watch};
 
 use super::counters::Counters;
 use super::persist;
-use crate::GroupId;
 use crate::disk::Disk;
-use crate::store::{Batch, Identity, Opened, Store, StoreError, Written};
+use crate::store::{Batch, Identity, Opened, PART_BYTES, Store, StoreError, Written};
 
-/// How often to check for free space while the disk is almost full. Refused requests cause no writes, so writes alone
-/// would not detect it.
+/// How often to check for free space. Refused requests cause no writes, so writes alone would not detect it.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits how long snapshots delay the next batch.
+const PARTS_MAX: usize = 16;
 
 /// The last batch on disk. All earlier ones are on disk too.
 pub(super) type Synced = Option<(u64, Written)>;
@@ -101,7 +100,7 @@ impl Queue {
     }
 
     /// Waits for work, at most for `at_most`.
-    fn wait(&self, at_most: Option<Duration>) -> Work {
+    fn wait(&self, at_most: Duration) -> Work {
         let start = Instant::now();
         let mut state = self.state();
         loop {
@@ -118,10 +117,9 @@ impl Queue {
             if state.stop == Stop::AfterAll {
                 return Work::Stop;
             }
-            state = match at_most.map(|most| most.saturating_sub(start.elapsed())) {
-                None => self.wake.wait(state).unwrap_or_else(PoisonError::into_inner),
-                Some(Duration::ZERO) => return Work::Idle,
-                Some(left) => self.wake.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0,
+            state = match at_most.saturating_sub(start.elapsed()) {
+                Duration::ZERO => return Work::Idle,
+                left => self.wake.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0,
             };
         }
     }
@@ -141,69 +139,63 @@ pub(super) fn spawn<D: Disk>(
     std::thread::Builder::new().name("disk".to_owned()).spawn(move || {
         // The directory stays locked until this thread ends.
         let _lock = lock;
-        let mut short_of_space = false;
         let mut snapshot_pending = false;
         loop {
             // Continue an unfinished snapshot immediately if there is no other work.
-            let at_most = if snapshot_pending {
-                Some(Duration::ZERO)
-            } else {
-                short_of_space.then_some(SPACE_CHECK_INTERVAL)
-            };
-            match queue.wait(at_most) {
+            let work = queue.wait(if snapshot_pending { Duration::ZERO } else { SPACE_CHECK_INTERVAL });
+            let mut written_bytes = 0;
+            match work {
                 Work::Stop => return,
-                Work::Write(batches) => match write(&mut store, &batches, &counters) {
-                    Ok(done) => {
-                        short_of_space = done.as_ref().is_some_and(|(_, written)| written.short_of_space);
-                        synced.send_replace(done);
-                    }
-                    Err(error) => end_process(&error),
-                },
-                Work::Idle if snapshot_pending => {}
-                Work::Idle => match store.reserve_segment() {
-                    Ok(short) => {
-                        short_of_space = short;
-                        synced.send_if_modified(|done| update_space(done, short));
-                    }
-                    Err(error) => end_process(&error),
-                },
-                Work::Reset(reset) => match wipe(store, &reset.identity) {
-                    Ok((wiped, opened)) => {
-                        store = wiped;
-                        short_of_space = false;
-                        // The new engine numbers its batches from 1.
-                        synced.send_replace(None);
-                        // The driver may have stopped.
-                        let _ = reset.done.send(opened);
-                    }
-                    Err(error) => end_process(&error),
-                },
+                Work::Write(batches) => {
+                    written_bytes = batches.iter().map(Batch::size_bytes).sum();
+                    synced.send_replace(or_end(write(&mut store, &batches, &counters)));
+                }
+                Work::Idle => or_end(publish(&mut store, &synced)),
+                Work::Reset(reset) => {
+                    let opened;
+                    (store, opened) = or_end(wipe(store, &reset.identity));
+                    // The new engine numbers its batches from 1.
+                    synced.send_replace(None);
+                    // The driver may have stopped.
+                    let _ = reset.done.send(opened);
+                }
             }
-            snapshot_pending = match store.write_on() {
-                Ok(more) => more,
-                Err(error) => end_process(&error),
-            };
-            synced.send_if_modified(|done| update_snapshots(done, store.snapshots()));
+            snapshot_pending = or_end(write_snapshots(&mut store, written_bytes, &synced));
         }
     })
 }
 
-/// Returns whether the value changed.
-fn update_space(done: &mut Synced, short_of_space: bool) -> bool {
-    done.as_mut().is_some_and(|(_, written)| {
-        std::mem::replace(&mut written.short_of_space, short_of_space) != short_of_space
-    })
+/// Writes twice as much of the snapshots as was just written to the log, which grows on disk and in memory until they
+/// are complete. Returns true if there is more to write.
+fn write_snapshots<D: Disk>(
+    store: &mut Store<D>,
+    log_bytes: usize,
+    synced: &watch::Sender<Synced>,
+) -> Result<bool, StoreError> {
+    let mut more = store.has_pending_snapshots();
+    for _ in 0..(1 + 2 * log_bytes / PART_BYTES).min(PARTS_MAX) {
+        if !more {
+            break;
+        }
+        more = store.write_on()?;
+        publish(store, synced)?;
+    }
+    Ok(more)
 }
 
-/// Returns whether the value changed.
-fn update_snapshots(done: &mut Synced, snapshots: &BTreeMap<GroupId, Index>) -> bool {
-    done.as_mut().is_some_and(|(_, written)| {
-        let changed = written.snapshots != *snapshots;
-        if changed {
-            written.snapshots.clone_from(snapshots);
-        }
-        changed
-    })
+/// Tells the driver what has changed without a batch. Does not touch a store without batches, which may be damaged.
+fn publish<D: Disk>(store: &mut Store<D>, synced: &watch::Sender<Synced>) -> Result<(), StoreError> {
+    if synced.borrow().is_some() {
+        let now = store.written()?;
+        synced.send_if_modified(|done| {
+            done.as_mut().is_some_and(|(_, written)| std::mem::replace(written, now) != *written)
+        });
+    }
+    Ok(())
+}
+
+fn or_end<T>(result: Result<T, StoreError>) -> T {
+    result.unwrap_or_else(|error| end_process(&error))
 }
 
 fn write<D: Disk>(
@@ -244,6 +236,7 @@ mod tests {
     use quartet_raft::{HardState, MemberId, Term};
 
     use super::*;
+    use crate::GroupId;
     use crate::disk::MemoryDisk;
     use crate::store::{Record, StoreSettings};
 

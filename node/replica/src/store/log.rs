@@ -8,7 +8,7 @@ use quartet_raft::{Entry, HardState, Index};
 
 use super::record::{self, Place};
 use super::snapshots::PendingSnapshot;
-use super::{Batch, Record, StoreError, StoreSettings, Written, sealed, segment};
+use super::{Batch, Record, Space, StoreError, StoreSettings, Written, sealed, segment};
 use crate::GroupId;
 use crate::disk::{Disk, DiskFile};
 use crate::wire::values::ENTRY_HEADER_BYTES;
@@ -36,6 +36,8 @@ pub struct Store<D: Disk> {
     pub(super) snapshots: BTreeMap<GroupId, Index>,
     /// This member's own snapshots that are being written, in order.
     pub(super) pending_snapshots: VecDeque<PendingSnapshot<D::File>>,
+    /// See [`Written::skipped`].
+    pub(super) skipped: BTreeMap<GroupId, Index>,
 }
 
 pub(super) struct Segment {
@@ -81,8 +83,31 @@ impl<D: Disk> Store<D> {
             }
         }
         self.flush()?;
-        let short_of_space = self.reserve_segment()?;
-        Ok(Written { pinning: self.pinning(), snapshots: self.snapshots.clone(), short_of_space })
+        self.written()
+    }
+
+    /// The current state of the disk. Allocates the next segment if there is room for it again.
+    pub fn written(&mut self) -> Result<Written, StoreError> {
+        Ok(Written {
+            short_of_space: self.reserve_segment()?,
+            space: Some(self.space()?),
+            pinning: self.groups_before(self.settings.segments_kept),
+            holding: self.groups_before(1),
+            snapshots: self.snapshots.clone(),
+            skipped: self.skipped.clone(),
+        })
+    }
+
+    pub(super) fn space(&self) -> Result<Space, StoreError> {
+        Ok(Space {
+            total_bytes: self.disk.total_bytes().map_err(StoreError::io("measure", "the disk"))?,
+            usable_bytes: self.free_bytes()? + self.spare_bytes.unwrap_or(0) + self.unfinished_bytes(),
+            reserve_bytes: self.settings.reserve_bytes + self.settings.segment_bytes,
+        })
+    }
+
+    fn free_bytes(&self) -> Result<u64, StoreError> {
+        self.disk.free_bytes().map_err(StoreError::io("measure", "the disk"))
     }
 
     /// Makes everything written durable.
@@ -144,8 +169,8 @@ impl<D: Disk> Store<D> {
     }
 
     /// Allocates the next segment in advance. Returns true if less space than the reserve is free.
-    pub(crate) fn reserve_segment(&mut self) -> Result<bool, StoreError> {
-        let free = self.disk.free_bytes().map_err(StoreError::io("measure", "the disk"))?;
+    pub(super) fn reserve_segment(&mut self) -> Result<bool, StoreError> {
+        let free = self.free_bytes()?;
         if self.spare_bytes.is_none() && free >= self.settings.segment_bytes {
             let name = segment::name(self.number() + 1);
             match self.create_blank(&name, self.settings.segment_bytes) {
@@ -158,7 +183,7 @@ impl<D: Disk> Store<D> {
                 Err(error) => return Err(StoreError::io("create", &name)(error)),
             }
         }
-        Ok(self.spare_bytes.is_none() || free < self.settings.reserve_bytes)
+        Ok(self.spare_bytes.is_none() || free + self.unfinished_bytes() < self.settings.reserve_bytes)
     }
 
     pub(super) fn append(&mut self, body: &[u8]) -> Result<(), StoreError> {
@@ -211,6 +236,9 @@ impl<D: Disk> Store<D> {
             return Ok((file, usize::try_from(spare).unwrap_or(usize::MAX)));
         }
         self.remove_spare()?;
+        if self.free_bytes()? < self.settings.segment_bytes.max(needed as u64) {
+            self.skip_unfinished()?;
+        }
         let (file, size) = self.create_segment(&name, needed as u64)?;
         self.disk.sync_names().map_err(StoreError::io("sync the name of", &name))?;
         Ok((file, usize::try_from(size).unwrap_or(usize::MAX)))
@@ -222,8 +250,7 @@ impl<D: Disk> Store<D> {
         let mut size = self.settings.segment_bytes.max(needed);
         let mut created = self.create_blank(name, size);
         if created.as_ref().is_err_and(is_full) {
-            let free = self.disk.free_bytes().map_err(StoreError::io("measure", "the disk"))?;
-            size = needed.max(free / 2);
+            size = needed.max(self.free_bytes()? / 2);
             created = self.create_blank(name, size);
         }
         created.map(|file| (file, size)).map_err(StoreError::io("create", name))
@@ -242,13 +269,14 @@ impl<D: Disk> Store<D> {
         Ok(file)
     }
 
-    /// Runs `write`. If the disk is full, removes the preallocated segment and tries again.
+    /// Runs `write`. If the disk is full, removes the preallocated segment and an unfinished snapshot, and tries again.
     pub(super) fn with_spare_space<T>(
         &mut self,
         write: impl Fn(&D) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         match write(&self.disk) {
-            Err(StoreError::Io { source, .. }) if is_full(&source) && self.spare_bytes.is_some() => {
+            Err(StoreError::Io { source, .. }) if is_full(&source) => {
+                self.skip_unfinished()?;
                 self.remove_spare()?;
                 write(&self.disk)
             }
@@ -279,8 +307,9 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    fn pinning(&self) -> Vec<GroupId> {
-        let old = self.segments.len().saturating_sub(self.settings.segments_kept);
+    /// The groups that need a segment before the last `kept` ones.
+    fn groups_before(&self, kept: usize) -> Vec<GroupId> {
+        let old = self.segments.len().saturating_sub(kept);
         let mut groups: Vec<GroupId> =
             self.segments.iter().take(old).flat_map(|segment| self.live_groups(segment)).collect();
         groups.sort();
@@ -330,7 +359,7 @@ pub(super) fn update_highest<'a>(
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::StorageFull
 }
 

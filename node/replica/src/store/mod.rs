@@ -23,6 +23,7 @@ mod tests;
 
 pub use log::Store;
 pub(crate) use sealed::{FoundingPlan, read_founding, remove_founding, write_founding};
+pub(crate) use snapshots::PART_BYTES;
 
 /// The identity of a member. Stored on its volume at the first start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +76,8 @@ pub enum Record {
         data: Pieces,
     },
     /// This member's own snapshot. The log still has all its entries, so it is written in the background by
-    /// [`Store::write_on`]. [`Written::snapshots`] shows when it is complete.
+    /// [`Store::write_on`]. [`Written::snapshots`] shows when it is complete, and [`Written::skipped`] when there is no
+    /// room for it.
     OwnSnapshot {
         group: GroupId,
         meta: SnapshotMeta,
@@ -130,10 +132,44 @@ pub struct OpenedGroup {
 pub struct Written {
     /// Groups whose old entries prevent the removal of segments. They should take a snapshot.
     pub pinning: Vec<GroupId>,
+    /// Groups that prevent the removal of any complete segment.
+    pub holding: Vec<GroupId>,
     /// The last index of each group's newest snapshot.
     pub snapshots: BTreeMap<GroupId, Index>,
+    /// The last index of each group's latest own snapshot that was not written, because the volume had no room.
+    pub skipped: BTreeMap<GroupId, Index>,
     /// Less space than the reserve is free. Commands that can make the state larger should be refused.
     pub short_of_space: bool,
+    /// None: not measured.
+    pub space: Option<Space>,
+}
+
+/// The space of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    pub total_bytes: u64,
+    /// Free space, with what the store can give back: the next segment, and an own snapshot that is not complete.
+    pub usable_bytes: u64,
+    /// The part of `usable_bytes` that is kept for the log.
+    pub reserve_bytes: u64,
+}
+
+impl Space {
+    /// The largest state for this volume. There is room for the old and the new snapshots together, and for the log.
+    pub fn state_bytes_max(self) -> u64 {
+        self.total_bytes / 10 * 3
+    }
+
+    /// Whether a snapshot can be written, and leaves room for the log when it has replaced the old one.
+    pub(crate) fn fits(self, new_bytes: u64, old_bytes: u64) -> bool {
+        let growth = new_bytes.saturating_sub(old_bytes);
+        new_bytes <= self.usable_bytes
+            && (growth <= self.reserve_bytes / 64 || growth + self.reserve_bytes / 2 <= self.usable_bytes)
+    }
+
+    pub(crate) fn without(self, bytes: u64) -> Self {
+        Self { usable_bytes: self.usable_bytes.saturating_sub(bytes), ..self }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -155,6 +191,12 @@ impl StoreSettings {
         let segment_bytes = (total_bytes / 64).clamp(1 << 20, 64 << 20);
         let reserve_bytes = (4 * segment_bytes).max((total_bytes / 20).min(512 << 20));
         Self { segment_bytes, segments_kept: 4, reserve_bytes }
+    }
+
+    /// Limits the log to a small part of the state, because it is also in memory.
+    #[must_use]
+    pub fn for_state(self, state_bytes_max: u64) -> Self {
+        Self { segment_bytes: self.segment_bytes.min((state_bytes_max / 20).max(1 << 20)), ..self }
     }
 }
 

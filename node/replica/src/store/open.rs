@@ -47,6 +47,7 @@ impl<D: Disk> Store<D> {
             hard_states: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             pending_snapshots: VecDeque::new(),
+            skipped: BTreeMap::new(),
         };
         match store.recover(&mut opened) {
             Ok(mut end) => {

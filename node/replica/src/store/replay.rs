@@ -9,6 +9,9 @@ use super::OpenedGroup;
 use super::record::Body;
 use crate::GroupId;
 
+/// No log gets this long, so arithmetic with indexes does not overflow.
+const INDEX_MAX: Index = Index(1 << 62);
+
 /// The newest snapshot of each group.
 pub(super) type Snapshots = BTreeMap<GroupId, (SnapshotMeta, Bytes)>;
 
@@ -33,6 +36,12 @@ impl Replay {
     /// Applies a record. The error describes missing data.
     pub(super) fn record(&mut self, body: Body) -> Result<(), String> {
         match body {
+            Body::Entries { entries, .. } if entries.iter().any(|entry| entry.index > INDEX_MAX) => {
+                Err("the index of an entry is too large".to_owned())
+            }
+            Body::SnapshotTaken { last, .. } if last.index > INDEX_MAX => {
+                Err("the index of a snapshot is too large".to_owned())
+            }
             Body::HardState { group, state } => {
                 self.groups.entry(group).or_default().hard_state = state;
                 Ok(())
@@ -66,6 +75,9 @@ impl Replay {
         let mut opened = BTreeMap::new();
         for (group, mut log) in self.groups {
             let (meta, data) = found.remove(&group).unwrap_or_default();
+            if meta.last.index > INDEX_MAX {
+                return Err(format!("group {}: the index of the snapshot is too large", group.0));
+            }
             log.start_after(meta.last);
             log.check(meta.last).map_err(|why| format!("group {}: {why}", group.0))?;
             let recovered = Recovered { hard_state: log.hard_state, snapshot: meta, entries: log.entries };

@@ -1,5 +1,6 @@
 //! Writes snapshots. Received snapshots are written immediately. This member's own snapshots are written in parts
-//! between batches of the log, so that they do not delay it for long.
+//! between batches of the log, so that they do not delay it for long. They are skipped if the volume has no room
+//! for them or the log needs their space: without them, the log only grows longer.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use quartet_raft::{Index, SnapshotMeta};
 
 use super::StoreError;
-use super::log::Store;
+use super::log::{Store, is_full};
 use super::record::Body;
 use super::sealed::{self, SealedWriter};
 use crate::disk::{Disk, DiskFile};
@@ -15,11 +16,12 @@ use crate::wire::codec::encode;
 use crate::{GroupId, Pieces};
 
 /// Size of a part. Each is synced.
-const PART_BYTES: usize = 4 << 20;
+pub(crate) const PART_BYTES: usize = 4 << 20;
 
 pub(super) struct PendingSnapshot<F> {
     group: GroupId,
     meta: SnapshotMeta,
+    bytes: u64,
     /// Data that is not written yet.
     rest: Pieces,
     writer: Option<SealedWriter<F>>,
@@ -27,7 +29,7 @@ pub(super) struct PendingSnapshot<F> {
 
 impl<F> PendingSnapshot<F> {
     pub(super) fn new(group: GroupId, meta: SnapshotMeta, data: Pieces) -> Self {
-        Self { group, meta, rest: data, writer: None }
+        Self { group, meta, bytes: data.len() as u64, rest: data, writer: None }
     }
 }
 
@@ -42,9 +44,12 @@ impl<D: Disk> Store<D> {
             }
             return Ok(!self.pending_snapshots.is_empty());
         }
-        let writer = match &mut first.writer {
-            Some(writer) => writer,
-            None => first.writer.insert(self.begin_snapshot(first.group, &first.meta, first.rest.len())?),
+        if first.writer.is_none() {
+            first.writer = self.begin_own_snapshot(&first)?;
+        }
+        let Some(writer) = &mut first.writer else {
+            self.skipped.insert(first.group, first.meta.last.index);
+            return Ok(!self.pending_snapshots.is_empty());
         };
         write_part(writer, &mut first.rest)?;
         if first.rest.has_remaining() {
@@ -55,6 +60,10 @@ impl<D: Disk> Store<D> {
         self.finish_snapshot(first.group, &first.meta, writer)?;
         self.sync()?;
         Ok(!self.pending_snapshots.is_empty())
+    }
+
+    pub(crate) fn has_pending_snapshots(&self) -> bool {
+        !self.pending_snapshots.is_empty()
     }
 
     /// The last index of each group's newest snapshot.
@@ -77,6 +86,39 @@ impl<D: Disk> Store<D> {
             write_part(&mut writer, &mut rest)?;
         }
         self.finish_snapshot(group, meta, &mut writer)
+    }
+
+    /// The space of the own snapshot that is being written.
+    pub(super) fn unfinished_bytes(&self) -> u64 {
+        self.pending_snapshots.front().filter(|first| first.writer.is_some()).map_or(0, |first| first.bytes)
+    }
+
+    /// Frees that space.
+    pub(super) fn skip_unfinished(&mut self) -> Result<(), StoreError> {
+        let unfinished = self.pending_snapshots.pop_front_if(|first| first.writer.is_some());
+        let Some(PendingSnapshot { group, meta, writer: Some(writer), .. }) = unfinished else {
+            return Ok(());
+        };
+        self.skipped.insert(group, meta.last.index);
+        writer.abort(&self.disk)
+    }
+
+    /// None if there is no room.
+    fn begin_own_snapshot(
+        &mut self,
+        own: &PendingSnapshot<D::File>,
+    ) -> Result<Option<SealedWriter<D::File>>, StoreError> {
+        let old = self.snapshots.get(&own.group).map(|last| sealed::snapshot_name(own.group, *last));
+        let measure = |name: String| {
+            self.disk.open(&name).and_then(|file| file.len()).map_err(StoreError::io("measure", &name))
+        };
+        if !self.space()?.fits(own.bytes, old.map_or(Ok(0), measure)?) {
+            return Ok(None);
+        }
+        match self.begin_snapshot(own.group, &own.meta, own.rest.len()) {
+            Err(StoreError::Io { source, .. }) if is_full(&source) => Ok(None),
+            begun => begun.map(Some),
+        }
     }
 
     /// Whether this snapshot or a newer one exists.

@@ -117,7 +117,7 @@ pub enum Failure {
     KeyReused,
     #[error("too many requests or idempotency keys; try again later")]
     Full,
-    #[error("the disk is almost full; only commands that free space are accepted")]
+    #[error("the disk or the memory is almost full; free some space and try again")]
     NoSpace,
     #[error("the requesting member was removed from the group; the command was not applied")]
     NotMember,

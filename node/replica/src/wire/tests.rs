@@ -8,6 +8,8 @@ use quartet_raft::{
 
 use super::*;
 
+mod generated;
+
 fn id(ordinal: u16) -> MemberId {
     MemberId { ordinal, incarnation: u128::from(ordinal) << 70 | 5 }
 }
@@ -135,34 +137,6 @@ fn truncated_and_extended_frames_are_malformed() {
             assert!(decode_body(&body[..cut]).is_err(), "{frame:?} cut at {cut}");
         }
         assert_eq!(decode_body(&[body, &[0]].concat()), Err(Malformed::Trailing { bytes: 1 }));
-    }
-}
-
-#[test]
-fn decoding_random_data_does_not_panic() {
-    let mut random = 1_u64;
-    let mut next = move || {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        random >> 33
-    };
-    let frames = every_frame();
-    for round in 0..200_000 {
-        let body: Vec<u8> = if round % 2 == 0 {
-            (0..next() % 64).map(|_| u8::try_from(next() % 256).unwrap()).collect()
-        } else {
-            let mut whole = BytesMut::new();
-            frames[usize::try_from(next()).unwrap() % frames.len()].encode(&mut whole).unwrap();
-            let mut body = whole[4..].to_vec();
-            let at = usize::try_from(next()).unwrap() % body.len();
-            body[at] ^= 1 << (next() % 8);
-            body
-        };
-        // A decoded frame must have only one encoding.
-        if let Ok(frame) = decode_body(&body) {
-            let mut again = BytesMut::new();
-            frame.encode(&mut again).unwrap();
-            assert_eq!(decode_body(&again[4..]).unwrap(), frame);
-        }
     }
 }
 

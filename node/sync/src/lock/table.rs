@@ -24,6 +24,9 @@ pub(super) const WAITS_PER_RESOURCE_MAX: usize = 1024;
 pub(super) const CLAIMS_MAX: usize = 65_536;
 const REQUEST_BYTES_MAX: usize = 64;
 
+/// The memory of a grant or a wait with the longest names, and its own resource and owner.
+const CLAIM_BYTES: u64 = 2048;
+
 /// The answers that a step produced, in order. Each goes to the command with that log index (its ticket).
 pub type Answers = Vec<(Index, answer::Kind)>;
 
@@ -75,6 +78,20 @@ impl Table {
         for name in left {
             self.serve(&name, answers);
         }
+    }
+
+    /// The command that ends the wait with this ticket, if it waits for a lock.
+    pub fn cancellation(&self, ticket: Index) -> Option<Command> {
+        let name = self.ledger.wait(ticket)?;
+        let mut waits = self.resources.get(&name)?.queue.iter().flat_map(|place| &place.waits);
+        let request = waits.find(|wait| wait.ticket == ticket)?.request.clone();
+        let cancel = CancelWait { resource: name.to_string(), request, cycle: Vec::new() };
+        Some(command::Kind::CancelWait(cancel).into())
+    }
+
+    /// An estimate of the memory of all grants and waits.
+    pub fn size_bytes(&self) -> u64 {
+        (self.held() + self.waiting()) as u64 * CLAIM_BYTES
     }
 
     /// Whether the command acquires a lock that its owner already holds in a sufficient mode.

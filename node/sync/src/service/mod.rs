@@ -13,6 +13,7 @@ mod replicated;
 mod request;
 #[cfg(test)]
 mod tests;
+mod uploads;
 mod waiting;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use quartet_replica::engine::Report;
 use metrics::Metrics;
 pub use queues::Settings as QueueSettings;
 use replicated::Replicated;
+use uploads::Uploads;
 
 use crate::partition::Gauges;
 
@@ -38,6 +40,8 @@ pub struct Settings {
     pub lock_default_ttl_ms: u64,
     pub queue: QueueSettings,
     pub cache: quartet_cache::Limits,
+    /// Limit for the bodies of all large requests that are being processed.
+    pub upload_bytes_max: u64,
 }
 
 /// The HTTP API of one member.
@@ -65,7 +69,8 @@ impl Service {
 #[async_trait]
 impl Role for Service {
     fn routes(self: Arc<Self>) -> Router {
-        locks::routes().merge(queues::routes()).merge(cache::routes()).with_state(self)
+        let uploads = Uploads::new(self.settings.upload_bytes_max);
+        locks::routes().merge(queues::routes(&uploads)).merge(cache::routes(&uploads)).with_state(self)
     }
 
     fn openapi(&self) -> Option<&'static str> {

@@ -13,6 +13,7 @@ use crate::wire::Key;
 
 mod members;
 mod requests;
+mod room;
 mod snapshots;
 mod waits;
 
@@ -38,6 +39,7 @@ struct Net {
     /// Members whose disks do not sync.
     stuck: BTreeSet<MemberId>,
     short_of_space: bool,
+    space: BTreeMap<MemberId, Space>,
     chunks: usize,
     /// Receiver and last index of each snapshot that was sent.
     snapshots_sent: BTreeSet<(MemberId, Index)>,
@@ -71,6 +73,7 @@ impl Net {
             results: BTreeMap::new(),
             stuck: BTreeSet::new(),
             short_of_space: false,
+            space: BTreeMap::new(),
             chunks: 0,
             snapshots_sent: BTreeSet::new(),
             lose_chunks: 0,
@@ -143,7 +146,12 @@ impl Net {
                 let snapshots =
                     node.disk.groups.iter().map(|(id, group)| (*id, group.recovered.snapshot.last.index));
                 let (snapshots, short_of_space) = (snapshots.collect(), self.short_of_space);
-                let written = Written { pinning: vec![], snapshots, short_of_space };
+                let written = Written {
+                    snapshots,
+                    short_of_space,
+                    space: self.space.get(id).copied(),
+                    ..Written::default()
+                };
                 node.engine.handle(self.now, Event::Synced { batch: batch.number, written });
             }
         }

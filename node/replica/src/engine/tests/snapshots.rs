@@ -19,7 +19,7 @@ fn taking_snapshots() -> Net {
 }
 
 /// A cluster with one crashed follower, which needs entries that the other logs no longer have.
-fn one_far_behind() -> (Net, MemberId) {
+pub(super) fn one_far_behind() -> (Net, MemberId) {
     let mut net = taking_snapshots();
     let away = net.follower(G0);
     net.crash(away);

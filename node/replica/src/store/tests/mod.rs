@@ -10,6 +10,7 @@ use crate::disk::{Disk, DiskFile, MemoryDisk};
 
 mod crashes;
 mod damage;
+mod generated;
 mod space;
 mod written;
 

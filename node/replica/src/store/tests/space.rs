@@ -136,3 +136,23 @@ fn a_low_disk_is_reported_before_writes_fail() {
     disk.set_capacity(ROOM);
     assert!(!write(&mut store, batch(entries(0, index + 51..=index + 51))).short_of_space);
 }
+
+fn own_snapshot(index: u64, bytes: usize) -> Batch {
+    let Record::Snapshot { group, meta, .. } = snapshot(0, 1, index) else { unreachable!() };
+    batch(Record::OwnSnapshot { group, meta, data: vec![7; bytes].into() })
+}
+
+#[test]
+fn an_unfinished_snapshot_gives_its_space_to_the_log() {
+    let (disk, mut store) = new_store();
+    disk.set_capacity(2 * PART_BYTES as u64 + 8 * SEGMENT);
+    write(&mut store, batch(entries(0, 1..=1)));
+    write(&mut store, own_snapshot(1, 2 * PART_BYTES));
+    assert!(store.write_on().unwrap());
+    for index in 2..=2000 {
+        write(&mut store, batch(entries(0, index..=index)));
+    }
+    assert!(!store.write_on().unwrap());
+    assert_eq!(store.written().unwrap().skipped, [(GroupId(0), Index(1))].into());
+    assert_eq!(indexes(&open(&disk).1, 0), (1..=2000).collect::<Vec<_>>());
+}

@@ -12,19 +12,20 @@ use quartet_client::cache::{
 };
 use quartet_member::Keyed;
 use quartet_replica::wire::{self, Key};
-use quartet_serve::{Asked, Refusal, body};
+use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
 
 use crate::partition::Reserve;
 use crate::service::request::{at_most, decode, encode, sized, within};
+use crate::service::uploads::Uploads;
 use crate::service::{Service, ServiceState};
 
 /// JSON may need six bytes for one byte of a value.
 const BODY_BYTES_MAX: usize = 6 * VALUE_BYTES_MAX + (64 << 10);
 
-pub(in crate::service) fn routes() -> Router<Arc<Service>> {
+pub(in crate::service) fn routes(uploads: &Arc<Uploads>) -> Router<Arc<Service>> {
     Router::new()
-        .route("/cache/put", post(put).layer(body::limit(BODY_BYTES_MAX)))
+        .route("/cache/put", uploads.limit(post(put), BODY_BYTES_MAX))
         .route("/cache/get", get(read))
         .route("/cache/delete", post(delete))
 }
@@ -67,8 +68,8 @@ async fn write(
     mut value: NewValue,
 ) -> Result<(u64, bool), Refusal> {
     if let Some(idempotency_key) = idempotency_key {
-        // The cache needs no disk space.
-        service.replicated.claim(&idempotency_key, Reserve { urgent: true }).await?;
+        // Refused if there is no room for the key. This also limits the keys that the cache remembers.
+        service.replicated.claim(&idempotency_key, Reserve { urgent: false }).await?;
         value.once = Some(idempotency_key.name);
     }
     match service.cache.write(key, value).await {

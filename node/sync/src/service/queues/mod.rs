@@ -19,11 +19,12 @@ use quartet_member::Keyed;
 use quartet_queue::{answer as reply, command, query};
 use quartet_replica::GroupId;
 use quartet_replica::wire::Key;
-use quartet_serve::{Asked, Refusal, body};
+use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
 
 use super::replicated::{NotExecuted, Replicated, TIMEOUT};
 use super::request::{Page, within};
+use super::uploads::Uploads;
 use super::waiting::WaitGuard;
 use super::{Service, ServiceState};
 use crate::partition;
@@ -42,9 +43,9 @@ pub struct Settings {
 /// Size of a request: enough for a batch in base64, or as text with many escaped characters.
 const PUBLISH_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 
-pub(super) fn routes() -> Router<Arc<Service>> {
+pub(super) fn routes(uploads: &Arc<Uploads>) -> Router<Arc<Service>> {
     Router::new()
-        .route("/queue/publish", post(publish).layer(body::limit(PUBLISH_BYTES_MAX)))
+        .route("/queue/publish", uploads.limit(post(publish), PUBLISH_BYTES_MAX))
         .route("/queue/consume", post(consume))
         .route("/queue/ack", post(ack))
         .route("/queue/nack", post(nack))
@@ -138,24 +139,24 @@ async fn consume(
         request::visibility_timeout_ms(visibility_timeout_ms, settings.visibility_timeout_ms)?;
 
     let group = service.replicated.group_of_queue(&queue)?;
-    let id = uuid::Uuid::new_v4().into_bytes().to_vec();
-    let asked = command::Kind::Consume(quartet_queue::Consume {
-        queue: queue.clone(),
+    let deliveries_max = settings.deliveries_max;
+    let mut asked = quartet_queue::Consume {
+        queue,
         max,
         wait_ms,
         visibility_timeout_ms,
-        deliveries_max: settings.deliveries_max,
-        request: id.clone(),
-    });
-    let keyed = key.is_some();
-    let timeout = TIMEOUT + Duration::from_millis(wait_ms);
-    let pending = service.replicated.queue(group, asked, key, timeout);
-    let answer = if wait_ms == 0 {
-        pending.await
-    } else {
-        let cancel = command::Kind::CancelWait(quartet_queue::CancelWait { queue, request: id });
-        let cancel = partition::command::Kind::Queue(cancel.into());
-        WaitGuard::new(&service, group, cancel, timeout).watch(pending, keyed).await
+        deliveries_max,
+        request: Vec::new(),
+    };
+    let until = Instant::now() + Duration::from_millis(wait_ms);
+    let answer = loop {
+        let answer = consume_once(&service, group, asked.clone(), key.clone()).await;
+        // The leader cancels the waits of members that it suspects to be lost.
+        if !matches!(answer, Ok(reply::Kind::Cancelled(()))) || service.replicated.shell.is_draining() {
+            break answer;
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        asked.wait_ms = u64::try_from(left.as_millis()).unwrap_or(wait_ms);
     };
     service.metrics.consumed(&answer);
     match answer? {
@@ -164,6 +165,25 @@ async fn consume(
         reply::Kind::Cancelled(()) => Ok(Json(Consumed::default())),
         other => Err(answer::refusal(other)),
     }
+}
+
+async fn consume_once(
+    service: &Service,
+    group: GroupId,
+    consume: quartet_queue::Consume,
+    key: Option<Key>,
+) -> Result<reply::Kind, NotExecuted> {
+    let (queue, wait_ms, keyed) = (consume.queue.clone(), consume.wait_ms, key.is_some());
+    let request = uuid::Uuid::new_v4().into_bytes().to_vec();
+    let asked = command::Kind::Consume(quartet_queue::Consume { request: request.clone(), ..consume });
+    let timeout = TIMEOUT + Duration::from_millis(wait_ms);
+    let pending = service.replicated.queue(group, asked, key, timeout);
+    if wait_ms == 0 {
+        return pending.await;
+    }
+    let cancel = command::Kind::CancelWait(quartet_queue::CancelWait { queue, request });
+    let cancel = partition::command::Kind::Queue(cancel.into());
+    WaitGuard::new(service, group, cancel, timeout).watch(pending, keyed).await
 }
 
 async fn ack(service: ServiceState, asked: Keyed<Settle>) -> Result<Json<Settled>, Refusal> {

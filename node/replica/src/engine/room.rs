@@ -1,0 +1,115 @@
+//! Refuses growth before the state outgrows the volume or the memory.
+//!
+//! The state of all groups together has a *capacity*. A backlog may use most of it. The rest is kept for everything
+//! else, such as locks and idempotency keys, even if the backlog is larger than its share. The leader of a group
+//! decides by its own copy before it writes a command to the log, so members need not agree on the capacity.
+
+use bytes::Bytes;
+
+use super::Engine;
+use super::envelope::{Envelope, Session};
+use super::group::{Group, PendingCommand, Requester};
+use crate::GroupId;
+use crate::state_machine::{Size, StateMachine};
+use crate::store::Space;
+use crate::wire::Failure;
+
+/// The part of the capacity that a backlog cannot use: one in this many bytes.
+const KEPT_FROM_BACKLOG: u64 = 16;
+
+/// What a member can still take.
+#[derive(Clone, Copy)]
+struct Room {
+    backlog: bool,
+    other: bool,
+}
+
+impl<S: StateMachine> Engine<S> {
+    /// Limit for the state of all groups, in bytes.
+    pub(super) fn capacity_bytes(&self) -> u64 {
+        self.space.map_or(u64::MAX, Space::state_bytes_max).min(self.settings.state_bytes_max)
+    }
+
+    pub(super) fn size(&self) -> Size {
+        self.groups.values().map(Group::size).fold(Size::default(), |sum, size| Size {
+            backlog_bytes: sum.backlog_bytes + size.backlog_bytes,
+            other_bytes: sum.other_bytes + size.other_bytes,
+        })
+    }
+
+    /// Adds an encoded envelope to the next proposal of a group that this member leads, if there is room.
+    pub(super) fn submit(
+        &mut self,
+        group: GroupId,
+        requester: Requester,
+        session: Session,
+        entry: Bytes,
+    ) -> Result<(), Failure> {
+        let entry = self.admit(group, entry)?;
+        let group = self.groups.get_mut(&group).ok_or(Failure::Unavailable)?;
+        group.enqueue(PendingCommand { requester, session, entry });
+        Ok(())
+    }
+
+    /// Returns the entry to propose.
+    fn admit(&mut self, group: GroupId, entry: Bytes) -> Result<Bytes, Failure> {
+        let room = self.room(entry.len() as u64);
+        if room.backlog && room.other && !self.short_of_space {
+            return Ok(entry);
+        }
+        let (Some(group), Some(envelope)) = (self.groups.get(&group), Envelope::decode(entry.clone())) else {
+            return Err(Failure::Unavailable);
+        };
+        // A repeated request gets its first answer.
+        if group.once.knows(&envelope) {
+            return Ok(entry);
+        }
+        if !group.machine.may_grow(&envelope.command) {
+            // As when the table of keys is full: a command that frees resources is applied without its key.
+            let drops_key = envelope.key.is_some() && !room.other;
+            return Ok(if drops_key { Envelope { key: None, ..envelope }.encode() } else { entry });
+        }
+        let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
+        if fits && !self.short_of_space {
+            return Ok(entry);
+        }
+        self.refused_growth = true;
+        Err(Failure::NoSpace)
+    }
+
+    /// Whether `bytes` more would fit.
+    fn room(&self, bytes: u64) -> Room {
+        let (capacity, size) = (self.capacity_bytes(), self.size());
+        let kept = capacity / KEPT_FROM_BACKLOG;
+        let arriving = bytes + self.groups.values().map(Group::arriving_bytes).sum::<u64>();
+        let backlog = size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
+        Room {
+            backlog: backlog && self.can_write_snapshots(arriving),
+            other: size.other_bytes + size.backlog_bytes.min(capacity - kept) < capacity,
+        }
+    }
+
+    /// Whether the free space is enough to write every group's snapshot again. The capacity leaves that much, unless
+    /// other files share the volume.
+    fn can_write_snapshots(&self, more_bytes: u64) -> bool {
+        let (mut growth, mut largest) = (more_bytes, 0);
+        for group in self.groups.values() {
+            let bytes = group.size().bytes();
+            growth += bytes.saturating_sub(group.saved.state_bytes);
+            largest = largest.max(bytes);
+        }
+        self.space.is_none_or(|space| space.reserve_bytes + growth + largest <= space.usable_bytes)
+    }
+}
+
+impl<S: StateMachine> Group<S> {
+    pub(super) fn size(&self) -> Size {
+        let size = self.machine.size();
+        Size { other_bytes: size.other_bytes + self.once.key_bytes(), ..size }
+    }
+
+    /// Size of the commands that are admitted but not applied yet.
+    fn arriving_bytes(&self) -> u64 {
+        self.admitted_bytes + self.unapplied_bytes
+    }
+}

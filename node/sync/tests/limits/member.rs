@@ -1,0 +1,148 @@
+//! A single member without threads. A disk error, which would end its process, fails the test.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quartet_queue::{Ack, Consume, Delivery, Message, NewMessage, Publish, answer, command};
+use quartet_raft::MemberId;
+use quartet_replica::GroupId;
+use quartet_replica::disk::{Disk, MemoryDisk};
+use quartet_replica::engine::{Engine, EngineSettings, Event, MemberCommand, Request, RequestId};
+use quartet_replica::store::{Identity, Store, StoreSettings};
+use quartet_replica::wire::Failure;
+use quartet_sync::lock;
+use quartet_sync::partition::{self, LEVEL, Partition};
+
+pub(crate) const PARTITIONS: u16 = 4;
+const ID: MemberId = MemberId { ordinal: 0, incarnation: 1 };
+const TICK: Duration = Duration::from_millis(50);
+
+pub(crate) struct Member {
+    pub(crate) disk: MemoryDisk,
+    store: Store<MemoryDisk>,
+    engine: Engine<Partition>,
+    batch: u64,
+    now: Duration,
+}
+
+impl Member {
+    pub(crate) fn found(disk: MemoryDisk) -> Self {
+        let mut member = Self::open(disk);
+        let command = MemberCommand::Found { cluster: 1, members: vec![(ID, String::new())] };
+        member.engine.handle(member.now, Event::Command { id: RequestId(0), command });
+        member.rest();
+        member
+    }
+
+    fn open(disk: MemoryDisk) -> Self {
+        let settings = StoreSettings::for_volume(disk.total_bytes().unwrap());
+        let (store, opened) = Store::open(disk.clone(), settings).unwrap();
+        assert_eq!(opened.damage, None);
+        let identity =
+            opened.identity.clone().unwrap_or(Identity { id: ID, cluster: None, groups: 0, boots: 0 });
+        let settings = EngineSettings { groups: PARTITIONS, ..EngineSettings::default() };
+        let engine = Engine::new(settings, identity, opened, |_| Partition::at_level(LEVEL), Duration::ZERO);
+        Self { disk, store, engine: engine.unwrap(), batch: 0, now: Duration::ZERO }
+    }
+
+    /// After a power loss.
+    pub(crate) fn restart(&mut self, seed: u64) {
+        self.disk.crash(seed);
+        *self = Self::open(self.disk.clone());
+        for partition in 0..PARTITIONS {
+            let query = Request::Query { group: GroupId(partition), query: Bytes::new() };
+            self.request(query).unwrap();
+        }
+    }
+
+    /// Lets some seconds pass.
+    pub(crate) fn rest(&mut self) {
+        for _ in 0..100 {
+            self.step();
+        }
+    }
+
+    /// The IDs of the messages. None if the member has no room.
+    pub(crate) fn publish(&mut self, partition: u16, body: &Bytes, count: usize) -> Option<Vec<u64>> {
+        let messages = vec![NewMessage { body: body.clone(), ..NewMessage::default() }; count];
+        let publish = Publish { queue: "q".into(), messages, published_at_ms: 0, bytes_max: 256 << 20 };
+        match self.queue(partition, command::Kind::Publish(publish)) {
+            Ok(answer::Kind::Published(published)) => Some(published.ids),
+            Err(Failure::NoSpace) => None,
+            other => panic!("not published: {other:?}"),
+        }
+    }
+
+    /// Consumes and acknowledges a batch.
+    pub(crate) fn consume(&mut self, partition: u16) -> Vec<Message> {
+        let consume =
+            Consume { queue: "q".into(), max: 100, visibility_timeout_ms: 60_000, ..Consume::default() };
+        let Ok(answer::Kind::Delivered(delivered)) = self.queue(partition, command::Kind::Consume(consume))
+        else {
+            panic!("consuming was refused");
+        };
+        let delivery = |message: &Message| Delivery { id: message.id, receipt: message.receipt };
+        let ack = Ack { queue: "q".into(), deliveries: delivered.messages.iter().map(delivery).collect() };
+        self.queue(partition, command::Kind::Ack(ack)).unwrap();
+        delivered.messages
+    }
+
+    /// Whether a new lock is granted.
+    pub(crate) fn lock(&mut self, partition: u16) -> bool {
+        let (resource, owner) = (format!("lock at {:?}", self.now), "owner".to_owned());
+        let acquire = lock::Acquire {
+            resource,
+            owner,
+            mode: lock::Mode::Exclusive.into(),
+            ttl_ms: 1000,
+            ..lock::Acquire::default()
+        };
+        let answer = self
+            .execute(partition, partition::command::Kind::Lock(lock::command::Kind::Acquire(acquire).into()));
+        matches!(
+            answer,
+            Ok(partition::answer::Kind::Lock(lock::Answer { kind: Some(lock::answer::Kind::Granted(_)) }))
+        )
+    }
+
+    fn queue(&mut self, partition: u16, command: command::Kind) -> Result<answer::Kind, Failure> {
+        match self.execute(partition, partition::command::Kind::Queue(command.into()))? {
+            partition::answer::Kind::Queue(answer) => Ok(answer.kind.unwrap()),
+            other => panic!("not an answer about queues: {other:?}"),
+        }
+    }
+
+    fn execute(
+        &mut self,
+        partition: u16,
+        kind: partition::command::Kind,
+    ) -> Result<partition::answer::Kind, Failure> {
+        let command = partition::Command { kind: Some(kind) }.encode_to_vec().into();
+        let answer = self.request(Request::Execute { group: GroupId(partition), key: None, command })?;
+        Ok(partition::Answer::decode(answer).unwrap().kind.unwrap())
+    }
+
+    fn request(&mut self, request: Request) -> Result<Bytes, Failure> {
+        let timeout = Duration::from_secs(10);
+        self.engine.handle(self.now, Event::Request { id: RequestId(1), timeout, request });
+        std::iter::repeat_with(|| self.step()).flatten().next().unwrap()
+    }
+
+    /// One tick, one batch and one part of a snapshot. Returns the answer to the request.
+    fn step(&mut self) -> Option<Result<Bytes, Failure>> {
+        let mut output = self.engine.take_output(self.now);
+        assert_eq!(output.fatal, None);
+        if let Some(batch) = &output.batch {
+            self.store.write(batch).unwrap();
+            self.store.sync().unwrap();
+            self.batch = batch.number;
+        }
+        self.store.write_on().unwrap();
+        let written = self.store.written().unwrap();
+        self.engine.handle(self.now, Event::Synced { batch: self.batch, written });
+        self.now += TICK;
+        self.engine.handle(self.now, Event::Tick);
+        output.answers.pop().map(|(_, answer)| answer)
+    }
+}
