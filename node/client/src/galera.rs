@@ -269,12 +269,20 @@ pub struct PeerReport {
     pub takes_from: Option<u16>,
     /// The server is part of a Primary component, also while it is stopping or joining.
     pub primary: bool,
+    /// See [`is_volume_full`].
+    #[serde(default)]
+    pub volume_full: bool,
     /// UUID of the data after the last manual recovery, if this member has joined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun: Option<Uuid>,
     /// Addresses of the group's members. A crashed member is included until the group has excluded it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<IpAddr>,
+}
+
+/// Whether all members refuse writes because of this volume. False if it was not measured.
+pub fn is_volume_full(free_bytes: u64, total_bytes: u64) -> bool {
+    total_bytes > 0 && free_bytes < (total_bytes / 20).clamp(64 << 20, 1 << 30)
 }
 
 /// Permission to bootstrap a new Primary component, valid only for exactly this state.

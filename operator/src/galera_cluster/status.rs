@@ -86,7 +86,8 @@ pub fn status(
 fn is_nearly_full(report: &MemberReport, requested: u64) -> bool {
     let size = report.disk_total_bytes.min(requested);
     let least = (size / 100 * LEAST_FREE_PERCENT).max(LEAST_FREE_BYTES);
-    report.disk_total_bytes > 0 && report.disk_free_bytes < least
+    (report.disk_total_bytes > 0 && report.disk_free_bytes < least)
+        || quartet_client::galera::is_volume_full(report.disk_free_bytes, report.disk_total_bytes)
 }
 
 struct Conditions<'a> {
@@ -223,8 +224,9 @@ impl Conditions<'_> {
         let full = matching(&|report| is_nearly_full(report, requested.unwrap_or(u64::MAX)));
         if !full.is_empty() {
             let message = format!(
-                "The volumes of members {} are nearly full. A full volume stops all writes. Increase \
-                 spec.storage.size if the StorageClass allows it, or delete data.",
+                "The volumes of members {} are nearly full. All members become read-only before one is full. \
+                 Increase spec.storage.size if the StorageClass allows it, or drop or truncate tables as an \
+                 administrator.",
                 list(&full)
             );
             return is(Reason::VolumeNearlyFull, message);

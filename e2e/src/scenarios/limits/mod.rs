@@ -3,6 +3,7 @@
 //!
 //! A kind implements [`Filled`] in its own file and has an entry in [`SCENARIOS`].
 
+mod galera_cluster;
 mod sharded_database;
 mod sync_cluster;
 
@@ -28,6 +29,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a default ShardedDatabase filled until it refuses, then killed: all rows are read, deleting makes room";
     "limits-sync" = run::<sync_cluster::Backlog>, on_kind, exclusive, within_mins(30):
         "a default SyncCluster filled until it refuses, then killed: locks work, every message is delivered";
+    "limits-galera" = run::<galera_cluster::Rows>, on_kind, exclusive, within_mins(30):
+        "a default GaleraCluster filled until it is read-only, then killed: all rows are there, a drop frees space";
 };
 
 /// Includes the kubelet's delay, and reading a full volume.

@@ -21,6 +21,7 @@ impl Manager {
         self.note_handover(now);
         self.close_idle_clients(now);
         self.check_tables(now);
+        self.guard_space(now);
         let Some(running) = self.state.running_mut() else { return };
         running.update(now);
         if running.is_expelled()

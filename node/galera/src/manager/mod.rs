@@ -19,6 +19,7 @@ mod rounds;
 mod route;
 mod running_server;
 mod schema;
+mod space;
 mod state;
 mod status_poller;
 mod step;
@@ -91,6 +92,7 @@ enum Event {
     },
     /// Tables that are not replicated.
     TablesChecked(Result<Vec<String>, String>),
+    ReadOnlySet(Result<bool, String>),
     /// Received bytes of a state transfer.
     TransferMeasured(u64),
 }
@@ -261,6 +263,7 @@ impl Manager {
             }
             Event::IdleClientsClosed { all, clients } => self.idle_clients_closed(all, clients),
             Event::TablesChecked(found) => self.tables.checked(found),
+            Event::ReadOnlySet(result) => self.read_only_set(result),
             Event::TransferMeasured(bytes) => {
                 if let Some(running) = self.state.running_mut() {
                     running.transfer.set_bytes(Instant::now(), bytes);

@@ -127,6 +127,7 @@ impl Manager {
             },
             // From the last status, however old: no other member may bootstrap until this server has ended.
             primary: last.as_ref().is_some_and(|response| response.status.is_primary()),
+            volume_full: quartet_client::galera::is_volume_full(free, total),
             members: running.map(RunningServer::group_and_evicted).unwrap_or_default(),
             group_name: running.and_then(|running| running.group_name.clone()),
             begun: running.and_then(|running| running.new_history).or(begun_from.map(|begun| begun.history)),

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::evictions::Evictions;
 use super::flow_control::FlowControl;
 use super::primary_group::PrimaryGroup;
+use super::space::ReadOnly;
 use super::status_poller::StatusPoller;
 use super::transfer::Transfer;
 use crate::decide::Start;
@@ -67,6 +68,7 @@ pub(super) struct RunningServer {
     pub(super) cleanup: StartCleanup,
     pub(super) stop_requested: Option<Instant>,
     pub(super) transfer: Transfer,
+    pub(super) read_only: ReadOnly,
 }
 
 impl RunningServer {
@@ -101,6 +103,7 @@ impl RunningServer {
             cleanup: StartCleanup::Pending,
             stop_requested: None,
             transfer: Transfer::default(),
+            read_only: ReadOnly::Is(false),
         }
     }
 

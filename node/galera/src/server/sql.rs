@@ -158,6 +158,16 @@ impl Sql {
         Ok(())
     }
 
+    /// Turning it on waits for running writes, and blocks new ones meanwhile.
+    pub async fn set_read_only(&self, read_only: bool) -> Result<(), SqlError> {
+        let mut connection = self.connect().await?;
+        // The server gives up first, so that no change takes effect after a later one.
+        within(QUICK, connection.query_drop("SET SESSION lock_wait_timeout = 4")).await?;
+        let done = within(ROUND, connection.query_drop(format!("SET GLOBAL read_only = {read_only}"))).await;
+        disconnect(connection).await;
+        done
+    }
+
     /// Names of up to 8 tables that do not use InnoDB. For a partitioned table, the engine of its partitions counts.
     pub async fn tables_not_replicated(&self) -> Result<Vec<String>, SqlError> {
         let mut connection = self.connect().await?;
