@@ -1,9 +1,11 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use quartet_crds::{
+    common::Resources,
     conditions,
-    sync_cluster::{CONDITIONS, MemberRole, MemberStatus, SyncCluster, SyncClusterStatus},
+    quantity::{self, Bytes},
+    sync_cluster::{CONDITIONS, MemberRole, MemberStatus, SyncCluster, SyncClusterSpec, SyncClusterStatus},
 };
 
 use crate::{
@@ -68,8 +70,8 @@ impl Kind for SyncClusters {
             pull_policy: inputs.settings.pull_policy(spec.common.image_pull_policy),
             common: spec.common.clone(),
             storage: spec.storage.clone(),
-            resources: spec.resources.clone(),
-            requests: ("50m", "64Mi"),
+            resources: with_memory_request(spec),
+            requests: ("50m", "1Gi"),
             client_ports: vec![("http".to_owned(), CLIENT_PORT)],
             peer_ports: vec![("peer".to_owned(), PEER_PORT)],
             settings: [
@@ -127,6 +129,24 @@ impl Kind for SyncClusters {
     fn is_disruptive(call: &Call) -> bool {
         raft::is_disruptive(call)
     }
+}
+
+/// Unless the spec has a request: the memory for the cache and for what the volume allows, up to the default volume.
+/// Never above the limit.
+fn with_memory_request(spec: &SyncClusterSpec) -> Resources {
+    const BASE_MIB: u128 = 32;
+    let mebibytes = |size: &Bytes| size.bytes().unwrap_or(0) >> 20;
+    // Three times the state, which may take 30 % of the volume.
+    let state = mebibytes(&spec.storage.size).min(1024) * 9 / 10;
+    let needed = match (BASE_MIB + mebibytes(&spec.cache.max_bytes) + state).next_multiple_of(32) {
+        whole if whole % 1024 == 0 => format!("{}Gi", whole / 1024),
+        needed => format!("{needed}Mi"),
+    };
+    let mut resources = spec.resources.clone();
+    let limit = resources.limits.as_ref().and_then(|limits| limits.memory.clone());
+    let lower = limit.filter(|limit| quantity::milli(&limit.0) < quantity::milli(&needed));
+    resources.requests.get_or_insert_default().memory.get_or_insert(lower.unwrap_or(Quantity(needed)));
+    resources
 }
 
 /// What the status holds of the members.

@@ -90,6 +90,19 @@ fn members_prefer_different_hosts_by_default() {
 }
 
 #[test]
+fn the_default_request_of_memory_follows_the_volume_and_the_cache() {
+    for (spec, memory) in [
+        (json!({}), "1Gi"),
+        (json!({"storage": {"size": "64Mi"}}), "160Mi"),
+        (json!({"storage": {"size": "100Gi"}}), "1Gi"),
+        (json!({"cache": {"maxBytes": "1Gi"}}), "1984Mi"),
+        (json!({"resources": {"requests": {"memory": "100Mi"}}}), "100Mi"),
+    ] {
+        assert_eq!(pod(spec.clone())["containers"][0]["resources"]["requests"]["memory"], memory, "{spec}");
+    }
+}
+
+#[test]
 fn a_default_request_is_never_above_a_limit() {
     let pod = pod(json!({"resources": {"limits": {"memory": "32Mi"}}}));
     let resources = &pod["containers"][0]["resources"];
