@@ -3,15 +3,18 @@
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
 
-use crate::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
+use crate::{Absence, At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
 /// Appends commands to a list. `wait:N` is settled N milliseconds of replicated time later. It and `grow` can make the
-/// state larger.
+/// state larger. A wait that ends after [`CANCELLABLE_MS`] is cancelled if its member may be absent, any other one if that
+/// is certain.
 #[derive(Default)]
 pub(crate) struct Journal {
     pub(crate) lines: Vec<String>,
     pub(crate) waiting: Vec<(Index, u64)>,
 }
+
+pub(crate) const CANCELLABLE_MS: u64 = 1 << 40;
 
 impl StateMachine for Journal {
     fn advance(&mut self, at: At, settled: &mut Settled) {
@@ -30,6 +33,10 @@ impl StateMachine for Journal {
             self.waiting.push((at.index, at.time.0 + wait.parse::<u64>().unwrap()));
             return;
         }
+        if let Some(ticket) = text.strip_prefix("cancel:") {
+            self.abandon(at, &[Index(ticket.parse().unwrap())], settled);
+            return settled.settle(at.index, "");
+        }
         self.lines.push(text);
         settled.settle(at.index, self.lines.len().to_string());
     }
@@ -38,6 +45,16 @@ impl StateMachine for Journal {
         for (ticket, _) in self.waiting.extract_if(.., |(ticket, _)| tickets.contains(ticket)) {
             settled.refuse(ticket, "abandoned");
         }
+    }
+
+    fn cancels_waits(&self) -> bool {
+        true
+    }
+
+    fn cancellation(&self, ticket: Index, absence: Absence) -> Option<Bytes> {
+        let (_, until) = self.waiting.iter().find(|(waiting, _)| *waiting == ticket)?;
+        (absence == Absence::Certain || *until >= CANCELLABLE_MS)
+            .then(|| format!("cancel:{}", ticket.0).into())
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {

@@ -19,6 +19,11 @@ pub trait StateMachine: Send + 'static {
     /// No client waits for these tickets any more. Those that are still waiting must be ended.
     fn abandon(&mut self, _at: At, _tickets: &[Index], _settled: &mut Settled) {}
 
+    /// Whether `cancellation` ever returns a command. A new leader then needs one round trip before its first command.
+    fn cancels_waits(&self) -> bool {
+        false
+    }
+
     /// The command that ends the wait of this ticket, whose client's member is absent. None: it goes on waiting until
     /// it is abandoned.
     fn cancellation(&self, _ticket: Index, _absence: Absence) -> Option<Bytes> {

@@ -55,6 +55,10 @@ impl StateMachine for RecordedMachine {
         self.inner.size()
     }
 
+    fn cancels_waits(&self) -> bool {
+        self.inner.cancels_waits()
+    }
+
     fn cancellation(&self, ticket: Index, absence: Absence) -> Option<Bytes> {
         self.inner.cancellation(ticket, absence)
     }

@@ -213,6 +213,10 @@ impl StateMachine for Partition {
         self.observe();
     }
 
+    fn cancels_waits(&self) -> bool {
+        true
+    }
+
     /// The member of a consumer waits again if it is still running. A request for a lock would lose its place.
     fn cancellation(&self, ticket: Index, absence: Absence) -> Option<Bytes> {
         let kind = match self.queues.cancellation(ticket) {

@@ -190,7 +190,7 @@ impl<S: StateMachine> Group<S> {
             self.outgoing.clear();
             self.orphans = Orphans::default();
         } else if self.clock.is_none() {
-            self.orphans = Orphans::taking_over(self.raft.last().index);
+            self.orphans.takeover = self.machine.cancels_waits().then(|| self.raft.last().index);
             let own = self.settings.breaks(BrokenRule::StampByOwnClock);
             let last = if own { LogTime(now.as_secs() * 1000) } else { self.raft.last_time() };
             self.proposed_time = last;

@@ -53,16 +53,10 @@ pub(super) struct Orphans {
     cancelled_through: Index,
 }
 
-impl Orphans {
-    pub(super) fn taking_over(first: Index) -> Self {
-        Self { takeover: Some(first), cancelled_through: Index(0) }
-    }
-}
-
 impl<S: StateMachine> Engine<S> {
     /// Puts the cancellations before all commands that are not proposed yet.
     pub(super) fn cancel_orphans(&mut self) {
-        for group in self.groups.values_mut().filter(|group| group.leads()) {
+        for group in self.groups.values_mut().filter(|group| group.leads() && group.machine.cancels_waits()) {
             group.cancel_orphans(&self.suspicions, &mut self.requests);
         }
         self.suspicions.disconnected.clear();

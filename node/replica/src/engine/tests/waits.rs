@@ -75,3 +75,29 @@ fn requests_keep_waiting_while_the_disk_is_almost_full() {
     net.pass(3 * net.settings.session_timeout);
     assert_eq!((net.waiting(), net.answers.len()), (3, 0));
 }
+
+#[test]
+fn cancellable_waits_of_a_silent_member_end_before_its_session() {
+    let mut net = Net::founded(&[0, 1, 2]);
+    for ordinal in [0, 1, 2] {
+        net.wait(member(ordinal));
+        net.begin(member(ordinal), &format!("wait:{}", crate::journal::CANCELLABLE_MS));
+    }
+    net.cut.insert(net.follower(G0));
+    net.pass(net.settings.tick * (net.settings.raft.election_ticks + 2));
+    assert_eq!((net.waiting(), net.answers.len()), (5, 0));
+}
+
+#[test]
+fn waits_of_a_killed_member_end_at_once_unless_they_have_a_key() {
+    let mut net = Net::founded(&[0, 1, 2]);
+    let (leader, killed) = (net.leader(G0).unwrap(), net.follower(G0));
+    net.wait(killed);
+    net.begin_keyed(killed, "wait:600000", Some(Key { name: "key".into(), digest: [0; 16] }));
+    net.crash(killed);
+    net.run();
+    assert_eq!(net.waiting(), 2, "only its connection was closed");
+    net.nodes.get_mut(&leader).unwrap().engine.handle(net.now, Event::Gone { peer: killed });
+    net.run();
+    assert_eq!(net.waiting(), 1);
+}
