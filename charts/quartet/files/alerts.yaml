@@ -43,6 +43,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: more than a fifth of all messages are delivered again"
+      - alert: QuartetSyncClusterFull
+        expr: max by (namespace, resource) (state_bytes / state_capacity_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value | humanizePercentage }} of the capacity is used"
   - name: quartet-storagecluster
     rules:
       - alert: QuartetCopiesFailing
