@@ -64,6 +64,7 @@ pub(crate) struct Parts {
     pub(crate) report: watch::Sender<InstanceReport>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the server and the volume")]
 pub(crate) struct Manager {
     parts: Parts,
     id: Id,
@@ -72,6 +73,8 @@ pub(crate) struct Manager {
     server_number: u64,
     /// The configuration that was written last.
     written: String,
+    /// The running server may not have read it.
+    must_reload: bool,
     /// The current primary, and when this instance was last connected to it.
     following: Option<(Id, Instant)>,
     /// The data was rewound since it last streamed.
@@ -108,6 +111,7 @@ impl Manager {
             server: None,
             server_number: 0,
             written: String::new(),
+            must_reload: false,
             following: None,
             rewound: false,
             standbys: Vec::new(),
@@ -266,15 +270,15 @@ impl Manager {
         .text();
         let password = config::password_file(inputs.internal_password());
         let all = format!("{text}{password}");
-        if all == self.written {
-            return Ok(());
+        if all != self.written {
+            self.write(config::ACCESS_FILE, config::ACCESS)?;
+            self.write(config::PASSWORD_FILE, &password)?;
+            self.write(config::FILE, &text)?;
+            self.written = all;
+            self.must_reload = self.server.is_some();
         }
-        self.write(config::ACCESS_FILE, config::ACCESS)?;
-        self.write(config::PASSWORD_FILE, &password)?;
-        self.write(config::FILE, &text)?;
-        self.written = all;
-        if let Some(server) = &self.server {
-            server.reload();
+        if self.must_reload {
+            self.must_reload = self.server.as_ref().is_some_and(|server| !server.reload());
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ use crate::tools::Programs;
 #[derive(Debug)]
 pub(crate) struct Server {
     process: Option<Pid>,
+    /// PostgreSQL writes this file when it handles signals.
+    pid_file: PathBuf,
     ended: watch::Receiver<Option<String>>,
 }
 
@@ -61,7 +63,7 @@ impl Server {
             };
             sender.send_replace(Some(how));
         });
-        Ok(Self { process, ended })
+        Ok(Self { process, pid_file: data.join("postmaster.pid"), ended })
     }
 
     /// The exit status, if the server has exited.
@@ -73,9 +75,13 @@ impl Server {
         let _ = self.ended.wait_for(Option::is_some).await;
     }
 
-    /// Reloads the configuration.
-    pub(crate) fn reload(&self) {
-        self.signal(Signal::HUP);
+    /// Reloads the configuration. False if it is too early: the signal would end the server.
+    pub(crate) fn reload(&self) -> bool {
+        let is_ready = self.pid_file.exists();
+        if is_ready {
+            self.signal(Signal::HUP);
+        }
+        is_ready
     }
 
     /// Shuts down: terminates all sessions, sends the remaining WAL to the standbys and makes a checkpoint.

@@ -155,6 +155,10 @@ impl Session {
         Ok(self.batch_execute("CHECKPOINT").await?)
     }
 
+    pub(crate) async fn is_standby(&self) -> Result<bool, SqlError> {
+        Ok(self.query_one("SELECT pg_is_in_recovery()", &[]).await?.try_get(0)?)
+    }
+
     pub(crate) async fn probe(&self) -> Result<Probe, SqlError> {
         let row = self.query_one(PROBE_SQL, &[]).await?;
         let (standby, flushed): (bool, Vec<i64>) = (row.try_get(0)?, row.try_get(7)?);

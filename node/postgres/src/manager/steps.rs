@@ -89,7 +89,7 @@ impl Manager {
         let started = Instant::now();
         let session = self.parts.local.connect("postgres").await?;
         session.batch_execute("SELECT pg_promote(false)").await.map_err(crate::sql::SqlError::from)?;
-        while session.probe().await?.role != Role::Primary {
+        while session.is_standby().await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         // Earlier probes report a standby.
