@@ -40,6 +40,13 @@ async fn a_restarted_replica_with_the_newest_writes_takes_over() {
     let mut cluster = Cluster::start(Layout { shards: vec![3], ..Layout::default() }).await;
     let behind = cluster.primary(0).await;
     let primary = switch_over(&cluster).await;
+    // As a pod is restarted after its switchover. Until then, writes do not wait for it.
+    cluster.shards[0][behind].start();
+    let both = "SELECT FROM pg_stat_replication WHERE sync_state = 'quorum' HAVING count(*) = 2";
+    until("writes wait for either replica", async || {
+        cluster.shards[0][primary].superuser().await?.query_one(both, &[]).await.ok()
+    })
+    .await;
     cluster.streaming().await;
     let (ahead, term) = (3 - primary - behind, cluster.term(0).await);
     let session = cluster.session().await;
