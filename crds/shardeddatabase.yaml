@@ -76,11 +76,12 @@ spec:
                 x-kubernetes-list-type: map
               deletionPolicy:
                 default: Retain
-                description: Whether the volumes are kept or deleted together with the resource.
-                enum:
-                - Retain
-                - Delete
+                description: Whether the volumes are kept or deleted together with the resource. One of Retain, Delete, in any case.
+                maxLength: 32
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Retain, Delete'
+                  rule: self.lowerAscii() in ['retain', 'delete']
               hibernated:
                 default: false
                 description: If true, all pods are stopped, one at a time. The volumes are kept.
@@ -92,14 +93,13 @@ spec:
                 nullable: true
                 type: string
               imagePullPolicy:
-                description: 'When the image is pulled. Default: the operator''s setting.'
-                enum:
-                - Always
-                - IfNotPresent
-                - Never
-                - null
+                description: 'When the image is pulled. Default: the operator''s setting. One of Always, IfNotPresent, Never, in any case.'
+                maxLength: 32
                 nullable: true
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Always, IfNotPresent, Never'
+                  rule: self.lowerAscii() in ['always', 'ifnotpresent', 'never']
               imagePullSecrets:
                 description: Names of Secrets with registry credentials, in the same namespace.
                 items:
@@ -247,19 +247,23 @@ spec:
                 properties:
                   from:
                     default: primary
-                    enum:
-                    - primary
-                    - replica
+                    description: One of primary, replica, in any case.
+                    maxLength: 32
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of primary, replica'
+                      rule: self.lowerAscii() in ['primary', 'replica']
                   maxLag:
                     default: 10s
                     description: Replicas with a higher lag are not read from, 1s to 1h.
-                    maxLength: 10
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: reads.maxLag must be between 1s and 1h
-                      rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('1s') && duration(self.lowerAscii().replace(' ', '')) <= duration('1h')
                   readYourWrites:
                     default: false
                     description: If true, a connection reads from the primary until a replica has the connection's own writes.
@@ -292,18 +296,22 @@ spec:
                   applyDelay:
                     default: 0s
                     description: How much later replicas show a write, up to 1h. They receive it at once.
-                    maxLength: 10
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: replication.applyDelay must be at most 1h
-                      rule: duration(self) <= duration('1h')
+                      rule: duration(self.lowerAscii().replace(' ', '')) <= duration('1h')
                   mode:
                     default: async
-                    enum:
-                    - async
-                    - sync
+                    description: One of async, sync, in any case.
+                    maxLength: 32
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of async, sync'
+                      rule: self.lowerAscii() in ['async', 'sync']
                 type: object
               resources:
                 default: {}
@@ -322,7 +330,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
@@ -338,7 +346,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                 type: object
@@ -381,7 +389,7 @@ spec:
                             description: Memory, like `256Mi`.
                             maxLength: 16
                             nullable: true
-                            pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                            pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                             x-kubernetes-int-or-string: true
                         type: object
                       requests:
@@ -397,7 +405,7 @@ spec:
                             description: Memory, like `256Mi`.
                             maxLength: 16
                             nullable: true
-                            pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                            pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                             x-kubernetes-int-or-string: true
                         type: object
                     type: object
@@ -1126,9 +1134,12 @@ spec:
                   size:
                     default: 1Gi
                     description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                   storageClassName:
                     description: 'StorageClass of the volumes. Default: the cluster''s default class. Immutable once there are volumes.'
                     maxLength: 253
@@ -1138,7 +1149,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: storage.size must be at least 64Mi
-                  rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
+                  rule: quantity(self.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('64Mi')) >= 0
               tls:
                 default:
                   enabled: false
@@ -1209,11 +1220,11 @@ spec:
             - message: hibernated cannot change while paused is true; set paused to false first
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
             - message: 'storage.size must be at least 512Mi: PostgreSQL needs some of it for its own files'
-              rule: quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0
+              rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
             - message: 'users: database must be one of databases'
               rule: '!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))'
             - message: replication.mode sync needs replicasPerShard of at least 1
-              rule: self.replication.mode != 'sync' || self.replicasPerShard >= 1
+              rule: self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1
             - message: 'sharding: shard must be less than shards: they are numbered from 0'
               rule: '!has(self.sharding) || self.sharding.all(s, (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))'
             - message: 'sharding: a table cannot be removed from the list: its rows on other shards would not be found'
@@ -1457,7 +1468,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true

@@ -58,29 +58,34 @@ spec:
                     description: |-
                       How long a member uses its copy of a value without asking again, 100ms to 1m; at most 2s has an effect. A write waits
                       at most so long for a member that does not answer.
-                    maxLength: 10
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: cache.leaseDuration must be between 100ms and 1m
-                      rule: duration(self) >= duration('100ms') && duration(self) <= duration('1m')
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('100ms') && duration(self.lowerAscii().replace(' ', '')) <= duration('1m')
                   maxBytes:
                     default: 64Mi
                     description: Maximum size of each member's cache, at least 1Mi.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                     - message: cache.maxBytes must be at least 1Mi
-                      rule: quantity(self).compareTo(quantity('1Mi')) >= 0
+                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('1Mi')) >= 0
                 type: object
               deletionPolicy:
                 default: Retain
-                description: Whether the volumes are kept or deleted together with the resource.
-                enum:
-                - Retain
-                - Delete
+                description: Whether the volumes are kept or deleted together with the resource. One of Retain, Delete, in any case.
+                maxLength: 32
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Retain, Delete'
+                  rule: self.lowerAscii() in ['retain', 'delete']
               hibernated:
                 default: false
                 description: If true, all pods are stopped, one at a time. The volumes are kept.
@@ -92,14 +97,13 @@ spec:
                 nullable: true
                 type: string
               imagePullPolicy:
-                description: 'When the image is pulled. Default: the operator''s setting.'
-                enum:
-                - Always
-                - IfNotPresent
-                - Never
-                - null
+                description: 'When the image is pulled. Default: the operator''s setting. One of Always, IfNotPresent, Never, in any case.'
+                maxLength: 32
                 nullable: true
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Always, IfNotPresent, Never'
+                  rule: self.lowerAscii() in ['always', 'ifnotpresent', 'never']
               imagePullSecrets:
                 description: Names of Secrets with registry credentials, in the same namespace.
                 items:
@@ -115,12 +119,14 @@ spec:
                   defaultTtl:
                     default: 30s
                     description: TTL of locks that are requested without one, 1s to 24h.
-                    maxLength: 10
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: lock.defaultTtl must be between 1s and 24h
-                      rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('1s') && duration(self.lowerAscii().replace(' ', '')) <= duration('24h')
                 type: object
               networkPolicy:
                 default:
@@ -274,12 +280,14 @@ spec:
                   maxBytes:
                     default: 256Mi
                     description: Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                     - message: queue.maxBytes must be at least 1Mi
-                      rule: quantity(self).compareTo(quantity('1Mi')) >= 0
+                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('1Mi')) >= 0
                   maxDeliveries:
                     default: 16
                     description: Deliveries before a message goes to the dead-letter queue, 1 to 1000.
@@ -293,12 +301,14 @@ spec:
                   visibilityTimeout:
                     default: 15s
                     description: Time until an unacknowledged message is delivered again, 1s to 12h.
-                    maxLength: 10
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: queue.visibilityTimeout must be between 1s and 12h
-                      rule: duration(self) >= duration('1s') && duration(self) <= duration('12h')
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('1s') && duration(self.lowerAscii().replace(' ', '')) <= duration('12h')
                 type: object
               replicas:
                 default: 3
@@ -327,7 +337,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
@@ -343,7 +353,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                 type: object
@@ -974,9 +984,12 @@ spec:
                   size:
                     default: 1Gi
                     description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                   storageClassName:
                     description: 'StorageClass of the volumes. Default: the cluster''s default class. Immutable once there are volumes.'
                     maxLength: 253
@@ -986,7 +999,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: storage.size must be at least 64Mi
-                  rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
+                  rule: quantity(self.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('64Mi')) >= 0
               tls:
                 default:
                   enabled: false
@@ -1222,7 +1235,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true

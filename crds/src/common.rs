@@ -58,7 +58,7 @@ pub(crate) fn sleep_waits_for_pause() -> Rule {
 #[serde(rename_all = "camelCase")]
 pub struct CommonSpec {
     /// Whether the volumes are kept or deleted together with the resource.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub deletion_policy: DeletionPolicy,
     /// If true, the operator updates only the status.
     #[serde(default)]
@@ -66,7 +66,11 @@ pub struct CommonSpec {
     /// If true, all pods are stopped, one at a time. The volumes are kept.
     #[serde(default)]
     pub hibernated: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
     pub image_pull_policy: Option<PullPolicy>,
     /// Names of Secrets with registry credentials, in the same namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -171,8 +175,8 @@ pub struct ResourceAmounts {
     #[schemars(schema_with = "quantity_schema")]
     pub cpu: Option<Quantity>,
     /// Memory, like `256Mi`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "quantity_schema")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::quantity::memory")]
+    #[schemars(schema_with = "memory_schema")]
     pub memory: Option<Quantity>,
 }
 
@@ -184,6 +188,15 @@ fn quantity_schema(_: &mut SchemaGenerator) -> Schema {
         "maxLength": 16,
         "pattern": r"^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$",
     })
+}
+
+/// The same, and every other way to write a size.
+fn memory_schema(generator: &mut SchemaGenerator) -> Schema {
+    let mut schema = quantity_schema(generator);
+    let pattern =
+        r"^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$";
+    schema.insert("pattern".to_owned(), pattern.into());
+    schema
 }
 
 /// Scheduling of the members.
@@ -249,7 +262,7 @@ impl<Kind, Own: Default> Operation<Kind, Own> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OuterService {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub r#type: ServiceType,
     /// Extra labels and annotations.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,38 +1,44 @@
-//! Durations in a spec: one number and one unit.
+//! Durations in a spec.
 
 use std::{borrow::Cow, fmt, time};
 
+use quartet_input::amount;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// `500ms`, `15s`, `2m` or `12h`. Keeps the original text, so that the resource is stored as it was written.
+/// `500ms`, `1.5s`, `1m30s` or `12h`. A valid one is kept as one whole number with a unit, which members of every version read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[serde(from = "String")]
 pub struct Duration(String);
 
-pub const PATTERN: &str = "^[0-9]{1,8}(ms|s|m|h)$";
+/// Only units that the rules' function `duration` knows.
+pub const PATTERN: &str = r"^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$";
 
 impl Duration {
     pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        let text: String = text.into();
+        let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+        match amount::duration(&text) {
+            Ok(length) if !matches!(unit, "ms" | "s" | "m" | "h") => {
+                Self(format!("{}ms", length.as_millis()))
+            }
+            _ => Self(text),
+        }
     }
 
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// None for text that the schema refuses.
+    /// None if the text is no duration.
     pub fn length(&self) -> Option<time::Duration> {
-        let digits = self.0.find(|c: char| !c.is_ascii_digit())?;
-        let (number, unit) = self.0.split_at(digits);
-        let number: u64 = number.parse().ok()?;
-        match unit {
-            "ms" => Some(time::Duration::from_millis(number)),
-            "s" => Some(time::Duration::from_secs(number)),
-            "m" => number.checked_mul(60).map(time::Duration::from_secs),
-            "h" => number.checked_mul(3600).map(time::Duration::from_secs),
-            _ => None,
-        }
+        amount::duration(&self.0).ok()
+    }
+}
+
+impl From<String> for Duration {
+    fn from(text: String) -> Self {
+        Self::new(text)
     }
 }
 
@@ -52,7 +58,7 @@ impl JsonSchema for Duration {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({"type": "string", "maxLength": 10, "pattern": PATTERN})
+        json_schema!({"type": "string", "maxLength": 24, "pattern": PATTERN})
     }
 }
 
@@ -62,14 +68,21 @@ mod tests {
 
     #[test]
     fn every_unit_has_its_length() {
-        for (text, millis) in [("500ms", 500), ("15s", 15_000), ("2m", 120_000), ("12h", 43_200_000)] {
+        for (text, millis) in [("500ms", 500), ("1.5s", 1500), ("1m30s", 90_000), ("12h", 43_200_000)] {
             assert_eq!(Duration::new(text).length(), Some(time::Duration::from_millis(millis)), "{text}");
         }
     }
 
+    /// A changed text would restart the members.
+    #[test]
+    fn members_get_one_number_with_a_unit_and_such_a_text_is_unchanged() {
+        let passed = ["60s", "2m", "1m30s", "1.5S"].map(|text| Duration::new(text).to_string());
+        assert_eq!(passed, ["60s", "2m", "90000ms", "1500ms"]);
+    }
+
     #[test]
     fn other_text_has_none() {
-        for text in ["", "15", "s", "1.5s", "-1s", "1h30m", "1d", " 1s"] {
+        for text in ["", "15", "s", "-1s", "1m30"] {
             assert_eq!(Duration::new(text).length(), None, "{text}");
         }
     }

@@ -11,6 +11,7 @@ pub mod galera_cluster;
 pub mod quantity;
 pub mod raft;
 pub mod sharded_database;
+mod spellings;
 pub mod storage_cluster;
 pub mod sync_cluster;
 
@@ -54,7 +55,9 @@ fn complete(mut crd: CustomResourceDefinition, types: &[Type]) -> CustomResource
         let own = version.additional_printer_columns.take().unwrap_or_default();
         version.additional_printer_columns = Some(columns(own));
         let schema = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut());
-        let properties = schema.and_then(|schema| schema.properties.as_mut());
+        let Some(schema) = schema else { continue };
+        spellings::accept(schema);
+        let properties = schema.properties.as_mut();
         if let Some(status) = properties.and_then(|properties| properties.get_mut("status")) {
             status.default = Some(JSON(json!({"conditions": conditions})));
         }

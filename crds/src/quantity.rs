@@ -2,19 +2,29 @@
 
 use std::{borrow::Cow, cmp::Ordering, fmt};
 
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use quartet_input::amount;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-/// A whole number of bytes with an optional unit: `256Mi`, `1Gi`, `1G`.
+/// A size: `256Mi`, `1.5Gi`, `256MiB`, `1G`. A valid one is kept as a whole number with a unit of Kubernetes, which the API
+/// server and members of every version read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[serde(from = "String")]
 pub struct Bytes(String);
 
-pub const PATTERN: &str = "^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$";
+/// Without the unit `m`, which means thousandths.
+pub const PATTERN: &str =
+    r"^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$";
 
 impl Bytes {
     pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        let text: String = text.into();
+        let is_plain = milli(&text).is_some() && !text.contains('.');
+        match amount::size(&text) {
+            Ok(bytes) if !is_plain => Self(amount::plain_size(bytes)),
+            _ => Self(text),
+        }
     }
 
     pub fn as_str(&self) -> &str {
@@ -25,6 +35,19 @@ impl Bytes {
     pub fn bytes(&self) -> Option<u128> {
         self.0.starts_with(|c: char| c.is_ascii_digit()).then(|| milli(&self.0))?.map(|milli| milli / 1000)
     }
+}
+
+impl From<String> for Bytes {
+    fn from(text: String) -> Self {
+        Self::new(text)
+    }
+}
+
+/// Reads the memory of a container: a quantity of Kubernetes, or any other size.
+pub(crate) fn memory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Quantity>, D::Error> {
+    let plain =
+        |given: Quantity| if milli(&given.0).is_some() { given } else { Quantity(Bytes::new(given.0).0) };
+    Ok(Option::<Quantity>::deserialize(deserializer)?.map(plain))
 }
 
 /// Any Kubernetes quantity without an exponent, in thousandths, rounded up as Kubernetes does. None if the text is invalid.
@@ -75,7 +98,7 @@ impl JsonSchema for Bytes {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({"type": "string", "maxLength": 16, "pattern": PATTERN})
+        json_schema!({"type": "string", "maxLength": 24, "pattern": PATTERN})
     }
 }
 
@@ -89,6 +112,14 @@ mod tests {
         assert_eq!(Bytes::new("256Mi").bytes(), Some(256 << 20));
         assert_eq!(Bytes::new("1G").bytes(), Some(1_000_000_000));
         assert_eq!(Bytes::new("512").bytes(), Some(512));
+        assert_eq!(Bytes::new("1.5Gi").bytes(), Some(1536 << 20));
+    }
+
+    /// A changed text would restart the members.
+    #[test]
+    fn members_and_volumes_get_a_whole_number_and_such_a_text_is_unchanged() {
+        let passed = ["1024Mi", "1.5Gi", "256MiB", "1 gb"].map(|text| Bytes::new(text).to_string());
+        assert_eq!(passed, ["1024Mi", "1536Mi", "256Mi", "1G"]);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub struct Settings {
     pub postgres_image: String,
 
     /// Default pull policy: Always, IfNotPresent or Never
-    #[arg(long, env = "QUARTET_IMAGE_PULL_POLICY", default_value = "IfNotPresent")]
+    #[arg(long, env = "QUARTET_IMAGE_PULL_POLICY", value_parser = pull_policy, default_value = "IfNotPresent")]
     pub image_pull_policy: String,
 
     /// Namespace of the operator
@@ -93,6 +93,11 @@ impl Settings {
     pub fn pull_policy(&self, own: Option<PullPolicy>) -> String {
         own.map_or_else(|| self.image_pull_policy.clone(), |policy| policy.as_str().to_owned())
     }
+}
+
+fn pull_policy(text: &str) -> Result<String, serde_json::Error> {
+    let policy: PullPolicy = quartet_input::choice::any_case(serde_json::Value::from(text))?;
+    Ok(policy.as_str().to_owned())
 }
 
 #[derive(Args, Debug)]

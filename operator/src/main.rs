@@ -2,15 +2,13 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 // musl's own allocator is slow under threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    match quartet_operator::run::main(quartet_operator::args::Arguments::parse()).await {
+    match quartet_operator::run::main(quartet_input::flags::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // `#` prints the causes in one line, without a backtrace.

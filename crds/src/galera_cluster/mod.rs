@@ -78,7 +78,11 @@ pub struct GaleraClusterSpec {
     #[serde(default)]
     pub server: ServerSpec,
     /// Further settings of MariaDB, as in the section `[mysqld]` of my.cnf. A change restarts the members one at a time.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(
+        default,
+        skip_serializing_if = "String::is_empty",
+        deserialize_with = "quartet_input::text::pasted"
+    )]
     #[schemars(length(max = 16384))]
     pub config: String,
     /// The Service in front of all members, `NAME`.
@@ -98,7 +102,7 @@ pub struct GaleraClusterSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub users: Vec<User>,
     /// How a new member receives a full copy of the data (SST).
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub sst: Sst,
     #[serde(default)]
     pub recovery: RecoverySpec,
@@ -165,7 +169,7 @@ pub struct ProxySpec {
     #[x_kube(validation = Rule::new("self >= 1 && self <= 8").message("proxy.replicas must be between 1 and 8"))]
     pub replicas: i32,
     /// Load balancing of connections.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub balance: Balance,
     /// How long new connections wait for a free member, 10s to 10m. Default: they fail at once. If it is longer than a restart
     /// of a member, clients reconnect only once during a rolling restart.
@@ -295,7 +299,11 @@ pub struct Database {
     )]
     pub name: String,
     /// SQL that runs once, after the database was created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::text::pasted"
+    )]
     #[schemars(length(max = 32768))]
     pub init_sql: Option<String>,
 }

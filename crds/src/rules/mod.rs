@@ -3,14 +3,16 @@
 mod common;
 mod galera_cluster;
 mod sharded_database;
+mod spellings;
 mod storage_cluster;
 mod sync_cluster;
 
-use kube::{
-    CustomResourceExt, Resource,
-    core::cel::{validate_cel, validate_cel_update},
-};
-use serde::{Serialize, de::DeserializeOwned};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::{CustomResourceExt, Resource, core::cel};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Validates a resource of one kind by name, spec and, for an update, the old spec. Returns the error, if there is one.
@@ -20,7 +22,7 @@ struct Validator(fn(&str, &Value, Option<&Value>) -> Option<String>);
 impl Validator {
     const fn of<K>() -> Self
     where
-        K: Resource<DynamicType = ()> + CustomResourceExt + Serialize + DeserializeOwned,
+        K: Resource<DynamicType = ()> + CustomResourceExt + DeserializeOwned,
     {
         Self(refusal::<K>)
     }
@@ -48,24 +50,51 @@ impl Validator {
     }
 }
 
+/// Also checks that the verdict is the same for other spellings of the values.
 fn refusal<K>(name: &str, new: &Value, old: Option<&Value>) -> Option<String>
 where
-    K: Resource<DynamicType = ()> + CustomResourceExt + Serialize + DeserializeOwned,
+    K: Resource<DynamicType = ()> + CustomResourceExt + DeserializeOwned,
 {
-    let new: K = resource(name, new);
-    let judged = match old {
-        None => validate_cel(&new),
-        Some(old) => validate_cel_update(&new, &resource(name, old)),
-    };
+    resource::<K>(name, new);
+    let (new, old) = (object::<K>(name, new), old.map(|old| object::<K>(name, old)));
+    let verdict = judge::<K>(&new, old.as_ref());
+    let respelled = spellings::respelled(&schemas::<K>().derived, &new);
+    assert_eq!(judge::<K>(&respelled, old.as_ref()).is_some(), verdict.is_some(), "{respelled}: {verdict:?}");
+    verdict
+}
+
+/// Applies the defaults and rules of the generated schema.
+fn judge<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Option<String> {
+    let judged = cel::Validator::new().validate_compiled(&schemas::<K>().generated, new, old);
     judged.err().map(|errors| errors.to_string())
+}
+
+struct Schemas {
+    /// With the lists of enum values.
+    derived: Value,
+    generated: cel::CompiledSchema,
+}
+
+/// Kept, because compiling the rules takes much longer than evaluating them.
+fn schemas<K: CustomResourceExt>() -> Arc<Schemas> {
+    static KNOWN: Mutex<BTreeMap<&str, Arc<Schemas>>> = Mutex::new(BTreeMap::new());
+    let schema = |crd: CustomResourceDefinition| {
+        json!(crd.spec.versions[0].schema.as_ref().unwrap().open_api_v3_schema)
+    };
+    let compile = || {
+        let generated = cel::compile_schema(&schema(crate::complete(K::crd(), &[])));
+        Arc::new(Schemas { derived: schema(K::crd()), generated })
+    };
+    Arc::clone(KNOWN.lock().unwrap().entry(K::crd_name()).or_insert_with(compile))
+}
+
+fn object<K: Resource<DynamicType = ()>>(name: &str, spec: &Value) -> Value {
+    json!({"apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": {"name": name}, "spec": spec})
 }
 
 /// A resource with defaults for all missing fields.
 fn resource<K: Resource<DynamicType = ()> + DeserializeOwned>(name: &str, spec: &Value) -> K {
-    let object = json!({
-        "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": {"name": name}, "spec": spec,
-    });
-    serde_json::from_value(object).unwrap()
+    serde_json::from_value(object::<K>(name, spec)).unwrap()
 }
 
 /// Without limits, validation rules could exceed the API server's cost budget. Kubernetes' own types have their own limits.

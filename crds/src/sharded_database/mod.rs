@@ -47,7 +47,7 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
     validation = Rule::new(
         "!has(self.users) || self.users.all(u, has(self.databases) && self.databases.exists(d, d.name == u.database))"
     ).message("users: database must be one of databases"),
-    validation = Rule::new("self.replication.mode != 'sync' || self.replicasPerShard >= 1")
+    validation = Rule::new("self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1")
         .message("replication.mode sync needs replicasPerShard of at least 1"),
     validation = Rule::new("!has(self.sharding) || self.sharding.all(s, \
         (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))")
@@ -168,7 +168,7 @@ impl AsMut<CommonSpec> for ShardedDatabaseSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationSpec {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub mode: ReplicationMode,
     /// How much later replicas show a write, up to 1h. They receive it at once.
     #[serde(default = "no_delay")]
@@ -230,7 +230,7 @@ impl Default for RouterSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReadsSpec {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub from: ReadsFrom,
     /// Replicas with a higher lag are not read from, 1s to 1h.
     #[serde(default = "default_lag")]
@@ -274,7 +274,11 @@ pub struct Database {
     )]
     pub name: String,
     /// SQL that runs once on every shard, after the database was created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quartet_input::text::pasted"
+    )]
     #[schemars(length(max = 32768))]
     pub init_sql: Option<String>,
 }

@@ -65,7 +65,7 @@ pub(crate) enum Command {
 /// A command for a SyncCluster.
 #[derive(Debug, Args)]
 pub(crate) struct To<Command: Subcommand> {
-    /// URL of a member or of the Service
+    /// Address or URL of a member or of the Service
     #[arg(long, env = "QUARTET_SERVER", default_value = "http://127.0.0.1:8101", global = true)]
     pub(crate) server: String,
     #[command(subcommand)]
@@ -74,12 +74,34 @@ pub(crate) struct To<Command: Subcommand> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{CommandFactory, FromArgMatches};
+    use quartet_input::flags::lenient;
+
     use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {
-        use clap::CommandFactory;
-        Arguments::command().debug_assert();
+        lenient(Arguments::command()).debug_assert();
+    }
+
+    #[test]
+    fn values_are_read_as_people_type_them() {
+        let member = "--id 0 --data d --peers 0=a:1";
+        for (line, read) in [
+            (format!("sync {member} --lock-default-ttl 1m30s"), "lock_default_ttl: 90s"),
+            (format!("sync {member} --cache-lease 1.5s"), "lease: 1.5s"),
+            (format!("sync {member} --cache-max-bytes 1.5Gi"), "max_bytes: 1610612736"),
+            (format!("sync {member} --log-format JSON"), "log_format: Json"),
+            (format!("storage {member} --http localhost:1"), "http: 127.0.0.1:1"),
+            ("dev --database :1".to_owned(), "database: Some(0.0.0.0:1)"),
+            ("galera --id 0 --pod-ip ::1 --gcache-size 256MiB".to_owned(), "gcache_size: 268435456"),
+            ("galera --id 0 --pod-ip ::1 --snapshot-isolation OFF".to_owned(), "snapshot_isolation: false"),
+        ] {
+            let line = format!("quartet-node {line}");
+            let matches = lenient(Arguments::command()).try_get_matches_from(line.split_whitespace());
+            let arguments = format!("{:?}", Arguments::from_arg_matches(&matches.unwrap()).unwrap());
+            assert!(arguments.contains(read), "{arguments}");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::values::{duration, millis};
 pub(crate) enum Command {
     /// Prints a value; fails if there is none
     Get { key: String },
-    /// Writes a value and prints its version; without a value, reads standard input
+    /// Writes a value and prints its version; without a value or with -, stores the bytes of standard input
     Put {
         key: String,
         value: Option<String>,
@@ -28,7 +28,7 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(To { server, command }: To<Command>) -> anyhow::Result<()> {
-    let client = SyncClient::new(&server)?;
+    let client = SyncClient::new(&server).context("--server")?;
     match command {
         Command::Get { key } => {
             let Some(cached) = client.cache_get(&key).await? else {
@@ -42,6 +42,7 @@ pub(crate) async fn run(To { server, command }: To<Command>) -> anyhow::Result<(
             out.flush()?;
         }
         Command::Put { key, value, ttl } => {
+            let value = value.filter(|value| value != crate::stdin::NAME);
             let value = value.map_or_else(standard_input, |value| Ok(value.into_bytes()))?;
             let ttl_ms = ttl.map(millis);
             println!("{}", client.cache_put(&Put { ttl_ms, ..Put::bytes(key, value) }).await?.version);

@@ -11,9 +11,11 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use uuid::Uuid;
 
+use crate::stdin;
+
 #[derive(Debug, Args)]
 pub(crate) struct Files {
-    /// URL of a member or of the Service
+    /// Address or URL of a member or of the Service
     #[arg(long, env = "QUARTET_SERVER", default_value = "http://127.0.0.1:8001", global = true)]
     server: String,
     #[command(subcommand)]
@@ -24,9 +26,10 @@ pub(crate) struct Files {
 enum Command {
     /// Stores files and prints their keys
     Put {
+        /// Local files, - for standard input
         #[arg(required = true)]
         files: Vec<PathBuf>,
-        /// Name of the stored file [default: the name of the local file]
+        /// Name of the stored file [default: the name of the local file, or stdin]
         #[arg(long)]
         name: Option<String>,
     },
@@ -91,10 +94,14 @@ fn show(file: &FileEntry) {
 
 async fn put(client: &StorageClient, path: &Path, name: Option<&str>) -> anyhow::Result<()> {
     let shown = path.display();
-    let own = path.file_name().map(|name| name.to_string_lossy().into_owned());
+    let (own, content) = if path.as_os_str() == stdin::NAME {
+        (Some("stdin".into()), stdin::file()?.into())
+    } else {
+        let file = File::open(path).await.with_context(|| format!("cannot read {shown}"))?;
+        (path.file_name().map(|name| name.to_string_lossy().into_owned()), file)
+    };
     let name = name.map(str::to_owned).or(own).with_context(|| format!("{shown} has no name"))?;
-    let file = File::open(path).await.with_context(|| format!("cannot read {shown}"))?;
-    let stored = client.put(&name, file).await.with_context(|| format!("cannot store {shown}"))?;
+    let stored = client.put(&name, content).await.with_context(|| format!("cannot store {shown}"))?;
     println!("{}", stored.file_key);
     if stored.replication.failed > 0 {
         eprintln!("{shown}: stored, {} copies are missing", stored.replication.failed);

@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use quartet_galera::{proxy, server};
 
 use crate::process::stops;
-use crate::values::duration;
+use crate::values::{duration, size};
 
 #[derive(Debug, Args)]
 pub(crate) struct Galera {
@@ -45,11 +45,11 @@ pub(crate) struct Galera {
     /// How long to wait for clients to disconnect on shutdown
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     pub(crate) drain_timeout: Duration,
-    /// Bytes of recent transactions to keep for members that were away
-    #[arg(long, env = "QUARTET_GCACHE_SIZE", default_value_t = 128 << 20)]
+    /// Size of the recent transactions to keep for members that were away
+    #[arg(long, env = "QUARTET_GCACHE_SIZE", value_parser = size, default_value = "128Mi")]
     pub(crate) gcache_size: u64,
-    /// Bytes of InnoDB's buffer pool
-    #[arg(long, env = "QUARTET_BUFFER_POOL_SIZE", default_value_t = 128 << 20)]
+    /// Size of InnoDB's buffer pool
+    #[arg(long, env = "QUARTET_BUFFER_POOL_SIZE", value_parser = size, default_value = "128Mi")]
     pub(crate) buffer_pool_size: u64,
     /// Refuse transactions that would overwrite changes that they have not read (innodb_snapshot_isolation)
     #[arg(long, env = "QUARTET_SNAPSHOT_ISOLATION", action = clap::ArgAction::Set, default_value_t = true)]

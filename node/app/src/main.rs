@@ -10,20 +10,19 @@ mod postgres;
 mod process;
 mod queue;
 mod router;
+mod stdin;
 mod storage;
 mod sync;
 mod values;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let args::Arguments { command, log_format } = args::Arguments::parse();
+    let args::Arguments { command, log_format } = quartet_input::flags::parse();
     process::log(log_format);
     let ended = match command {
         args::Command::Sync(sync) => sync::run(sync).await,

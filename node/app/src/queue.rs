@@ -1,6 +1,6 @@
 //! `queue`: publishes and consumes messages of a SyncCluster.
 
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -9,11 +9,12 @@ use quartet_client::SyncClient;
 use quartet_client::queue::{BATCH_BYTES_MAX, BATCH_MAX, Consume, Message, NewMessage, Publish, Settle};
 
 use crate::args::To;
+use crate::stdin;
 use crate::values::{duration, millis};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Publishes a message and prints its ID; without a body, publishes each line of standard input
+    /// Publishes a message and prints its ID; without a body or with -, publishes each line of standard input
     Publish {
         queue: String,
         body: Option<String>,
@@ -39,12 +40,12 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(To { server, command }: To<Command>) -> anyhow::Result<()> {
-    let client = SyncClient::new(&server)?;
+    let client = SyncClient::new(&server).context("--server")?;
     match command {
         Command::Publish { queue, body, group, delay } => {
             let delay_ms = delay.map(millis);
             let message = |body| NewMessage { group: group.clone(), delay_ms, ..NewMessage::text(body) };
-            match body {
+            match body.filter(|body| body != stdin::NAME) {
                 Some(body) => publish(&client, &queue, vec![message(body)]).await,
                 None => publish_lines(&client, &queue, message).await,
             }
@@ -73,8 +74,8 @@ async fn publish_lines(
     message: impl Fn(String) -> NewMessage,
 ) -> anyhow::Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    for line in std::io::stdin().lock().lines() {
-        let line = line.context("cannot read standard input")?;
+    for line in stdin::lines()? {
+        let line = line?;
         if batch.len() == BATCH_MAX || bytes + line.len() > BATCH_BYTES_MAX {
             publish(client, queue, std::mem::take(&mut batch)).await?;
             bytes = 0;

@@ -86,10 +86,12 @@ async fn the_command_line_stores_lists_reads_and_deletes() {
     let cluster = Cluster::start(&["storage"]).await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("a.txt"), "hello").unwrap();
+    std::fs::write(folder.path().join("piped"), "\u{feff}kept as it is\r\n").unwrap();
     let files = |arguments: &[&str]| {
         let run = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
             .current_dir(folder.path())
-            .args(["files", "--server", &cluster.url(1)])
+            .stdin(std::fs::File::open(folder.path().join("piped")).unwrap())
+            .args(["files", "--server", &format!("127.0.0.1:{}", cluster.http[1])])
             .args(arguments)
             .output()
             .unwrap();
@@ -107,6 +109,10 @@ async fn the_command_line_stores_lists_reads_and_deletes() {
     let (removed, why) = files(&["rm", "a.txt"]);
     assert!(!removed && why.contains("2 files"), "{why}");
     assert!(files(&["rm", key.trim()]).0);
+    assert!(files(&["put", "-", "--name", "c.txt"]).0 && files(&["put", "-"]).0);
+    for name in ["c.txt", "stdin"] {
+        assert_eq!(files(&["get", name, "-o", "-"]), (true, "\u{feff}kept as it is\r\n".into()));
+    }
     let (found, why) = files(&["get", "nothing"]);
     assert!(!found && why.contains("\"nothing\""), "{why}");
 }

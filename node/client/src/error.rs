@@ -35,7 +35,7 @@ impl ErrorBody {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("{url} is not a valid URL")]
+    #[error("{url:?} is not an address like 127.0.0.1:8101 or http://demo:8100")]
     Address { url: String },
     #[error("cannot create the HTTP client")]
     Client(#[source] reqwest::Error),

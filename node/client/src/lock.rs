@@ -23,6 +23,7 @@ pub enum Mode {
 pub struct Acquire {
     pub resource: String,
     pub owner: String,
+    #[serde(deserialize_with = "quartet_input::choice::any_case")]
     pub mode: Mode,
     /// Default: the cluster's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quartet_input::text::in_url;
 use reqwest::{Client, Response, Url};
 use serde::de::DeserializeOwned;
 
@@ -12,18 +13,19 @@ pub(crate) fn client() -> Result<Client, ClientError> {
     builder.build().map_err(ClientError::Client)
 }
 
-/// Parses a URL such as `http://demo:8100`.
+/// Parses a URL such as `http://demo:8100`, or an address such as `demo:8100`.
 pub(crate) fn base(url: &str) -> Result<Url, ClientError> {
-    let base = Url::parse(url).ok().filter(|base| !base.cannot_be_a_base());
+    let given = url.trim();
+    let base = if given.contains("://") { Url::parse(given) } else { Url::parse(&format!("http://{given}")) };
+    let base = base.ok().filter(|base| matches!(base.scheme(), "http" | "https"));
     base.ok_or_else(|| ClientError::Address { url: url.into() })
 }
 
+/// Each part of `path` stays one segment. `Url` itself would drop tabs and line breaks from it.
 pub(crate) fn join(base: &Url, path: &[&str]) -> Url {
+    let segments: Vec<String> = path.iter().map(|segment| in_url(segment)).collect();
     let mut url = base.clone();
-    // Cannot fail: `base` refuses URLs that cannot have a path.
-    if let Ok(mut segments) = url.path_segments_mut() {
-        segments.pop_if_empty().extend(path);
-    }
+    url.set_path(&format!("{}/{}", base.path().trim_end_matches('/'), segments.join("/")));
     url
 }
 
@@ -54,5 +56,31 @@ pub(crate) fn unanswered(source: reqwest::Error) -> ClientError {
         ClientError::Unreachable { url, source }
     } else {
         ClientError::NoAnswer { url, source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_needs_no_scheme() {
+        for (given, url) in [
+            ("127.0.0.1:8101", "http://127.0.0.1:8101/status"),
+            ("localhost:8101/", "http://localhost:8101/status"),
+            (" [::1]:8101\r\n", "http://[::1]:8101/status"),
+            ("HTTP://demo/sync/", "http://demo/sync/status"),
+        ] {
+            assert_eq!(join(&base(given).unwrap(), &["status"]).as_str(), url);
+        }
+        for wrong in ["", ":8101", "demo:port", "tcp://demo:8101"] {
+            assert!(base(wrong).unwrap_err().to_string().contains("like 127.0.0.1:8101"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_name_stays_one_segment() {
+        let url = join(&base("demo").unwrap(), &["owner", "a\t/b\\#?%41\n"]);
+        assert_eq!(url.as_str(), "http://demo/owner/a%09%2Fb%5C%23%3F%2541%0A");
     }
 }

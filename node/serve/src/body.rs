@@ -88,13 +88,15 @@ pub fn received(Body(body): Body) -> Result<Bytes, Refusal> {
     body
 }
 
-/// Parses JSON. Errors name the invalid field.
+/// Parses JSON, which can have a byte order mark. Errors name the invalid field.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    let body = quartet_input::text::decode(body);
+    let body = body.map_err(|why| Refusal::bad_request(format!("the body is not text: {why}")))?;
     // Serde accepts an array as the fields in their order.
-    if body.trim_ascii_start().first() == Some(&b'[') {
+    if body.trim_ascii_start().starts_with('[') {
         return Err(Refusal::bad_request("the body must be an object, not an array"));
     }
-    let mut json = serde_json::Deserializer::from_slice(body);
+    let mut json = serde_json::Deserializer::from_str(&body);
     let parsed = serde_path_to_error::deserialize(&mut json).map_err(|error| {
         let field = error.path().to_string();
         let why = error.into_inner();
@@ -115,6 +117,7 @@ mod tests {
     use axum::Router;
     use axum::http::Request;
     use axum::routing::post;
+    use quartet_client::lock::{Acquire, Mode};
     use tower::ServiceExt;
 
     use super::*;
@@ -145,6 +148,16 @@ mod tests {
         ] {
             assert_eq!(status(&router, path, bytes).await, expected, "{path}: {bytes}");
         }
+    }
+
+    #[test]
+    fn json_is_read_as_editors_and_shells_save_it() {
+        let marked = "\u{feff}{\"resource\":\"ä\",\"owner\":\"me\",\"mode\":\"EXCLUSIVE\"}\r\n";
+        for saved in [marked.into(), marked.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()] {
+            let read: Acquire = parse(&saved).unwrap();
+            assert_eq!((&*read.resource, read.mode), ("ä", Mode::Exclusive));
+        }
+        assert!(parse::<Acquire>("\u{feff}[\"a\",\"b\",\"shared\"]".as_bytes()).is_err());
     }
 
     #[test]

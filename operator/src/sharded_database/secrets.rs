@@ -73,18 +73,6 @@ pub fn of_users(valid: &Valid, seen: &Observed, fresh: &str) -> Vec<Secret> {
 
 fn uri(user: &User, password: &ByteString, host: &str) -> String {
     let password = String::from_utf8_lossy(&password.0);
-    let password = password.trim_end_matches(['\r', '\n']);
-    format!("postgresql://{}:{}@{host}:{POSTGRES_PORT}/{}", user.name, escaped(password), user.database)
-}
-
-/// Percent-encodes a part of a URI (RFC 3986, section 2.1).
-fn escaped(text: &str) -> String {
-    let escape = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    text.bytes().map(escape).collect()
+    let password = quartet_input::text::in_url(quartet_input::text::line(&password));
+    format!("postgresql://{}:{password}@{host}:{POSTGRES_PORT}/{}", user.name, user.database)
 }

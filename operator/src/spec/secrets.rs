@@ -35,9 +35,9 @@ pub fn kept(secret: &Secret, key: &str) -> Option<ByteString> {
     secrets::value(secret, key).filter(|value| is_fit(&value.0))
 }
 
-/// Ignores line breaks at the end: editors add them, and all readers strip them.
+/// Ignores a byte order mark, and line breaks at the end: editors add them, and all readers strip them.
 fn is_fit(value: &[u8]) -> bool {
-    let text = std::str::from_utf8(value).map(|text| text.trim_end_matches(['\r', '\n']));
+    let text = std::str::from_utf8(value).map(quartet_input::text::line);
     text.is_ok_and(|text| {
         (1..=CHARACTERS_MAX).contains(&text.chars().count()) && !text.chars().any(char::is_control)
     })

@@ -80,11 +80,12 @@ spec:
                 x-kubernetes-list-type: map
               deletionPolicy:
                 default: Retain
-                description: Whether the volumes are kept or deleted together with the resource.
-                enum:
-                - Retain
-                - Delete
+                description: Whether the volumes are kept or deleted together with the resource. One of Retain, Delete, in any case.
+                maxLength: 32
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Retain, Delete'
+                  rule: self.lowerAscii() in ['retain', 'delete']
               hibernated:
                 default: false
                 description: If true, all pods are stopped, one at a time. The volumes are kept.
@@ -96,14 +97,13 @@ spec:
                 nullable: true
                 type: string
               imagePullPolicy:
-                description: 'When the image is pulled. Default: the operator''s setting.'
-                enum:
-                - Always
-                - IfNotPresent
-                - Never
-                - null
+                description: 'When the image is pulled. Default: the operator''s setting. One of Always, IfNotPresent, Never, in any case.'
+                maxLength: 32
                 nullable: true
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of Always, IfNotPresent, Never'
+                  rule: self.lowerAscii() in ['always', 'ifnotpresent', 'never']
               imagePullSecrets:
                 description: Names of Secrets with registry credentials, in the same namespace.
                 items:
@@ -253,11 +253,12 @@ spec:
                 properties:
                   balance:
                     default: roundrobin
-                    description: Load balancing of connections.
-                    enum:
-                    - roundrobin
-                    - leastconn
+                    description: Load balancing of connections. One of roundrobin, leastconn, in any case.
+                    maxLength: 32
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of roundrobin, leastconn'
+                      rule: self.lowerAscii() in ['roundrobin', 'leastconn']
                   image:
                     description: 'Image of HAProxy. Default: the operator''s setting.'
                     maxLength: 512
@@ -268,13 +269,15 @@ spec:
                     description: |-
                       How long new connections wait for a free member, 10s to 10m. Default: they fail at once. If it is longer than a restart
                       of a member, clients reconnect only once during a rolling restart.
-                    maxLength: 10
+                    maxLength: 24
                     nullable: true
-                    pattern: ^[0-9]{1,8}(ms|s|m|h)$
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                     - message: proxy.queueTimeout must be between 10s and 10m
-                      rule: duration(self) >= duration('10s') && duration(self) <= duration('10m')
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('10s') && duration(self.lowerAscii().replace(' ', '')) <= duration('10m')
                   replicas:
                     default: 2
                     description: Number of proxies, 1 to 8.
@@ -302,7 +305,7 @@ spec:
                             description: Memory, like `256Mi`.
                             maxLength: 16
                             nullable: true
-                            pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                            pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                             x-kubernetes-int-or-string: true
                         type: object
                       requests:
@@ -318,7 +321,7 @@ spec:
                             description: Memory, like `256Mi`.
                             maxLength: 16
                             nullable: true
-                            pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                            pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                             x-kubernetes-int-or-string: true
                         type: object
                     type: object
@@ -406,7 +409,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
@@ -422,7 +425,7 @@ spec:
                         description: Memory, like `256Mi`.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]{1,12}(\.[0-9]{1,3})?(m|Ki|Mi|Gi|Ti|k|M|G|T)?$
+                        pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
                 type: object
@@ -1055,23 +1058,27 @@ spec:
                   bufferPoolSize:
                     default: 128Mi
                     description: InnoDB's buffer pool, at least 32Mi.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                     - message: server.bufferPoolSize must be at least 32Mi
-                      rule: quantity(self).compareTo(quantity('32Mi')) >= 0
+                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('32Mi')) >= 0
                   gcacheSize:
                     default: 128Mi
                     description: |-
                       Size of the recent transactions that each member keeps on its volume, at least 16Mi. A member that was away while more
                       was written needs a full copy (SST).
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
                     x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                     - message: server.gcacheSize must be at least 16Mi
-                      rule: quantity(self).compareTo(quantity('16Mi')) >= 0
+                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('16Mi')) >= 0
                   snapshotIsolation:
                     default: true
                     description: |-
@@ -1103,19 +1110,21 @@ spec:
                     type: object
                   type:
                     default: ClusterIP
-                    enum:
-                    - ClusterIP
-                    - NodePort
-                    - LoadBalancer
+                    description: One of ClusterIP, NodePort, LoadBalancer, in any case.
+                    maxLength: 32
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of ClusterIP, NodePort, LoadBalancer'
+                      rule: self.lowerAscii() in ['clusterip', 'nodeport', 'loadbalancer']
                 type: object
               sst:
                 default: mariabackup
-                description: How a new member receives a full copy of the data (SST).
-                enum:
-                - mariabackup
-                - rsync
+                description: How a new member receives a full copy of the data (SST). One of mariabackup, rsync, in any case.
+                maxLength: 32
                 type: string
+                x-kubernetes-validations:
+                - message: 'Unsupported value: must be one of mariabackup, rsync'
+                  rule: self.lowerAscii() in ['mariabackup', 'rsync']
               storage:
                 default:
                   size: 1Gi
@@ -1124,9 +1133,12 @@ spec:
                   size:
                     default: 1Gi
                     description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,11}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    maxLength: 24
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
                   storageClassName:
                     description: 'StorageClass of the volumes. Default: the cluster''s default class. Immutable once there are volumes.'
                     maxLength: 253
@@ -1136,7 +1148,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: storage.size must be at least 64Mi
-                  rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
+                  rule: quantity(self.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('64Mi')) >= 0
               tls:
                 default:
                   enabled: false
@@ -1226,22 +1238,23 @@ spec:
                     type: object
                   type:
                     default: ClusterIP
-                    enum:
-                    - ClusterIP
-                    - NodePort
-                    - LoadBalancer
+                    description: One of ClusterIP, NodePort, LoadBalancer, in any case.
+                    maxLength: 32
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of ClusterIP, NodePort, LoadBalancer'
+                      rule: self.lowerAscii() in ['clusterip', 'nodeport', 'loadbalancer']
                 type: object
             type: object
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
             - message: 'storage.size must be at least 512Mi: MariaDB needs some of it for its own files'
-              rule: quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0
+              rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
             - message: 'users: database must be one of databases'
               rule: '!has(self.users) || self.users.all(u, !has(u.database) || (has(self.databases) && self.databases.exists(d, d.name == u.database)))'
             - message: server.gcacheSize must leave at least 256Mi of storage.size for the data
-              rule: quantity(self.storage.size).compareTo(quantity(self.server.gcacheSize).add(quantity('256Mi'))) >= 0
+              rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(self.server.gcacheSize.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).add(quantity('256Mi'))) >= 0
             - message: 'version: 11.4 and 11.8 need an image: the operator''s own is MariaDB 10.11'
               rule: self.version == '10.11' || has(self.image)
           status:
@@ -1563,7 +1576,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true

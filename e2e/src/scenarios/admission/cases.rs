@@ -23,7 +23,12 @@ pub(super) fn common() -> Cases {
             (json!({"deletionPolicy": "Sometimes"}), "Unsupported value"),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
         ],
-        accepted: vec![json!({"tls": {"enabled": false}}), peers(json!([{"podSelector": {}}, block]))],
+        accepted: vec![
+            json!({"tls": {"enabled": false}}),
+            peers(json!([{"podSelector": {}}, block])),
+            json!({"storage": {"size": "2.5 GiB"}, "resources": {"limits": {"memory": "1GiB"}}}),
+            json!({"deletionPolicy": "delete", "imagePullPolicy": "NEVER"}),
+        ],
         refused_changes: vec![
             (json!({"storage": {"size": "1000Mi"}}), "storage.size may not shrink"),
             (json!({"storage": {"storageClassName": "standard"}}), IMMUTABLE_CLASS),
@@ -31,6 +36,7 @@ pub(super) fn common() -> Cases {
         ],
         accepted_changes: vec![
             json!({"storage": {"size": "1024Mi"}}),
+            json!({"storage": {"size": "1.5GiB"}}),
             json!({"storage": {"size": "2Gi"}}),
             json!({"hibernated": true, "paused": false}),
         ],

@@ -44,7 +44,7 @@ fn place(text: &str) -> Result<Place, String> {
     if text.eq_ignore_ascii_case("off") {
         return Ok(Place::Off);
     }
-    text.parse().map(Place::At).map_err(|_| "must be an address such as 127.0.0.1:8080, or off".to_owned())
+    quartet_input::flags::listen_address(text).map(Place::At).map_err(|why| format!("{why}, or off"))
 }
 
 /// The constant part of a resource.

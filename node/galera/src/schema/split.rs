@@ -5,7 +5,7 @@
 pub(super) fn statements(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut delimiter = ";";
-    let mut rest = text;
+    let mut rest = quartet_input::text::unmarked(text);
     loop {
         rest = rest.trim_start();
         if rest.is_empty() {

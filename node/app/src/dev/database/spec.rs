@@ -1,5 +1,7 @@
 //! The manifest of a ShardedDatabase, without the fields for Kubernetes.
 
+mod fields;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -7,10 +9,13 @@ use anyhow::{Context, bail};
 use base64::Engine;
 use quartet_client::database::{self, INTERNAL_USER, Mode};
 use quartet_client::sharding::{self, Reads, Source, Table};
+use quartet_input::choice::any_case;
+use quartet_input::text::{self, in_url};
 use quartet_postgres::Inputs;
 use quartet_topology::client::Access;
 use serde::Deserialize;
 
+use crate::stdin;
 use crate::values::{duration, millis};
 
 const SAMPLE: &str = r#"
@@ -58,6 +63,7 @@ impl Default for Spec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Replication {
+    #[serde(deserialize_with = "any_case")]
     mode: Mode,
     apply_delay: Option<Time>,
 }
@@ -65,6 +71,7 @@ struct Replication {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ReadsSpec {
+    #[serde(deserialize_with = "any_case")]
     from: Source,
     max_lag: Option<Time>,
     read_your_writes: bool,
@@ -130,16 +137,19 @@ impl Spec {
     }
 
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        Self::parse(std::fs::read_to_string(file)?.trim_start_matches('\u{feff}'))
+        let bytes = if file.as_os_str() == stdin::NAME { stdin::whole()? } else { std::fs::read(file)? };
+        Self::parse(&text::decode(&bytes).map_err(anyhow::Error::msg)?)
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
         let mut documents = Vec::new();
         for document in serde_norway::Deserializer::from_str(text) {
             // Other objects of the manifest are ignored.
-            let value = serde_norway::Value::deserialize(document)?;
+            let mut value = serde_norway::Value::deserialize(document)?;
+            value.apply_merge()?;
             let kind = value.get("kind").and_then(serde_norway::Value::as_str);
             if matches!(kind, Some("ShardedDatabase" | "Secret")) {
+                fields::check(&value)?;
                 documents.push(serde_norway::from_value::<Document>(value)?);
             }
         }
@@ -151,6 +161,9 @@ impl Spec {
         let mut spec: Self = serde_path_to_error::deserialize(value)
             .map_err(|error| anyhow::anyhow!("spec.{}: {}", error.path(), error.inner()))?;
         spec.name.clone_from(&found.metadata.name);
+        for sql in spec.databases.iter_mut().filter_map(|database| database.init_sql.as_mut()) {
+            *sql = text::unmarked(sql).to_owned();
+        }
         for user in &mut spec.users {
             user.password = match &user.password_secret_ref {
                 Some(secret) => secret_value(&documents, secret)
@@ -230,7 +243,7 @@ impl Spec {
     /// URI of each user's database.
     pub(super) fn logins(&self, address: &str) -> Vec<Login> {
         let login = |user: &User| {
-            let (name, password, database) = (encoded(&user.name), encoded(&user.password), user.database());
+            let (name, password, database) = (in_url(&user.name), in_url(&user.password), user.database());
             let has_init_sql =
                 self.databases.iter().any(|known| known.name == database && known.init_sql.is_some());
             Login { uri: format!("postgresql://{name}:{password}@{address}/{database}"), has_init_sql }
@@ -250,28 +263,19 @@ pub(super) struct Login {
     pub(super) has_init_sql: bool,
 }
 
-/// Percent-encodes text for a URI.
-fn encoded(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
-}
-
 fn secret_value(documents: &[Document], wanted: &SecretKey) -> anyhow::Result<String> {
     let is = |document: &&Document| document.kind == "Secret" && document.metadata.name == wanted.name;
     let secret = documents
         .iter()
         .find(is)
         .with_context(|| format!("Secret {} not found in the manifest", wanted.name))?;
-    if let Some(text) = secret.string_data.get(&wanted.key) {
-        return Ok(text.clone());
+    if let Some(value) = secret.string_data.get(&wanted.key) {
+        return Ok(text::line(value).to_owned());
     }
     let missing = || format!("Secret {} has no key {}", wanted.name, wanted.key);
     let encoded = secret.data.get(&wanted.key).with_context(missing)?;
     let bytes = base64::engine::general_purpose::STANDARD.decode(encoded.trim()).with_context(missing)?;
-    Ok(String::from_utf8(bytes)?.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(text::line(&String::from_utf8(bytes)?).to_owned())
 }
 
 #[cfg(test)]
@@ -290,6 +294,46 @@ mod tests {
         .unwrap();
         assert_eq!((spec.shards, spec.instances(), spec.apply_delay_ms()), (3, 2, 5000));
         assert_eq!(spec.logins("127.0.0.1:5400")[0].uri, "postgresql://me:secret@127.0.0.1:5400/db");
+    }
+
+    #[test]
+    fn values_are_read_as_in_a_resource() {
+        let spec = Spec::parse(
+            "kind: ShardedDatabase\nmetadata: {name: a, labels: {Any: key}}\nspec:\n  storage: {size: 1.5Gi}\n  \
+             replication: {mode: SYNC, applyDelay: 1m30s}\n  reads: {from: Replica}\n  \
+             databases: [{name: db, initSql: \"\\uFEFFSELECT 1\"}]\n  scheduling: {nodeSelector: {Any: key}}",
+        )
+        .unwrap();
+        assert_eq!((spec.replication.mode, spec.apply_delay_ms()), (Mode::Sync, 90_000));
+        assert_eq!(
+            (spec.reads.from, spec.databases[0].init_sql.as_deref()),
+            (Source::Replica, Some("SELECT 1"))
+        );
+    }
+
+    #[test]
+    fn unknown_fields_are_refused_at_every_depth() {
+        for (rest, named) in [
+            ("spec: {Sharding: []}", "spec.Sharding is unknown; did you mean sharding?"),
+            (
+                "spec: {replication: {apply_delay: 1s}}",
+                "spec.replication.apply_delay is unknown; did you mean applyDelay?",
+            ),
+            ("spec: {reads: {form: replica}}", "spec.reads.form is unknown; known here: from, maxLag"),
+            (
+                "spec: {users: [{name: a, passwordSecretRef: {name: s, ky: k}}]}",
+                "spec.users[0].passwordSecretRef.ky is",
+            ),
+            ("spec: {sharding: [{table: t, column: c, hash: {seed: 1}}]}", "spec.sharding[0].hash.seed is"),
+            ("spec: {router: {resources: {limit: {}}}}", "spec.router.resources.limit is"),
+            ("spec: {}\nsharding: []", "ShardedDatabase: sharding is"),
+            ("  sharding: []\nspec: {}", "metadata.sharding is"),
+            ("spec: {}\n---\nkind: Secret\nmetadata: {name: s}\nstringdata: {}", "Secret: stringdata is"),
+        ] {
+            let text = format!("kind: ShardedDatabase\nmetadata:\n  name: a\n{rest}");
+            let error = format!("{:#}", Spec::parse(&text).unwrap_err());
+            assert!(error.contains(named), "{error}");
+        }
     }
 
     #[test]

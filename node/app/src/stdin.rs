@@ -1,0 +1,70 @@
+//! Standard input.
+
+use std::io::{BufRead, Cursor, Read};
+use std::os::fd::AsFd;
+
+use anyhow::{Context, anyhow, ensure};
+use quartet_input::text;
+
+/// Stands for standard input in place of a file or a value.
+pub(crate) const NAME: &str = "-";
+/// Of what is read into memory at once.
+const BYTES_MAX: u64 = 256 << 20;
+const FAILED: &str = "cannot read standard input";
+
+pub(crate) fn file() -> anyhow::Result<std::fs::File> {
+    Ok(std::io::stdin().as_fd().try_clone_to_owned().context(FAILED)?.into())
+}
+
+pub(crate) fn whole() -> anyhow::Result<Vec<u8>> {
+    read_all(std::io::stdin().lock())
+}
+
+/// Lines of text, without line breaks and byte order marks. Files that were joined have a mark each.
+pub(crate) fn lines() -> anyhow::Result<impl Iterator<Item = anyhow::Result<String>>> {
+    lines_of(std::io::stdin().lock())
+}
+
+fn lines_of(
+    mut input: impl BufRead + 'static,
+) -> anyhow::Result<impl Iterator<Item = anyhow::Result<String>>> {
+    let mut start = Vec::new();
+    input.by_ref().take(2).read_to_end(&mut start).context(FAILED)?;
+    let (is_utf16, input) = (text::is_utf16(&start), Cursor::new(start).chain(input));
+    let input: Box<dyn BufRead> = if is_utf16 {
+        let decoded = text::decode(&read_all(input)?).map_err(|why| anyhow!("{FAILED}: {why}"))?.into_owned();
+        Box::new(Cursor::new(decoded))
+    } else {
+        Box::new(input)
+    };
+    Ok(input.lines().zip(1_u64..).map(|(line, number)| {
+        let line = line.with_context(|| format!("cannot read line {number} of standard input"))?;
+        Ok(text::unmarked(&line).to_owned())
+    }))
+}
+
+fn read_all(input: impl Read) -> anyhow::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(BYTES_MAX + 1).read_to_end(&mut bytes).context(FAILED)?;
+    ensure!(bytes.len() as u64 <= BYTES_MAX, "{FAILED}: it has more than {} MiB", BYTES_MAX >> 20);
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(saved: impl Into<Vec<u8>>) -> anyhow::Result<Vec<String>> {
+        lines_of(Cursor::new(saved.into()))?.collect()
+    }
+
+    #[test]
+    fn lines_are_read_as_editors_and_shells_save_them() {
+        let marked = "\u{feff}ä\r\nb\n\u{feff}c";
+        assert_eq!(read(marked).unwrap(), ["ä", "b", "c"]);
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(utf16).unwrap(), ["ä", "b", "c"]);
+        assert!(read("").unwrap().is_empty());
+        assert!(read(*b"a\ncaf\xe9\n").unwrap_err().to_string().contains("line 2"));
+    }
+}
