@@ -123,6 +123,15 @@ impl Window {
         until("a confirmation dialog", SHOW_DEADLINE, async || Ok(self.client.accept_alert().await?)).await
     }
 
+    /// Answers a confirmation dialog with no, and returns its question.
+    pub async fn decline(&self) -> Result<String> {
+        let question =
+            until("a confirmation dialog", SHOW_DEADLINE, async || Ok(self.client.get_alert_text().await?))
+                .await?;
+        self.client.dismiss_alert().await?;
+        Ok(question)
+    }
+
     pub async fn text(&self, css: &str) -> Result<String> {
         Ok(self.find(css).await?.text().await?)
     }

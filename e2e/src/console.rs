@@ -102,7 +102,45 @@ async fn sync(window: &Window) -> Result<()> {
     window.fill(&form("cache/get", "[name=key]"), "nothing").await?;
     window.click(&form("cache/get", "button")).await?;
     window.shows(&form("cache/get", "output.bad"), "no value").await?;
+    deletions(window).await?;
     many_locks(window).await
+}
+
+/// Forms that delete something ask first, and delete only what was named.
+async fn deletions(window: &Window) -> Result<()> {
+    let client = SyncClient::new(SYNC)?;
+    for (resource, owner) in [("kept", "worker"), ("released", "worker#2/a")] {
+        let (resource, owner) = (resource.to_owned(), owner.to_owned());
+        client
+            .acquire(&Acquire {
+                resource,
+                owner,
+                mode: Mode::Exclusive,
+                ttl_ms: Some(600_000),
+                wait_ms: None,
+            })
+            .await?;
+    }
+    client.publish(&Publish::one("jobs", "hello")).await?;
+    window.fill(&form("lock/owner/{owner}", "[name=owner]"), "worker#2/a").await?;
+    let release = form("lock/owner/{owner}", "button");
+    for (button, name) in [
+        (release.as_str(), "worker#2/a"),
+        ("form[data-api$='/queue'][data-method=DELETE] button", "jobs"),
+        (&form("cache/delete", "button"), "greeting"),
+    ] {
+        window.click(button).await?;
+        let question = window.decline().await?;
+        ensure!(question.contains(name), "{question}");
+    }
+    window.shows("#locks", "worker#2/a").await?;
+    ensure!(client.queue("jobs").await?.ready == 1 && client.cache_get("greeting").await?.is_some());
+    window.click(&release).await?;
+    window.confirm().await?;
+    window.shows_no_more("#locks", "worker#2/a").await?;
+    ensure!(client.lock("kept").await?.holders.len() == 1, "the lock of another owner was released");
+    client.release_owner("worker").await?;
+    Ok(())
 }
 
 async fn many_locks(window: &Window) -> Result<()> {
@@ -150,9 +188,28 @@ async fn storage(window: &Window, paths: &Paths) -> Result<()> {
     ensure!(found == expected, "{found}");
     window.click("#nodes button").await?;
     window.screenshot("storagecluster").await?;
+    focus_stays(window, &client).await?;
     window.click("#files button[data-confirm*='report.txt']").await?;
     window.confirm().await?;
     window.shows_no_more("#files", "report.txt").await
+}
+
+/// A focused button keeps its file while other rows come and go, and no other button takes its place.
+async fn focus_stays(window: &Window, client: &StorageClient) -> Result<()> {
+    let focused = async || window.run("return document.activeElement.dataset.confirm ?? null").await;
+    let chosen = client.put("chosen", "hello").await?.file_key;
+    window.shows("#files", "chosen").await?;
+    window.run("document.querySelector('#files button[data-confirm*=chosen]').focus()").await?;
+    let above = client.put("above", "hello").await?.file_key;
+    window.shows("#files", "above").await?;
+    ensure!(focused().await? == "Delete chosen?", "a new row changed the focused button");
+    client.delete(above).await?;
+    window.shows_no_more("#files", "above").await?;
+    ensure!(focused().await? == "Delete chosen?", "a deleted row changed the focused button");
+    client.delete(chosen).await?;
+    window.shows_no_more("#files", "chosen").await?;
+    ensure!(focused().await?.is_null(), "the button of another file got the focus");
+    Ok(())
 }
 
 async fn sharded(window: &Window) -> Result<()> {

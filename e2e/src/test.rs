@@ -72,6 +72,6 @@ async fn checked(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     // After the preparation, because both build the node's program.
     outcomes.push(checks::one("readme", readme::check(paths)).await);
     outcomes.push(checks::one("clients", clients::check(paths, progress)).await);
-    outcomes.push(checks::one("console-pages", console::check(paths)).await);
+    outcomes.push(checks::one("console-pages", Box::pin(console::check(paths))).await);
     outcomes
 }

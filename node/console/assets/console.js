@@ -30,21 +30,39 @@ function showState(state, text) {
   link.textContent = text;
 }
 
+// What a node shows. A node is only ever updated to show the same row, section or action.
+function identity(node) {
+  return JSON.stringify([node.nodeName, node.id, node.dataset?.key, node.dataset?.call]);
+}
+
 // Changes only what differs, so that focus, selection and scroll positions are kept.
 function update(old, next) {
-  const from = [...old.childNodes], to = [...next.childNodes];
-  to.forEach((node, at) => {
-    const was = from[at];
-    if (!was) old.append(node);
-    else if (was.nodeType !== node.nodeType || was.nodeName !== node.nodeName) was.replaceWith(node);
-    else if (node.nodeType !== Node.ELEMENT_NODE) { if (was.data !== node.data) was.data = node.data; }
-    else {
-      for (const { name } of [...was.attributes]) if (!node.hasAttribute(name)) was.removeAttribute(name);
-      for (const { name, value } of node.attributes) if (was.getAttribute(name) !== value) was.setAttribute(name, value);
-      update(was, node);
-    }
+  const unused = new Map();
+  for (const node of old.childNodes) {
+    const same = identity(node);
+    unused.set(same, [...(unused.get(same) ?? []), node]);
+  }
+  const wanted = [...next.childNodes].map((node) => {
+    const was = unused.get(identity(node))?.shift();
+    if (was) change(was, node);
+    return was ?? node;
   });
-  from.slice(to.length).forEach((node) => node.remove());
+  for (const node of [...unused.values()].flat()) node.remove();
+  wanted.forEach((node, at) => {
+    // Moving a node would take its focus away, so the nodes before it make room.
+    if (node.contains(document.activeElement)) while (old.childNodes[at] !== node) old.append(old.childNodes[at]);
+    else if (old.childNodes[at] !== node) old.insertBefore(node, old.childNodes[at] ?? null);
+  });
+}
+
+function change(was, node) {
+  if (node.nodeType !== Node.ELEMENT_NODE) {
+    if (was.data !== node.data) was.data = node.data;
+    return;
+  }
+  for (const { name } of [...was.attributes]) if (!node.hasAttribute(name)) was.removeAttribute(name);
+  for (const { name, value } of node.attributes) if (was.getAttribute(name) !== value) was.setAttribute(name, value);
+  update(was, node);
 }
 
 if (live) {
@@ -129,6 +147,8 @@ document.querySelectorAll("form.request").forEach((form) => {
   form.addEventListener("input", () => showCurl(form));
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
+    const question = form.dataset.confirm?.replace(/\{(\w+)\}/g, (_, name) => JSON.stringify(form.elements[name].value));
+    if (question && !confirm(question)) return;
     const { method, url, body } = request(form, form.dataset.api);
     const answer = await busy(event.submitter, () => send(method, url, body));
     if (answer.json?.instance) answer.text = `Row ${answer.json.id} was written to ${answer.json.instance}.`;

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::fleet::{Database, Galera, GaleraMember, Resource};
 use crate::live::Search;
-use crate::page::{self, Frame, number, state, table};
+use crate::page::{self, Frame, TableRow, number, state, table};
 use products::Product;
 
 /// Last known status of each member. The proxies choose the member, so each request can reach another one.
@@ -140,7 +140,7 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
             Ok(seen) => (products::shown(seen, &path, search, api.write)),
             Err(failure) => (page::notice(failure)),
         }
-        section { h2 { "Members" } (table(&heads, &rows, "There are no members.")) }
+        section #members { h2 { "Members" } (table(&heads, &rows, "There are no members.")) }
     })
 }
 
@@ -149,25 +149,24 @@ fn row(
     samples: &BTreeMap<String, Sample>,
     galera: &Galera,
     node: Option<&String>,
-) -> Markup {
+) -> TableRow {
     let sample = samples.get(&member.name);
     let state_word = sample.map_or(&member.state, |sample| &sample.state);
     let size = sample
         .and_then(|sample| sample.cluster_size)
         .or(member.cluster_size.and_then(|size| size.try_into().ok()));
     let seqno = sample.and_then(|sample| sample.seqno).or(member.seqno);
-    html! {
-        tr {
-            td {
-                b { (member.name) }
-                @if galera.writer.as_ref() == Some(&member.name) { " " span.tag title="Target of the writer's Service" { "writer" } }
-                @if node == Some(&member.name) { " " span.tag { "current node" } }
-                @if let Some(message) = &member.message { div.why { (message) } }
-            }
-            td { (state(member.ready, if state_word.is_empty() { "unknown" } else { state_word })) }
-            td.number { @if let Some(size) = size { (size) } }
-            td.number { @if let Some(seqno) = seqno { (number(seqno.try_into().unwrap_or(0))) } }
-            td.number { @match sample.and_then(|sample| sample.connections) { Some(count) => { (number(count)) } None => { span.quiet { "–" } } } }
+    let cells = html! {
+        td {
+            b { (member.name) }
+            @if galera.writer.as_ref() == Some(&member.name) { " " span.tag title="Target of the writer's Service" { "writer" } }
+            @if node == Some(&member.name) { " " span.tag { "current node" } }
+            @if let Some(message) = &member.message { div.why { (message) } }
         }
-    }
+        td { (state(member.ready, if state_word.is_empty() { "unknown" } else { state_word })) }
+        td.number { @if let Some(size) = size { (size) } }
+        td.number { @if let Some(seqno) = seqno { (number(seqno.try_into().unwrap_or(0))) } }
+        td.number { @match sample.and_then(|sample| sample.connections) { Some(count) => { (number(count)) } None => { span.quiet { "–" } } } }
+    };
+    TableRow::new(&member.name, cells)
 }

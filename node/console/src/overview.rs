@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use crate::fleet::{Fleet, Resource};
 use crate::live::Search;
-use crate::page;
+use crate::page::{self, TableRow};
 
 pub(crate) fn content(fleet: &Fleet, search: &Search) -> Markup {
     let wanted = search.q.trim().to_lowercase();
@@ -30,18 +30,17 @@ pub(crate) fn content(fleet: &Fleet, search: &Search) -> Markup {
     }
 }
 
-fn row(resource: &Resource) -> Markup {
-    html! {
-        tr {
-            td { (page::condition(resource)) }
-            td {
-                a href=(resource.path()) { b { (resource.name) } }
-                " " span.quiet { (resource.detail.kind().name()) " in " (resource.namespace) }
-                @if !resource.ready && !resource.message.is_empty() { div.why { (resource.message) } }
-            }
-            td.number { (resource.members) }
-            td { (resource.version) }
-            td.number { (page::age(resource.created_at).unwrap_or_default()) }
+fn row(resource: &Resource) -> TableRow {
+    let cells = html! {
+        td { (page::condition(resource)) }
+        td {
+            a href=(resource.path()) { b { (resource.name) } }
+            " " span.quiet { (resource.detail.kind().name()) " in " (resource.namespace) }
+            @if !resource.ready && !resource.message.is_empty() { div.why { (resource.message) } }
         }
-    }
+        td.number { (resource.members) }
+        td { (resource.version) }
+        td.number { (page::age(resource.created_at).unwrap_or_default()) }
+    };
+    TableRow::new(resource.path(), cells)
 }

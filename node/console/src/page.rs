@@ -135,14 +135,32 @@ pub(crate) fn state(good: bool, word: &str) -> Markup {
     html! { span.state.good[good].bad[!good] { (word) } }
 }
 
+/// A row of a table. Live updates find it by its key, so it must be unique in the table and name what the row shows.
+pub(crate) struct TableRow {
+    key: String,
+    cells: Markup,
+    late: bool,
+}
+
+impl TableRow {
+    pub(crate) fn new(key: impl std::fmt::Display, cells: Markup) -> Self {
+        Self { key: key.to_string(), cells, late: false }
+    }
+
+    /// Marks data that has not reached the replicas.
+    pub(crate) fn late(self, late: bool) -> Self {
+        Self { late, ..self }
+    }
+}
+
 /// A table that can be scrolled on a phone. `empty` is shown if there are no rows.
-pub(crate) fn table(heads: &[&str], rows: &[Markup], empty: &str) -> Markup {
+pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Markup {
     html! {
         @if rows.is_empty() { p.quiet { (empty) } } @else {
             div.scroll {
                 table {
                     thead { tr { @for head in heads { th { (head) } } } }
-                    tbody { @for row in rows { (row) } }
+                    tbody { @for row in rows { tr.late[row.late] data-key=(row.key) { (row.cells) } } }
                 }
             }
         }

@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 use crate::api::{Api, Failure, TIMEOUT, chain, detail};
 use crate::fleet::{Database, Detail, Resource, Shard, Sharded, Table};
 use crate::live::Search;
-use crate::page::{Frame, bytes, state, table};
+use crate::page::{Frame, TableRow, bytes, state, table};
 
 /// Number of rows to show.
 const ROWS: u32 = 200;
@@ -218,7 +218,7 @@ pub(crate) async fn content(_: &Api, resource: Resource, search: &Search) -> Res
     let rows: Vec<_> = late.chain(seen.rows.iter().filter(is_wanted).map(|row| data(row, false))).collect();
     let shards: Vec<_> = seen.shards.iter().flat_map(instances).collect();
     Ok(html! {
-        section {
+        section #shards {
             h2 { "Shards" }
             (table(&["Shard", "Instance", "Role", "Lag", "Term"], &shards, "There are no shards yet."))
         }
@@ -230,30 +230,28 @@ pub(crate) async fn content(_: &Api, resource: Resource, search: &Search) -> Res
     })
 }
 
-fn data(row: &Row, late: bool) -> Markup {
-    html! {
-        tr.late[late] {
-            td.number { (row.id) }
-            td { (row.value) }
-            td { (row.instance) @if late { " " span.tag { "not on replicas yet" } } }
-        }
-    }
+fn data(row: &Row, late: bool) -> TableRow {
+    let cells = html! {
+        td.number { (row.id) }
+        td { (row.value) }
+        td { (row.instance) @if late { " " span.tag { "not on replicas yet" } } }
+    };
+    TableRow::new(&row.id, cells).late(late)
 }
 
-fn instances(shard: &Shard) -> Vec<Markup> {
+fn instances(shard: &Shard) -> Vec<TableRow> {
     let all = shard.instances.iter().enumerate();
     all.map(|(at, instance)| {
         let is_primary = shard.primary.as_ref() == Some(&instance.name);
         let good = is_primary || instance.role.eq_ignore_ascii_case("standby");
-        html! {
-            tr {
-                td { @if at == 0 { b { (shard.name) } } }
-                td { (instance.name) }
-                td { (state(good, if is_primary { "primary" } else { &instance.role })) }
-                td.number { @match instance.lag_bytes { Some(lag) => (bytes(lag)), None => "" } }
-                td.number { @if at == 0 { (shard.term) } }
-            }
-        }
+        let cells = html! {
+            td { @if at == 0 { b { (shard.name) } } }
+            td { (instance.name) }
+            td { (state(good, if is_primary { "primary" } else { &instance.role })) }
+            td.number { @match instance.lag_bytes { Some(lag) => (bytes(lag)), None => "" } }
+            td.number { @if at == 0 { (shard.term) } }
+        };
+        TableRow::new(&instance.name, cells)
     })
     .collect()
 }

@@ -15,13 +15,14 @@ use quartet_client::StorageClient;
 use quartet_client::storage::{
     FileEntry, FileList, NodeState, NodeStatus, QueueItem, Recovered, ReplicationQueue, StoredFile,
 };
+use quartet_input::text::in_url;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::api::{Api, Failure, Shared, detail};
 use crate::fleet::Resource;
 use crate::live::Search;
-use crate::page::{self, Frame, bytes, number, state, table};
+use crate::page::{self, Frame, TableRow, bytes, number, state, table};
 
 /// Files of a page.
 const FILES: u32 = 100;
@@ -158,21 +159,20 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
         let up = node.status == NodeState::Up;
         let total = node.total_bytes.max(1);
         let used = node.total_bytes.saturating_sub(node.free_bytes);
-        html! {
-            tr {
-                td { b { (node.id) } " " span.quiet { (format!("{:?}", node.role).to_uppercase()) } }
-                td { (state(up, if up { "up" } else { "down" })) }
-                td { @match page::age(node.last_heartbeat) { Some(age) => { (age) " ago" } None => { span.quiet { "never" } } } }
-                td { meter value=(used) max=(total) high=(total / 10 * 9) optimum="0" {} " " (bytes(node.free_bytes)) " free" }
-                td.number { (number(node.pending)) }
-                @if write {
-                    td {
-                        button.plain data-method="POST" data-call={ (base) "/nodes/" (node.id) "/recover" }
-                            title="Create this member's missing copies now" { "Recover" }
-                    }
+        let cells = html! {
+            td { b { (node.id) } " " span.quiet { (format!("{:?}", node.role).to_uppercase()) } }
+            td { (state(up, if up { "up" } else { "down" })) }
+            td { @match page::age(node.last_heartbeat) { Some(age) => { (age) " ago" } None => { span.quiet { "never" } } } }
+            td { meter value=(used) max=(total) high=(total / 10 * 9) optimum="0" {} " " (bytes(node.free_bytes)) " free" }
+            td.number { (number(node.pending)) }
+            @if write {
+                td {
+                    button.plain data-method="POST" data-call={ (base) "/nodes/" (node.id) "/recover" }
+                        title="Create this member's missing copies now" { "Recover" }
                 }
             }
-        }
+        };
+        TableRow::new(&node.id, cells)
     };
     let rows: Vec<_> = nodes.iter().map(row).collect();
     let heads = ["Member", "State", "Heartbeat", "Disk", "Missing copies", ""];
@@ -183,31 +183,30 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
 fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) -> Markup {
     let row = |file: &FileEntry| {
         let url = format!("{base}/files/{}", file.file_key);
-        html! {
-            tr {
-                td { a href=(url) download=(file.original_filename) { (file.original_filename) } }
-                td.number { (bytes(file.size_bytes)) }
-                td { (file.nodes.join(", ")) }
-                td.number { (page::age(Some(file.created_at)).unwrap_or_default()) }
-                @if write {
-                    td {
-                        button.plain data-method="DELETE" data-call=(url)
-                            data-confirm={ "Delete " (file.original_filename) "?" } { "Delete" }
-                    }
+        let cells = html! {
+            td { a href=(url) download=(file.original_filename) { (file.original_filename) } }
+            td.number { (bytes(file.size_bytes)) }
+            td { (file.nodes.join(", ")) }
+            td.number { (page::age(Some(file.created_at)).unwrap_or_default()) }
+            @if write {
+                td {
+                    button.plain data-method="DELETE" data-call=(url)
+                        data-confirm={ "Delete " (file.original_filename) "?" } { "Delete" }
                 }
             }
-        }
+        };
+        TableRow::new(file.file_key, cells)
     };
     let rows: Vec<_> = list.files.iter().map(row).collect();
     let heads = ["File", "Size", "Copies", "Age", ""];
     let heads = if write { &heads[..] } else { &heads[..4] };
-    let link = |after: &str| format!("{page}?q={}&after={}", escaped(&search.q), escaped(after));
+    let link = |after: &str| format!("{page}?q={}&after={}", in_url(&search.q), in_url(after));
     html! {
         section #files {
             h2 { "Files" }
             (table(heads, &rows, "There are no files."))
             p.pages {
-                @if search.after.is_some() { a href={ (page) "?q=" (escaped(&search.q)) } { "First page" } }
+                @if search.after.is_some() { a href={ (page) "?q=" (in_url(&search.q)) } { "First page" } }
                 @if let Some(next) = &list.next { a href=(link(next)) { "Next page" } }
             }
         }
@@ -216,31 +215,21 @@ fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) 
 
 fn queue(queue: &ReplicationQueue) -> Markup {
     let row = |item: &QueueItem| {
-        html! {
-            tr {
-                td { code { (item.file_key) } }
-                td { (item.node) }
-                td { (format!("{:?}", item.status).to_uppercase()) }
-                td.number { (item.retry_count) }
-                td { (item.error_message.as_deref().unwrap_or_default()) }
-            }
-        }
+        let cells = html! {
+            td { code { (item.file_key) } }
+            td { (item.node) }
+            td { (format!("{:?}", item.status).to_uppercase()) }
+            td.number { (item.retry_count) }
+            td { (item.error_message.as_deref().unwrap_or_default()) }
+        };
+        TableRow::new(format!("{} {}", item.file_key, item.node), cells)
     };
     let rows: Vec<_> = queue.items.iter().take(ITEMS).map(row).collect();
     html! {
-        section {
+        section #replication {
             h2 { "Replication queue" }
             (table(&["File", "To", "Status", "Tries", "Last error"], &rows, "No copies are missing."))
             (page::shown(rows.len(), queue.total, "copies"))
         }
     }
-}
-
-/// Percent-encodes text for a URL.
-fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
 }

@@ -23,7 +23,7 @@ use serde::Serialize;
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::fleet::{Member, Members, Resource};
 use crate::live::Search;
-use crate::page::{self, figures, number, state, table};
+use crate::page::{self, TableRow, figures, number, state, table};
 
 pub(crate) use forms::frame;
 
@@ -75,9 +75,7 @@ async fn forward(
     body: Bytes,
 ) -> Result<Response, Failure> {
     let members = detail!(resource, SyncCluster);
-    if !forms::is_operation(&method, &path) {
-        return Err(Failure::NotFound(format!("Unknown operation {method} /{path}.")));
-    }
+    let path = forms::encoded_path(&method, &path)?;
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     // Tries the next member only if the request was not sent.
     for member in &members.members {
@@ -214,14 +212,13 @@ fn members(members: &[SeenMember]) -> Markup {
     let row = |member: &SeenMember| {
         let word = if member.ready { "ready" } else { member.problem.as_deref().unwrap_or("not ready") };
         let leads: Vec<_> = member.leads.iter().map(u16::to_string).collect();
-        html! {
-            tr {
-                td { b { (member.name) } }
-                td { (state(member.ready, word)) }
-                td { @if leads.is_empty() { span.quiet { "none" } } @else { (leads.join(", ")) } }
-                td { (member.version.as_deref().unwrap_or_default()) }
-            }
-        }
+        let cells = html! {
+            td { b { (member.name) } }
+            td { (state(member.ready, word)) }
+            td { @if leads.is_empty() { span.quiet { "none" } } @else { (leads.join(", ")) } }
+            td { (member.version.as_deref().unwrap_or_default()) }
+        };
+        TableRow::new(&member.name, cells)
     };
     let rows: Vec<_> = members.iter().map(row).collect();
     html! { section #members { h2 { "Members" } (table(&["Member", "State", "Partitions led", "Version"], &rows, "There are no members.")) } }
@@ -232,17 +229,16 @@ fn locks(locks: &[LockStatus], held: u64, wanted: &str) -> Markup {
     let row = |lock: &&LockStatus| {
         let expires = lock.holders.iter().map(|holder| holder.expires_in_ms).min();
         let owners: Vec<_> = lock.holders.iter().take(5).map(|holder| holder.owner.as_str()).collect();
-        html! {
-            tr {
-                td { b { (lock.resource) } }
-                td { @match lock.mode { Some(Mode::Exclusive) => "exclusive", Some(Mode::Shared) => "shared", None => "free" } }
-                td { (owners.join(", ")) @if lock.holders.len() > 5 { " and " (lock.holders.len() - 5) " more" } }
-                td.number { @if let Some(ms) = expires { (page::span(ms.div_ceil(1000))) } }
-                td { @if lock.waiters.is_empty() { span.quiet { "nobody" } } @else {
-                    (lock.waiters.len()) ": " (lock.waiters.iter().take(3).map(|it| it.owner.as_str()).collect::<Vec<_>>().join(", "))
-                } }
-            }
-        }
+        let cells = html! {
+            td { b { (lock.resource) } }
+            td { @match lock.mode { Some(Mode::Exclusive) => "exclusive", Some(Mode::Shared) => "shared", None => "free" } }
+            td { (owners.join(", ")) @if lock.holders.len() > 5 { " and " (lock.holders.len() - 5) " more" } }
+            td.number { @if let Some(ms) = expires { (page::span(ms.div_ceil(1000))) } }
+            td { @if lock.waiters.is_empty() { span.quiet { "nobody" } } @else {
+                (lock.waiters.len()) ": " (lock.waiters.iter().take(3).map(|it| it.owner.as_str()).collect::<Vec<_>>().join(", "))
+            } }
+        };
+        TableRow::new(&lock.resource, cells)
     };
     let rows: Vec<_> = found.iter().take(ROWS).map(row).collect();
     // A shared lock has several holders, so the metric is used only if the list is incomplete.
@@ -260,16 +256,15 @@ fn locks(locks: &[LockStatus], held: u64, wanted: &str) -> Markup {
 fn queues(queues: &[QueueStatus], wanted: &str) -> Markup {
     let found: Vec<_> = queues.iter().filter(|queue| contains(&queue.queue, wanted)).collect();
     let row = |queue: &&QueueStatus| {
-        html! {
-            tr {
-                td { b { (queue.queue) } }
-                td.number { (number(queue.ready)) }
-                td.number { (number(queue.in_flight)) }
-                td.number { (number(queue.delayed)) }
-                td.number.bad[queue.dead_lettered > 0] { (number(queue.dead_lettered)) }
-                td.number { (page::bytes(queue.bytes)) }
-            }
-        }
+        let cells = html! {
+            td { b { (queue.queue) } }
+            td.number { (number(queue.ready)) }
+            td.number { (number(queue.in_flight)) }
+            td.number { (number(queue.delayed)) }
+            td.number.bad[queue.dead_lettered > 0] { (number(queue.dead_lettered)) }
+            td.number { (page::bytes(queue.bytes)) }
+        };
+        TableRow::new(&queue.queue, cells)
     };
     let rows: Vec<_> = found.iter().take(ROWS).map(row).collect();
     html! {
@@ -287,7 +282,71 @@ fn contains(name: &str, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use axum::extract::Query;
+    use axum::http::Request;
+    use proptest::prelude::{ProptestConfig, Strategy, prop_assert_eq};
+    use proptest::test_runner::{RngSeed, TestRunner};
+    use quartet_input::text::in_url;
+    use quartet_serve::server::{Bounded, Server};
+    use tower::ServiceExt;
+
     use super::*;
+    use crate::fleet::{Detail, Fleet};
+
+    /// A console whose only member answers with the names that it received.
+    async fn console() -> (Router, Server) {
+        type Parameters = Query<BTreeMap<String, String>>;
+        let member = Router::new()
+            .route("/lock/owner/{owner}", any(async |Path(owner): Path<String>| owner))
+            .route("/queue", any(async |Query(query): Parameters| query.into_values().collect::<String>()));
+        let listen = ([127, 0, 0, 1], 0).into();
+        let port = Bounded::bind(listen, 8).await.unwrap();
+        let members =
+            vec![Member { name: "demo-0".into(), url: format!("http://127.0.0.1:{}", port.port()) }];
+        let resource = Resource {
+            namespace: "default".into(),
+            name: "demo".into(),
+            ready: true,
+            reason: String::new(),
+            message: String::new(),
+            members: String::new(),
+            version: String::new(),
+            created_at: None,
+            detail: Detail::SyncCluster(Members { clients: String::new(), members }),
+        };
+        let (_, fleet) = tokio::sync::watch::channel(Fleet { resources: vec![resource], problem: None });
+        let options =
+            crate::Options { listen, login: crate::Login::Loopback, write: true, origins: Vec::new() };
+        (crate::server::router(options, fleet), Server::start(port, member))
+    }
+
+    #[test]
+    fn a_member_gets_every_name_as_it_was_typed() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let (console, _member) = runtime.block_on(console());
+        let received = async |path: String| {
+            let request = Request::delete(format!("/api/sync/default/demo/{path}"));
+            let answer = console.clone().oneshot(request.body(axum::body::Body::empty()).unwrap()).await;
+            axum::body::to_bytes(answer.unwrap().into_body(), 1 << 10).await.unwrap()
+        };
+        let config = ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        };
+        let names = r"([#?/\\%&=+ .;\t\n]|%2[Ff3]|\.\./|a|\PC){1,6}"
+            .prop_filter("no name", |it| it != "." && it != "..");
+        let checked = TestRunner::new(config).run(&names, |name| {
+            for before in ["lock/owner/", "queue?queue="] {
+                prop_assert_eq!(
+                    runtime.block_on(received(format!("{before}{}", in_url(&name)))),
+                    name.as_str()
+                );
+            }
+            Ok(())
+        });
+        checked.unwrap();
+    }
 
     #[test]
     fn series_are_added_up_by_name() {

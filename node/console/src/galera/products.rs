@@ -14,7 +14,7 @@ use super::{PageData, connect, failure};
 use crate::api::{Failure, detail};
 use crate::fleet::Resource;
 use crate::live::Search;
-use crate::page::{self, table};
+use crate::page::{self, TableRow, table};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS products (\
     id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, name VARCHAR(200) NOT NULL, price DECIMAL(12,2) NOT NULL, \
@@ -140,7 +140,7 @@ pub(super) fn form(resource: &Resource) -> Markup {
 pub(super) fn shown(seen: &PageData, path: &str, search: &Search, write: bool) -> Markup {
     let Some(products) = &seen.products else {
         return html! {
-            section {
+            section #no-products {
                 h2 { "Products " (badge(seen)) }
                 p { "There is no table of products yet. It will be created in the console's own database." }
                 @if write { button data-method="POST" data-call={ "/api" (path) "/products/table" } { "Create the table" } }
@@ -150,22 +150,21 @@ pub(super) fn shown(seen: &PageData, path: &str, search: &Search, write: bool) -
     let wanted = search.q.trim().to_lowercase();
     let found = products.iter().filter(|product| product.name.to_lowercase().contains(&wanted));
     let row = |product: &Product| {
-        html! {
-            tr {
-                td { b { (product.name) } }
-                td.number { (product.price) }
-                td.number { (product.stock) }
-                @if write {
-                    td {
-                        button.plain data-fill="product" data-id=(product.id) data-version=(product.version) data-name=(product.name)
-                            data-price=(product.price) data-stock=(product.stock) { "Edit" }
-                        " "
-                        button.plain data-method="DELETE" data-call={ "/api" (path) "/products/" (product.id) }
-                            data-confirm={ "Delete " (product.name) "?" } { "Delete" }
-                    }
+        let cells = html! {
+            td { b { (product.name) } }
+            td.number { (product.price) }
+            td.number { (product.stock) }
+            @if write {
+                td {
+                    button.plain data-fill="product" data-id=(product.id) data-version=(product.version) data-name=(product.name)
+                        data-price=(product.price) data-stock=(product.stock) { "Edit" }
+                    " "
+                    button.plain data-method="DELETE" data-call={ "/api" (path) "/products/" (product.id) }
+                        data-confirm={ "Delete " (product.name) "?" } { "Delete" }
                 }
             }
-        }
+        };
+        TableRow::new(product.id, cells)
     };
     let rows: Vec<_> = found.map(row).collect();
     let heads = ["Name", "Price", "Stock", ""];

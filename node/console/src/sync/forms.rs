@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use axum::http::Method;
 use maud::{Markup, html};
+use quartet_input::text::in_url;
 
+use crate::api::Failure;
 use crate::fleet::{Detail, Resource};
 use crate::page::Frame;
 
@@ -17,6 +19,14 @@ struct Operation {
     /// `{field}` is replaced by the field's value.
     path: &'static str,
     fields: &'static [Field],
+    /// Asked before a request that deletes something. `{field}` is replaced here, too.
+    question: Option<&'static str>,
+}
+
+impl Operation {
+    const fn asks(self, question: &'static str) -> Self {
+        Self { question: Some(question), ..self }
+    }
 }
 
 struct Field {
@@ -63,7 +73,7 @@ const fn operation(
     path: &'static str,
     fields: &'static [Field],
 ) -> Operation {
-    Operation { title, method, path, fields }
+    Operation { title, method, path, fields, question: None }
 }
 
 const LOCKS: [Operation; 5] = [
@@ -71,7 +81,8 @@ const LOCKS: [Operation; 5] = [
     operation("Renew", "POST", "lock/renew", &[RESOURCE, OWNER, TOKEN, TTL]),
     operation("Release", "POST", "lock/release", &[RESOURCE, OWNER, TOKEN]),
     operation("Show", "GET", "lock", &[RESOURCE]),
-    operation("Release all locks of an owner", "DELETE", "lock/owner/{owner}", &[OWNER]),
+    operation("Release all locks of an owner", "DELETE", "lock/owner/{owner}", &[OWNER])
+        .asks("Release all locks of {owner}?"),
 ];
 
 const QUEUES: [Operation; 8] = [
@@ -82,27 +93,28 @@ const QUEUES: [Operation; 8] = [
     operation("Extend", "POST", "queue/extend", &[QUEUE, MESSAGE, RECEIPT, VISIBILITY]),
     operation("Peek", "GET", "queue/peek", &[QUEUE]),
     operation("Show", "GET", "queue", &[QUEUE]),
-    operation("Delete", "DELETE", "queue", &[QUEUE]),
+    operation("Delete", "DELETE", "queue", &[QUEUE]).asks("Delete the queue {queue} with all its messages?"),
 ];
 
 const CACHE: [Operation; 3] = [
     operation("Put", "POST", "cache/put", &[KEY, VALUE, number("ttl_ms", "Expires after (ms)", "")]),
     operation("Get", "GET", "cache/get", &[KEY]),
-    operation("Delete", "POST", "cache/delete", &[KEY]),
+    operation("Delete", "POST", "cache/delete", &[KEY]).asks("Delete the value of {key}?"),
 ];
 
-/// True if a form can send this request.
-pub(super) fn is_operation(method: &Method, path: &str) -> bool {
-    let is = |operation: &Operation| {
-        let path_fits = match operation.path.split_once('{') {
-            Some((before, _)) => {
-                path.strip_prefix(before).is_some_and(|rest| !rest.is_empty() && !rest.contains('/'))
-            }
-            None => operation.path == path,
-        };
-        operation.method == method.as_str() && path_fits
+/// The path for a member, if a form can send this request. `path` is decoded, so a name in it is encoded again.
+pub(super) fn encoded_path(method: &Method, path: &str) -> Result<String, Failure> {
+    let encoded = |operation: &Operation| match operation.path.split_once('{') {
+        Some((before, _)) => {
+            // A URL cannot have these as a segment, and no member accepts them as a name.
+            let name = path.strip_prefix(before).filter(|name| !matches!(*name, "" | "." | ".."))?;
+            Some(format!("{before}{}", in_url(name)))
+        }
+        None => (operation.path == path).then(|| path.to_owned()),
     };
-    LOCKS.iter().chain(&QUEUES).chain(&CACHE).any(is)
+    let operations = LOCKS.iter().chain(&QUEUES).chain(&CACHE);
+    let found = operations.filter(|operation| operation.method == method.as_str()).find_map(encoded);
+    found.ok_or_else(|| Failure::NotFound(format!("Unknown operation {method} /{path}.")))
 }
 
 pub(crate) fn frame(resource: &Resource) -> Frame {
@@ -130,9 +142,10 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
 }
 
 fn form(operation: &Operation, resource: &Resource, clients: &str) -> Markup {
-    let Operation { title, method, path, fields } = operation;
+    let Operation { title, method, path, fields, question } = operation;
     html! {
-        form.request data-method=(method) data-api={ "/api" (resource.path()) "/" (path) } data-curl={ (clients) "/" (path) } {
+        form.request data-method=(method) data-api={ "/api" (resource.path()) "/" (path) } data-curl={ (clients) "/" (path) }
+            data-confirm=[question] {
             div.fields { @for field in *fields { (input(field)) } }
             button { (title) }
             pre.curl title="The same request with curl" {}
@@ -165,12 +178,12 @@ mod tests {
             (Method::POST, "lock/acquire", true),
             (Method::DELETE, "lock/owner/me", true),
             (Method::DELETE, "lock/owner/", false),
-            (Method::DELETE, "lock/owner/a/b", false),
+            (Method::DELETE, "lock/owner/..", false),
             (Method::GET, "lock/acquire", false),
             (Method::GET, "metrics", false),
             (Method::GET, "../metrics", false),
         ] {
-            assert_eq!(is_operation(&method, path), expected, "{method} {path}");
+            assert_eq!(encoded_path(&method, path).is_ok(), expected, "{method} {path}");
         }
     }
 }
