@@ -74,7 +74,7 @@ pub struct Sim {
     /// Replay this seed with its trace.
     #[arg(long, env = "QUARTET_SEED")]
     pub seed: Option<u64>,
-    /// Only the simulation with this name.
+    /// Only this profile, such as `naming-chaos`, or those of `locks`, `queues`, `caches`, `naming` or `topology`.
     #[arg(long, env = "QUARTET_ONLY")]
     pub only: Option<String>,
     /// Disable this rule of Raft, to check that the simulation detects it.

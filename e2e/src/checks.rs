@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::args::{self, Test};
 use crate::command::{Command, in_path};
-use crate::machine::{rust, tools};
+use crate::machine::{packages, rust, tools};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::Outcome;
@@ -50,6 +50,9 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     let mut unit = cargo(&["test", "--workspace", "--lib", "--bins", "--tests", "--no-fail-fast"]);
     if options.all {
         unit = unit.env(args::ALL, "true");
+        if let Err(error) = packages::install(paths, packages::MARIADB_CLIENT).await {
+            progress.note(&format!("{error:#}"));
+        }
     }
     outcomes.push(check("unit-tests", unit).await);
     // With the features of the unit tests. Building a single program selects others and compiles much again.

@@ -25,6 +25,8 @@ pub const ENGINE: &[Program] = &[
     ("jq", "jq"),
 ];
 pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
+/// The reference for splitting `initSql`.
+pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For building the node image.
 pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
 

@@ -12,6 +12,11 @@ pub(super) fn statements(text: &str) -> Vec<&str> {
             return found;
         }
         let uncommented = after_comments(rest);
+        // The client takes `--` before a statement as a comment even without a space. The server does not.
+        if uncommented.starts_with("--") {
+            rest = uncommented.split_once('\n').map_or("", |(_, rest)| rest);
+            continue;
+        }
         if let Some(changed) = new_delimiter(uncommented) {
             let line = uncommented.lines().next().unwrap_or_default();
             delimiter = changed;
@@ -31,20 +36,30 @@ pub(super) fn statements(text: &str) -> Vec<&str> {
 fn new_delimiter(text: &str) -> Option<&str> {
     let line = text.lines().next()?;
     let (word, given) = line.split_once(char::is_whitespace)?;
-    let given = given.split_whitespace().next()?;
-    word.eq_ignore_ascii_case("delimiter").then_some(given)
+    let given = given.split_whitespace().next()?.trim_matches(['\'', '"', '`']);
+    (word.eq_ignore_ascii_case("delimiter") && !given.is_empty()).then_some(given)
 }
 
 /// The end of the first statement.
 fn end(text: &str, delimiter: &str) -> usize {
-    let mut at = 0;
+    let (mut at, mut versioned) = (0, false);
     while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
-        if rest.starts_with(delimiter) {
+        if !versioned && rest.starts_with(delimiter) {
             return at;
         }
-        at += skipped(rest).unwrap_or_else(|| rest.chars().next().map_or(1, char::len_utf8));
+        at += if is_versioned(rest) || (versioned && rest.starts_with("*/")) {
+            versioned = rest.starts_with('/');
+            2
+        } else {
+            skipped(rest).unwrap_or_else(|| rest.chars().next().map_or(1, char::len_utf8))
+        };
     }
     text.len()
+}
+
+/// `/*!` and `/*M!` start code, with quotes and comments of its own, that only other databases treat as a comment.
+fn is_versioned(text: &str) -> bool {
+    text.starts_with("/*!") || text.starts_with("/*M!")
 }
 
 /// The length of the quoted text or comment at the start of `text`.
@@ -79,12 +94,12 @@ fn quoted(text: &str, quote: char) -> usize {
     text.len()
 }
 
-/// The text after leading comments. `/*!` and `/*M!` start statements that only other databases treat as comments.
+/// The text after leading comments. A comment without an end stays, so that the server reports it.
 pub(super) fn after_comments(statement: &str) -> &str {
     let mut rest = statement.trim_start();
     while !rest.is_empty() {
-        let comment =
-            rest.starts_with(['#', '-', '/']) && !rest.starts_with("/*!") && !rest.starts_with("/*M!");
+        let is_closed = rest.strip_prefix("/*").is_some_and(|comment| comment.contains("*/"));
+        let comment = rest.starts_with(['#', '-']) || (is_closed && !is_versioned(rest));
         match skipped(rest).filter(|_| comment) {
             Some(length) => rest = rest.get(length..).unwrap_or_default().trim_start(),
             None => break,
@@ -93,6 +108,8 @@ pub(super) fn after_comments(statement: &str) -> &str {
     rest
 }
 
+#[cfg(test)]
+mod generated;
 #[cfg(test)]
 mod tests {
     use super::statements;
@@ -137,7 +154,7 @@ mod tests {
 
     #[test]
     fn an_unterminated_statement_ends_with_the_text() {
-        for text in ["SELECT 'a", "SELECT 1 /* b", "SELECT `", "SELECT 'ä\\"] {
+        for text in ["/* a; SELECT 1;", "SELECT 'a", "SELECT 1 /* b", "SELECT `", "SELECT 'ä\\"] {
             assert_eq!(statements(text), [text]);
         }
         assert_eq!(statements("SELECT 5--2; SELECT 2"), ["SELECT 5--2", "SELECT 2"]);
