@@ -21,6 +21,8 @@ use crate::timeouts::{self, Timeouts};
 
 /// For the operator's port. Only the operator uses it, with one request at a time.
 pub const OPERATORS_CONNECTIONS_MAX: usize = 64;
+/// How long a client may still send after the last answer.
+const LINGER: Duration = Duration::from_secs(10);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// A listening port with a maximum number of connections. Others wait in the kernel's queue, or are refused by the kernel.
@@ -114,7 +116,7 @@ async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish:
 }
 
 async fn connection(
-    stream: TcpStream,
+    mut stream: TcpStream,
     from: SocketAddr,
     router: Router,
     timeouts: Timeouts,
@@ -128,21 +130,32 @@ async fn connection(
         request.extensions_mut().insert(ConnectInfo(from));
         router.call(request)
     });
-    let serving = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(timeouts.head)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut serving = std::pin::pin!(serving);
-    let ended = tokio::select! {
-        ended = &mut serving => ended,
-        () = finishes(&mut finish) => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let ended = {
+        let serving = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(timeouts.head)
+            .serve_connection(TokioIo::new(&mut stream), service);
+        let mut serving = std::pin::pin!(serving);
+        tokio::select! {
+            ended = &mut serving => ended,
+            () = finishes(&mut finish) => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
         }
     };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "connection closed early");
+    match ended {
+        Ok(()) => tokio::select! {
+            _ = tokio::time::timeout(LINGER, discard_input(&mut stream)) => {}
+            () = finishes(&mut finish) => {}
+        },
+        Err(error) => tracing::debug!(%error, "connection closed early"),
     }
+}
+
+/// A connection that is closed with unread data is reset. A client that still sends a refused body would lose the answer.
+async fn discard_input(stream: &mut TcpStream) -> io::Result<u64> {
+    tokio::io::copy(stream, &mut tokio::io::sink()).await
 }
 
 /// Waits for shutdown, or until the server was dropped.
