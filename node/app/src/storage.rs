@@ -8,7 +8,7 @@ use quartet_storage::{COPIES_MAX, Settings};
 
 use crate::member::Member;
 use crate::process::stops;
-use crate::values::duration;
+use crate::values::{duration, size};
 
 /// Default port for file transfers between pods.
 const BLOCKS_PORT: u16 = 8102;
@@ -44,6 +44,9 @@ struct Cluster {
     /// Timeout of a copy that makes no progress
     #[arg(long, env = "QUARTET_REPLICATION_TIMEOUT", value_parser = positive, default_value = "30s")]
     replication_timeout: Duration,
+    /// Memory of the member, which limits the number of files and transfers [default: 2Gi]
+    #[arg(long, env = "QUARTET_STORAGE_MEMORY", value_parser = size)]
+    memory: Option<u64>,
 }
 
 pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
@@ -67,6 +70,7 @@ impl Cluster {
             recovery_interval: self.recovery_interval,
             health_timeout: self.health_timeout,
             replication_timeout: self.replication_timeout,
+            memory_bytes: self.memory.unwrap_or(usual.memory_bytes),
             ..usual
         }
     }

@@ -7,6 +7,7 @@
 //! | `exchange` | HTTP between members: blocks and health checks |
 //! | `upload`, `read` | write a file to all its owners at once; read it from any of them, with checksums |
 //! | `repair`, `sweep` | fetch missing copies, delete blocks of deleted files and unused blocks |
+//! | `memory` | limits of files and transfers |
 //! | `service` | HTTP for clients |
 //!
 //! A file exists only after a majority of its copies is on disk. Not in this crate: consensus, Kubernetes.
@@ -14,6 +15,7 @@
 pub mod blocks;
 mod exchange;
 mod join;
+mod memory;
 mod metrics;
 mod names;
 pub mod naming;

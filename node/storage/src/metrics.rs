@@ -7,6 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use crate::memory::{Memory, records_bytes};
 use crate::naming::View;
 
 #[derive(Debug, Default)]
@@ -41,12 +42,22 @@ impl Metrics {
         self.repaired.inc_by(copies);
     }
 
-    pub(crate) fn register(&self, view: &View, registry: &mut Registry) {
+    pub(crate) fn register(&self, view: &View, memory: &Memory, registry: &mut Registry) {
         let gauge = |count: &AtomicU64| ConstGauge::new(count.load(Ordering::Relaxed));
         let counts = &view.counts;
         registry.register("storage_files", "Files of the cluster", gauge(&counts.files));
         let help = "Bytes of all files, each counted once";
         registry.register_with_unit("storage_files_size", help, Unit::Bytes, gauge(&counts.file_bytes));
+        let (used, most) =
+            (ConstGauge::new(records_bytes(counts)), ConstGauge::new(memory.records_bytes_max()));
+        registry.register_with_unit(
+            "storage_records",
+            "Memory for the records of all files",
+            Unit::Bytes,
+            used,
+        );
+        let help = "New files are refused when their records need this much memory";
+        registry.register_with_unit("storage_records_limit", help, Unit::Bytes, most);
         registry.register("storage_queue_pending", "Missing copies", gauge(&counts.queue));
         registry.register(
             "storage_queue_failed",

@@ -1,6 +1,6 @@
 //! Typed client of the naming service.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,13 +11,16 @@ use quartet_serve::Refusal;
 use uuid::Uuid;
 
 use crate::naming::message::{
-    self, Answer, Command, Copy, Damaged, Failed, Query, Reason, Refused, answer, command, query,
+    self, Answer, Command, Copy, Damaged, Failed, Query, Reason, Refused, Register, answer, command, query,
 };
 use crate::naming::{File, KnownNode};
 
 const GROUP: GroupId = GroupId(0);
 /// Enough for an election and one retry.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer, because a failure wastes a whole upload.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
+const REGISTER_PAUSE: Duration = Duration::from_millis(50);
 
 impl File {
     pub(crate) fn checksum(&self) -> String {
@@ -81,9 +84,34 @@ pub(crate) struct NamingClient(pub(crate) Shell);
 
 impl NamingClient {
     pub(crate) async fn execute(&self, command: command::Kind) -> Result<answer::Kind, NamingError> {
+        self.execute_within(command, TIMEOUT).await
+    }
+
+    async fn execute_within(
+        &self,
+        command: command::Kind,
+        timeout: Duration,
+    ) -> Result<answer::Kind, NamingError> {
         let command = Command { kind: Some(command) }.encode_to_vec().into();
-        let answer = self.0.execute(GROUP, command, None, TIMEOUT).await.map_err(NamingError::Failed)?;
+        let answer = self.0.execute(GROUP, command, None, timeout).await.map_err(NamingError::Failed)?;
         read(answer)
+    }
+
+    /// Repeats the command only if it was certainly not applied. Otherwise the file may have been listed and deleted since,
+    /// and would return without its blocks.
+    pub(crate) async fn register(&self, register: Register) -> Result<File, NamingError> {
+        let deadline = Instant::now() + REGISTER_TIMEOUT;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self.execute_within(command::Kind::Register(register.clone()), left).await {
+                Ok(answer::Kind::File(registered)) => return file(registered),
+                Ok(_) => return Err(unexpected_answer()),
+                Err(NamingError::Failed(Failure::Unavailable | Failure::Full))
+                    if Instant::now() + 2 * REGISTER_PAUSE < deadline => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(REGISTER_PAUSE).await;
+        }
     }
 
     pub(crate) async fn query(&self, query: query::Kind) -> Result<answer::Kind, NamingError> {

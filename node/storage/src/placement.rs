@@ -1,4 +1,11 @@
-//! Chooses the members that get the copies of a new file. Pure.
+//! Chooses the members that get the copies of a new file.
+
+use quartet_client::storage::node_name;
+use quartet_serve::Refusal;
+
+use crate::naming::{KnownNode, majority};
+use crate::refusals::disk_full;
+use crate::storage::Storage;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
@@ -7,13 +14,42 @@ pub(crate) struct Candidate {
     pub(crate) free_bytes: u64,
 }
 
-/// Best first: members that are up and have enough space, then this member, then the one with the most free space.
-pub(crate) fn place(
-    mut candidates: Vec<Candidate>,
-    own: u16,
-    copies: u32,
+/// Fails if too few of them have space, before the upload takes the rest of it from other files.
+pub(crate) async fn owners(
+    storage: &Storage,
+    nodes: &[KnownNode],
     size_bytes: u64,
-) -> Vec<Candidate> {
+) -> Result<Vec<Candidate>, Refusal> {
+    let (own, copies) = (storage.view.node, storage.settings.copies);
+    let own_free_bytes = storage.disk_space().await.map_or(0, |space| space.free_bytes);
+    let candidate = |known: &KnownNode| {
+        let node = known.ordinal;
+        if node == own {
+            return Candidate { node, up: true, free_bytes: own_free_bytes };
+        }
+        // A member without a health check counts as empty.
+        let free_bytes = storage.peers.health.of(node).map_or(u64::MAX, |seen| seen.space.free_bytes);
+        Candidate { node, up: !storage.peers.health.is_down(node), free_bytes }
+    };
+    let choose = || {
+        let owners = place(nodes.iter().map(candidate).collect(), own, copies, size_bytes);
+        let full = owners.iter().filter(|owner| owner.up && owner.free_bytes <= size_bytes);
+        let full: Vec<_> =
+            full.map(|it| format!("{} has {} bytes free", node_name(it.node), it.free_bytes)).collect();
+        if full.len() <= (copies - majority(copies)) as usize { Ok(owners) } else { Err(full.join("; ")) }
+    };
+    if let Ok(owners) = choose() {
+        return Ok(owners);
+    }
+    // Files may have been deleted since the last health check.
+    storage.peers.check_all().await;
+    choose().map_err(|full| {
+        disk_full(&format!("the file was not stored: the disks are full or have no inodes left ({full})"))
+    })
+}
+
+/// Best first: members that are up and have enough space, then this member, then the one with the most free space.
+fn place(mut candidates: Vec<Candidate>, own: u16, copies: u32, size_bytes: u64) -> Vec<Candidate> {
     let worse = |candidate: &Candidate| {
         let fits = candidate.up && candidate.free_bytes > size_bytes;
         (!fits, !candidate.up, candidate.node != own, u64::MAX - candidate.free_bytes, candidate.node)

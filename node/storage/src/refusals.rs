@@ -24,7 +24,7 @@ impl From<BlockError> for Refusal {
         match error {
             BlockError::NotFound => Self::new(StatusCode::NOT_FOUND, "not_found", message, false),
             BlockError::Exists => Self::conflict("exists", message, false),
-            BlockError::Full { .. } => disk_full(&message),
+            BlockError::Full { .. } | BlockError::NoInodes => disk_full(&message),
             BlockError::Damaged(_) | BlockError::Io { .. } => {
                 tracing::warn!(message, "cannot use a block");
                 if damage {

@@ -103,7 +103,7 @@ impl Repair {
                 }
             }
         });
-        let removed = stream::iter(removals).buffer_unordered(PARALLEL_COPIES).filter_map(async |key| key);
+        let removed = stream::iter(removals).buffer_unordered(PARALLEL_COPIES).filter_map(std::future::ready);
         let removed = removed.collect().await;
         let copies = list.copy.into_iter().map(|file| async move {
             let key = file.key.clone();

@@ -33,6 +33,8 @@ pub struct Settings {
     pub sweep_after: Duration,
     /// Bytes of the volume that files may not use. By default, it depends on the size of the volume.
     pub reserve_bytes: Option<u64>,
+    /// The member refuses files and transfers before it needs more memory than this.
+    pub memory_bytes: u64,
 }
 
 impl Settings {
@@ -49,6 +51,8 @@ impl Settings {
             // Much longer than the seconds between writing the copies of a file and registering it.
             sweep_after: Duration::from_hours(1),
             reserve_bytes: None,
+            // Enough for the largest number of files.
+            memory_bytes: 2 << 30,
         }
     }
 }

@@ -8,24 +8,19 @@ use axum::Router;
 use prometheus_client::registry::Registry;
 use quartet_member::{Role, Shell};
 use quartet_replica::engine::Report;
-use quartet_serve::Refusal;
 use quartet_serve::server::{Bounded, Server};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
-use crate::blocks::{BlockError, BlockStore, CHUNK_BYTES, blocking};
+use crate::blocks::{BlockError, BlockStore, blocking};
 use crate::exchange::{self, DiskSpace, Peers};
 use crate::join::{Identity, keep_registered};
+use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::names::NamingClient;
 use crate::naming::View;
 use crate::repair::Repair;
 use crate::{Settings, service, sweep};
 
-/// Limit for all transfers of clients together: 96 MiB.
-const CHUNKS_MAX: u32 = 384;
-/// Chunks in memory for one transfer that is longer than a chunk.
-const CHUNKS_PER_TRANSFER: u32 = 8;
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Storage {
@@ -39,7 +34,7 @@ pub(crate) struct Storage {
     pub(crate) identity: watch::Sender<Option<Identity>>,
     pub(crate) repair: Repair,
     pub(crate) metrics: Metrics,
-    memory: Arc<Semaphore>,
+    pub(crate) memory: Memory,
     /// Taken when `work` starts.
     members_port: Mutex<Option<Bounded>>,
 }
@@ -54,6 +49,7 @@ impl Storage {
         members_port: Bounded,
     ) -> Arc<Self> {
         Arc::new(Self {
+            memory: Memory::new(settings.memory_bytes),
             settings,
             blocks_port: members_port.port(),
             names: NamingClient(shell.clone()),
@@ -64,20 +60,8 @@ impl Storage {
             identity: watch::Sender::new(None),
             repair: Repair::default(),
             metrics: Metrics::default(),
-            memory: Arc::new(Semaphore::new(CHUNKS_MAX as usize)),
             members_port: Mutex::new(Some(members_port)),
         })
-    }
-
-    /// Reserves memory for a transfer of this length until the permit is dropped.
-    pub(crate) async fn memory(&self, size_bytes: Option<u64>) -> Result<OwnedSemaphorePermit, Refusal> {
-        let small = size_bytes.is_some_and(|size| size <= CHUNK_BYTES as u64);
-        let chunks = if small { 1 } else { CHUNKS_PER_TRANSFER };
-        let permit = Arc::clone(&self.memory).acquire_many_owned(chunks);
-        match tokio::time::timeout(MEMORY_TIMEOUT, permit).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Refusal::full("busy", "too many transfers at the same time; try again later")),
-        }
     }
 
     pub(crate) async fn disk_space(&self) -> Result<DiskSpace, BlockError> {
@@ -101,6 +85,8 @@ impl Storage {
     async fn keep_checking_members(&self) {
         let mut nodes = self.view.subscribe();
         loop {
+            // The next snapshot is written beside the last one, and the log grows by as much before that.
+            self.store.reserve_for_records(2 * self.view.counts.snapshot_bytes());
             self.peers.check_all().await;
             tokio::select! {
                 () = tokio::time::sleep(HEALTH_CHECK_INTERVAL) => {}
@@ -125,7 +111,7 @@ impl Role for Storage {
     }
 
     fn register(&self, _: &Report, registry: &mut Registry) {
-        self.metrics.register(&self.view, registry);
+        self.metrics.register(&self.view, &self.memory, registry);
     }
 
     async fn ready(&self, shell: &Shell) -> Result<(), String> {

@@ -8,7 +8,6 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quartet_client::storage::{Replication, StoredFile, node_name};
-use quartet_replica::wire::Failure;
 use quartet_serve::Refusal;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
@@ -18,10 +17,10 @@ use uuid::Uuid;
 
 use crate::blocks::{BlockError, Chunks, Digests, Incoming, Written};
 use crate::exchange::{PeerError, Piece};
-use crate::names::{self, NamingError, copy_on, failed, now_ms, unexpected_answer};
-use crate::naming::message::{Copy, Failed, Register, answer, command, query};
+use crate::names::{NamingError, copy_on, failed, now_ms, unexpected_answer};
+use crate::naming::message::{Copy, Failed, Register, answer, query};
 use crate::naming::{File, KnownNode, NodeSet, majority};
-use crate::placement::{Candidate, place};
+use crate::placement::owners;
 use crate::refusals::disk_full;
 use crate::storage::Storage;
 
@@ -29,7 +28,6 @@ use crate::storage::Storage;
 const CHUNKS_QUEUED: usize = 2;
 /// Timeout of the remaining copies after a majority is written. The replication queue then makes them.
 const LAST_COPIES_TIMEOUT: Duration = Duration::from_secs(5);
-const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Upload {
@@ -77,28 +75,18 @@ impl CopyError {
 
 impl From<BlockError> for CopyError {
     fn from(error: BlockError) -> Self {
-        Self::Block { message: error.to_string(), full: matches!(error, BlockError::Full { .. }) }
+        Self::Block { message: error.to_string(), full: error.is_full() }
     }
 }
 
 impl Upload {
     /// `size_bytes`: the expected size, 0 if unknown.
     pub(crate) async fn begin(storage: Arc<Storage>, name: String, size_bytes: u64) -> Result<Self, Refusal> {
+        storage.memory.admit_file(&storage.view.counts)?;
         let key = Uuid::new_v4();
         let nodes = known_nodes(&storage).await?;
-        let candidates = nodes.iter().map(|node| {
-            let seen = storage.peers.health.of(node.ordinal);
-            let own = node.ordinal == storage.view.node;
-            // A member without a health check counts as empty.
-            let free_bytes = seen.map_or(u64::MAX, |seen| seen.space.free_bytes);
-            Candidate {
-                node: node.ordinal,
-                up: own || !storage.peers.health.is_down(node.ordinal),
-                free_bytes,
-            }
-        });
         let copies = storage.settings.copies;
-        let owners = place(candidates.collect(), storage.view.node, copies, size_bytes);
+        let owners = owners(&storage, &nodes, size_bytes).await?;
         let up = owners.iter().filter(|owner| owner.up).count();
         // If too few members are up, try all of them, because the last health check may be outdated.
         let all = up < majority(copies) as usize;
@@ -182,7 +170,7 @@ impl Upload {
         };
         let register =
             Register { file: Some(file.message()), held, missing: std::mem::take(&mut self.missing) };
-        match register_file(&self.storage, register).await {
+        match self.storage.names.register(register).await {
             Ok(file) => Ok(stored(&file, self.storage.view.node)),
             // The file may have been registered. Its blocks stay: the sweep deletes them if it was not.
             Err(why) if why.is_unknown() => Err(why.into()),
@@ -330,26 +318,6 @@ async fn remove(storage: &Storage, node: &KnownNode, key: Uuid) {
         let _ = crate::blocks::blocking(move || store.remove(key)).await;
     } else {
         let _ = storage.peers.remove(node, key).await;
-    }
-}
-
-/// Retries while there is no leader or the result is unknown. Registering the same file again changes nothing.
-pub(crate) async fn register_file(storage: &Storage, register: Register) -> Result<File, NamingError> {
-    let deadline = Instant::now() + REGISTER_TIMEOUT;
-    let mut unknown = false;
-    loop {
-        let error = match storage.names.execute(command::Kind::Register(register.clone())).await {
-            Ok(answer::Kind::File(file)) => return names::file(file),
-            Ok(_) => unexpected_answer(),
-            Err(error) => error,
-        };
-        unknown |= error.is_unknown();
-        let again =
-            matches!(error, NamingError::Failed(Failure::Unavailable | Failure::Unknown | Failure::Full));
-        if !again || Instant::now() > deadline {
-            return Err(if unknown { NamingError::Failed(Failure::Unknown) } else { error });
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

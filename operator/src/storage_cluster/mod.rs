@@ -2,7 +2,8 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_crds::{
-    conditions,
+    common::{ResourceAmounts, Resources},
+    conditions, quantity,
     storage_cluster::{
         CONDITIONS, MemberRole, MemberState, MemberStatus, StorageCluster, StorageClusterStatus,
     },
@@ -30,6 +31,8 @@ pub const PEER_PORT: u16 = 8101;
 pub const BLOCKS_PORT: u16 = 8102;
 /// Default number of copies of each file.
 const COPIES: u16 = 3;
+/// Default request. Enough for about as many files as a volume of the default size has inodes.
+const MEMORY: &str = "512Mi";
 
 /// The kind, for the generic driver.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +83,7 @@ impl Kind for StorageClusters {
             common: spec.common.clone(),
             storage: spec.storage.clone(),
             resources: spec.resources.clone(),
-            requests: ("100m", "256Mi"),
+            requests: ("100m", MEMORY),
             client_ports: vec![("http".to_owned(), CLIENT_PORT)],
             peer_ports: vec![("peer".to_owned(), PEER_PORT), ("blocks".to_owned(), BLOCKS_PORT)],
             settings: [
@@ -90,6 +93,7 @@ impl Kind for StorageClusters {
                 ("QUARTET_RECOVERY_INTERVAL", recovery.interval.to_string()),
                 ("QUARTET_HEALTH_TIMEOUT", recovery.health_timeout.to_string()),
                 ("QUARTET_REPLICATION_TIMEOUT", recovery.replication_timeout.to_string()),
+                ("QUARTET_STORAGE_MEMORY", memory_bytes(&spec.resources).to_string()),
             ]
             .into(),
             files: Vec::new(),
@@ -136,6 +140,12 @@ impl Kind for StorageClusters {
     fn is_disruptive(call: &Call) -> bool {
         raft::is_disruptive(call)
     }
+}
+
+/// What a member may use: its limit. Without a limit, its request, but at least the default.
+fn memory_bytes(resources: &Resources) -> u128 {
+    let of = |amounts: &Option<ResourceAmounts>| quantity::milli(&amounts.as_ref()?.memory.as_ref()?.0);
+    of(&resources.limits).or(of(&resources.requests).max(quantity::milli(MEMORY))).unwrap_or(0) / 1000
 }
 
 /// What the status holds of the members.

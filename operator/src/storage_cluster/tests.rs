@@ -42,6 +42,20 @@ fn members_get_the_settings_of_the_spec() {
 }
 
 #[test]
+fn members_stay_within_their_memory_limit_or_request() {
+    for (resources, mebibytes) in [
+        ("{}", 512_u64),
+        (r#"{"requests": {"memory": "64Mi"}}"#, 512),
+        (r#"{"requests": {"memory": "2Gi"}}"#, 2048),
+        (r#"{"requests": {"memory": "64Mi"}, "limits": {"memory": "128MiB"}}"#, 128),
+    ] {
+        let desired =
+            cluster().with_spec(|spec| spec.resources = serde_json::from_str(resources).unwrap()).valid();
+        assert_eq!(desired.settings["QUARTET_STORAGE_MEMORY"], (mebibytes << 20).to_string(), "{resources}");
+    }
+}
+
+#[test]
 fn clients_do_not_reach_the_ports_for_members() {
     let desired = cluster().valid();
     let policy = serde_json::to_value(desired.network_policy("quartet-system")).unwrap();

@@ -31,6 +31,8 @@ pub enum BlockError {
         "the disk is full: {free_bytes} bytes are free, {reserve_bytes} are reserved for deletions and the log"
     )]
     Full { free_bytes: u64, reserve_bytes: u64 },
+    #[error("the disk is full: it has no inodes for more files")]
+    NoInodes,
     #[error("the block is damaged: {0}")]
     Damaged(&'static str),
     #[error("cannot {operation} the block: {source}")]
@@ -38,12 +40,16 @@ pub enum BlockError {
 }
 
 impl BlockError {
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Full { .. } | Self::NoInodes)
+    }
+
     /// Whether the block is missing or damaged. Other errors are temporary, such as too many open files.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::NotFound | Self::Damaged(_) => true,
             Self::Io { source, .. } => source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()),
-            Self::Exists | Self::Full { .. } => false,
+            Self::Exists | Self::Full { .. } | Self::NoInodes => false,
         }
     }
 

@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use quartet_replica::store::StoreSettings;
-use rustix::fs::{fdatasync, statvfs};
+use rustix::fs::{StatVfs, fdatasync, statvfs};
 use uuid::Uuid;
 
 use super::block::FORMAT_MARK;
@@ -18,11 +19,17 @@ const TEMPORARY: &str = "tmp";
 const CLUSTER: &str = "cluster";
 /// Syncing in steps keeps the writes of the Raft log from waiting for a whole large file.
 const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
+/// Small files use up the inodes of a volume before its space, and the log must still create files.
+const RESERVE_INODES_MAX: u64 = 4096;
 
 #[derive(Clone, Debug)]
 pub struct BlockStore {
     folder: Arc<Path>,
     reserve_bytes: u64,
+    /// Reserved in addition.
+    records_bytes: Arc<AtomicU64>,
+    /// Chunks that are being written, which the free space may not show yet.
+    writing_bytes: Arc<AtomicU64>,
 }
 
 /// A block that is durable.
@@ -49,23 +56,41 @@ impl BlockStore {
         let volume = statvfs(&folder)?;
         // More than the log reserves for itself, because a stored file must also be registered.
         let log = StoreSettings::for_volume(volume.f_blocks.saturating_mul(volume.f_frsize)).reserve_bytes;
-        Ok(Self { folder: folder.into(), reserve_bytes: reserve_bytes.unwrap_or(log + log / 2) })
+        let reserve_bytes = reserve_bytes.unwrap_or(log + log / 2);
+        Ok(Self {
+            folder: folder.into(),
+            reserve_bytes,
+            records_bytes: Arc::default(),
+            writing_bytes: Arc::default(),
+        })
+    }
+
+    /// Sets the part of the reserve that grows with the number of files.
+    pub fn reserve_for_records(&self, bytes: u64) {
+        self.records_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Assigns the blocks to this cluster. The inner error is the ID of another cluster that owns them already.
     pub fn claim(&self, cluster: Uuid) -> io::Result<Result<(), String>> {
-        let file = self.folder.join(CLUSTER);
-        match fs::read_to_string(&file) {
-            Ok(known) if known.trim() == cluster.to_string() => Ok(Ok(())),
-            Ok(known) => Ok(Err(known.trim().to_owned())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                fs::write(&file, cluster.to_string())?;
-                File::open(&file)?.sync_all()?;
-                File::open(&self.folder)?.sync_all()?;
-                Ok(Ok(()))
-            }
-            Err(error) => Err(error),
+        let (path, own) = (self.folder.join(CLUSTER), cluster.to_string());
+        let known = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            known => known?,
+        };
+        let known = known.trim().trim_end_matches('\0');
+        if known == own {
+            return Ok(Ok(()));
         }
+        // Version 0.1.0 writes the file in place, so a crash may have left only its beginning.
+        if !own.starts_with(known) {
+            return Ok(Err(known.to_owned()));
+        }
+        let temporary = self.temporary();
+        let mut file = File::create_new(&temporary.0)?;
+        file.write_all(own.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary.0, &path)?;
+        File::open(&self.folder)?.sync_all().map(Ok)
     }
 
     /// `replace`: overwrite an existing block.
@@ -75,7 +100,7 @@ impl BlockStore {
             return Err(BlockError::Exists);
         }
         self.check_free_space(0)?;
-        let temporary = Temporary(self.folder.join(TEMPORARY).join(Uuid::new_v4().to_string()));
+        let temporary = self.temporary();
         let file = File::create_new(&temporary.0).map_err(BlockError::io("create"))?;
         let (store, digests) = (self.clone(), Digests::default());
         Ok(Writer { store, path, temporary, file, size_bytes: 0, synced_bytes: 0, digests })
@@ -111,23 +136,48 @@ impl BlockStore {
         Ok(keys)
     }
 
-    /// Free and total bytes of the volume. The reserve does not count as free.
+    /// Free and total bytes of the volume. The reserve does not count as free, and nothing is free without inodes.
     pub fn disk_space(&self) -> io::Result<(u64, u64)> {
         let volume = statvfs(&*self.folder)?;
-        let free = volume.f_bavail.saturating_mul(volume.f_frsize);
-        Ok((free.saturating_sub(self.reserve_bytes), volume.f_blocks.saturating_mul(volume.f_frsize)))
+        Ok((self.usable_bytes(&volume).unwrap_or(0), volume.f_blocks.saturating_mul(volume.f_frsize)))
     }
 
     /// Fails if writing `bytes` would use the reserve.
     pub fn check_free_space(&self, bytes: u64) -> Result<(), BlockError> {
-        let (free_bytes, _) = self.disk_space().map_err(BlockError::io("get free space for"))?;
-        if free_bytes > bytes {
-            return Ok(());
+        let volume =
+            statvfs(&*self.folder).map_err(|errno| BlockError::io("get free space for")(errno.into()))?;
+        match self.usable_bytes(&volume) {
+            Some(usable) if usable > bytes => Ok(()),
+            Some(_) => Err(BlockError::Full {
+                free_bytes: free_bytes(&volume),
+                reserve_bytes: self.reserved_bytes(),
+            }),
+            None => Err(BlockError::NoInodes),
         }
-        Err(BlockError::Full {
-            free_bytes: free_bytes + self.reserve_bytes,
-            reserve_bytes: self.reserve_bytes,
-        })
+    }
+
+    /// None if only reserved inodes are free. File systems without a fixed number of inodes report 0 of 0.
+    fn usable_bytes(&self, volume: &StatVfs) -> Option<u64> {
+        let has_inodes = volume.f_favail >= (volume.f_files / 16).min(RESERVE_INODES_MAX);
+        has_inodes.then(|| free_bytes(volume).saturating_sub(self.reserved_bytes()))
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.reserve_bytes.saturating_add(self.records_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Concurrent writers count each other's bytes, so that they do not use the reserve together.
+    fn write(&self, mut file: &File, bytes: &[u8]) -> Result<(), BlockError> {
+        let length = bytes.len() as u64;
+        let others = self.writing_bytes.fetch_add(length, Ordering::SeqCst);
+        let checked = self.check_free_space(others + length);
+        let written = checked.and_then(|()| file.write_all(bytes).map_err(BlockError::io("write")));
+        self.writing_bytes.fetch_sub(length, Ordering::SeqCst);
+        written
+    }
+
+    fn temporary(&self) -> Temporary {
+        Temporary(self.folder.join(TEMPORARY).join(Uuid::new_v4().to_string()))
     }
 
     fn path(&self, key: Uuid) -> PathBuf {
@@ -135,6 +185,10 @@ impl BlockStore {
         // The last digits, because some kinds of UUIDs start with the time.
         self.folder.join(&name[name.len() - 2..]).join(name)
     }
+}
+
+fn free_bytes(volume: &StatVfs) -> u64 {
+    volume.f_bavail.saturating_mul(volume.f_frsize)
 }
 
 /// Deleted when dropped, unless it was renamed to a block.
@@ -164,8 +218,7 @@ impl Writer {
     /// Takes chunks as returned by [`super::Chunks`]: only the last one may be shorter.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), BlockError> {
         debug_assert!(self.size_bytes.is_multiple_of(CHUNK_BYTES as u64) && chunk.len() <= CHUNK_BYTES);
-        self.store.check_free_space(chunk.len() as u64)?;
-        self.file.write_all(chunk).map_err(BlockError::io("write"))?;
+        self.store.write(&self.file, chunk)?;
         self.digests.push(chunk);
         self.size_bytes += chunk.len() as u64;
         if self.size_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES {

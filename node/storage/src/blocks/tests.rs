@@ -106,6 +106,16 @@ fn blocks_belong_to_one_cluster() {
 }
 
 #[test]
+fn an_owner_that_a_crash_left_incomplete_is_written_again() {
+    for left in ["", &KEY.to_string()[..20], "\0\0\0\0"] {
+        let (data, store) = store(0);
+        fs::write(data.path().join("blocks/cluster"), left).unwrap();
+        assert_eq!(store.claim(KEY).unwrap(), Ok(()), "{left:?}");
+        assert_eq!(store.claim(Uuid::from_u128(8)).unwrap(), Err(KEY.to_string()));
+    }
+}
+
+#[test]
 fn pieces_of_any_length_become_full_chunks_and_a_last_one() {
     let whole = Bytes::from(content(2 * CHUNK_BYTES + 10));
     for length in [1000, CHUNK_BYTES, 2 * CHUNK_BYTES + 10] {

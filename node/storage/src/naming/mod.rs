@@ -26,7 +26,7 @@ pub(crate) use state::File;
 pub(crate) use state::majority;
 use state::refused;
 pub use state::{Limits, Naming};
-pub use view::{KnownNode, View};
+pub use view::{Counts, KnownNode, View};
 
 impl Naming {
     fn execute(&mut self, command: command::Kind) -> answer::Kind {
@@ -43,6 +43,7 @@ impl Naming {
         let counts = &self.view.counts;
         counts.files.store(self.files.len() as u64, Ordering::Relaxed);
         counts.file_bytes.store(self.file_bytes, Ordering::Relaxed);
+        counts.name_bytes.store(self.name_bytes as u64, Ordering::Relaxed);
         counts.queue.store(self.queue.len() as u64, Ordering::Relaxed);
         counts.failed.store(self.failed as u64, Ordering::Relaxed);
         counts.deleted.store(self.deleted.len() as u64, Ordering::Relaxed);
@@ -84,7 +85,7 @@ impl StateMachine for Naming {
     }
 
     fn snapshot(&self) -> Pieces {
-        Pieces::encoded(&self.to_message())
+        self.encode()
     }
 
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {

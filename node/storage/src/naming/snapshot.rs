@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use prost::Message;
+use prost::encoding::{DecodeContext, decode_key};
+use prost::{DecodeError, Message};
 use quartet_replica::{CorruptSnapshot, Pieces};
 use uuid::Uuid;
 
@@ -12,6 +13,8 @@ use super::state::{File, Naming, Row};
 use super::view::KnownNode;
 
 const VERSION: u32 = 1;
+/// Records in one piece of a snapshot.
+const PIECE_RECORDS: usize = 1024;
 
 impl File {
     pub(crate) fn message(&self) -> message::File {
@@ -67,59 +70,81 @@ fn row(message: message::Row) -> Option<(u16, Uuid, Row)> {
     Some((u16::try_from(message.node).ok()?, Uuid::from_slice(&message.key).ok()?, row))
 }
 
+/// Encodes the records a few at a time. Protobuf reads consecutive messages as one, and appends their lists.
+fn append<T>(pieces: &mut Pieces, records: impl Iterator<Item = T>, list: fn(&mut Snapshot) -> &mut Vec<T>) {
+    let mut records = records.peekable();
+    while records.peek().is_some() {
+        let mut part = Snapshot::default();
+        list(&mut part).extend(records.by_ref().take(PIECE_RECORDS));
+        pieces.push(part.encode_to_vec().into());
+    }
+}
+
+/// Snapshots are converted piece by piece, because the whole state as messages needs as much memory as the state.
 impl Naming {
-    pub(super) fn to_message(&self) -> Snapshot {
-        let queue = self.queue.iter();
-        let completed = self.completed.iter();
-        let deleted = self.deleted.iter();
-        Snapshot {
-            version: VERSION,
-            nodes: self.nodes.values().map(KnownNode::message).collect(),
-            files: self.files.values().map(File::message).collect(),
-            queue: queue
-                .map(|((node, key), row)| row_message(*node, *key, row, RowStatus::Pending))
-                .collect(),
-            completed: completed
-                .map(|(node, key, row)| row_message(*node, *key, row, RowStatus::Completed))
-                .collect(),
-            deleted: deleted
-                .map(|(node, key)| DeletedBlock { node: (*node).into(), key: key.as_bytes().to_vec() })
-                .collect(),
+    pub(super) fn encode(&self) -> Pieces {
+        let mut pieces = Pieces::encoded(&Snapshot { version: VERSION, ..Snapshot::default() });
+        append(&mut pieces, self.nodes.values().map(KnownNode::message), |part| &mut part.nodes);
+        append(&mut pieces, self.files.values().map(File::message), |part| &mut part.files);
+        let queue =
+            self.queue.iter().map(|((node, key), row)| row_message(*node, *key, row, RowStatus::Pending));
+        append(&mut pieces, queue, |part| &mut part.queue);
+        let completed =
+            self.completed.iter().map(|(node, key, row)| row_message(*node, *key, row, RowStatus::Completed));
+        append(&mut pieces, completed, |part| &mut part.completed);
+        let deleted = self
+            .deleted
+            .iter()
+            .map(|(node, key)| DeletedBlock { node: (*node).into(), key: key.as_bytes().to_vec() });
+        append(&mut pieces, deleted, |part| &mut part.deleted);
+        pieces
+    }
+
+    pub(super) fn load(&mut self, mut snapshot: Pieces) -> Result<(), CorruptSnapshot> {
+        let corrupt = |error: DecodeError| CorruptSnapshot(error.to_string());
+        let (mut read, mut version) = (Self::new(self.limits, Arc::clone(&self.view)), 0);
+        loop {
+            let mut part = Snapshot { version, ..Snapshot::default() };
+            for _ in 0..PIECE_RECORDS {
+                if !snapshot.is_empty() {
+                    let (tag, kind) = decode_key(&mut snapshot).map_err(corrupt)?;
+                    part.merge_field(tag, kind, &mut snapshot, DecodeContext::default()).map_err(corrupt)?;
+                }
+            }
+            // It is the first field.
+            version = part.version;
+            if version != VERSION {
+                return Err(CorruptSnapshot(format!("unsupported version {version}")));
+            }
+            read.add(part)?;
+            if snapshot.is_empty() {
+                *self = read;
+                return Ok(());
+            }
         }
     }
 
-    pub(super) fn load(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
+    fn add(&mut self, part: Snapshot) -> Result<(), CorruptSnapshot> {
         let corrupt = |what: &str| CorruptSnapshot(what.to_owned());
-        let snapshot = Snapshot::decode(snapshot).map_err(|error| CorruptSnapshot(error.to_string()))?;
-        if snapshot.version != VERSION {
-            return Err(CorruptSnapshot(format!("unsupported version {}", snapshot.version)));
-        }
-        let mut read = Self::new(self.limits, Arc::clone(&self.view));
-        for message in snapshot.nodes {
+        for message in part.nodes {
             let node = KnownNode::read(message).ok_or_else(|| corrupt("invalid member"))?;
-            read.nodes.insert(node.ordinal, node);
+            self.nodes.insert(node.ordinal, node);
         }
-        for message in snapshot.files {
-            let file = File::read(message).ok_or_else(|| corrupt("invalid file"))?;
-            read.file_bytes += file.size_bytes;
-            read.names.insert((Arc::clone(&file.name), file.key));
-            read.files.insert(file.key, file);
+        for message in part.files {
+            self.insert(File::read(message).ok_or_else(|| corrupt("invalid file"))?);
         }
-        for message in snapshot.queue {
+        for message in part.queue {
             let (node, key, row) = row(message).ok_or_else(|| corrupt("invalid queue entry"))?;
-            read.failed += usize::from(row.has_failed());
-            read.queue.insert((node, key), row);
+            self.failed += usize::from(row.has_failed());
+            self.queue.insert((node, key), row);
         }
-        for message in snapshot.completed {
-            read.completed.extend(row(message));
-        }
-        for message in snapshot.deleted {
+        self.completed.extend(part.completed.into_iter().filter_map(row));
+        for message in part.deleted {
             let (Ok(node), Ok(key)) = (u16::try_from(message.node), Uuid::from_slice(&message.key)) else {
                 return Err(corrupt("invalid deleted block"));
             };
-            read.deleted.insert((node, key));
+            self.deleted.insert((node, key));
         }
-        *self = read;
         Ok(())
     }
 }

@@ -66,6 +66,7 @@ pub struct Naming {
     /// Index of the files in list order.
     pub(super) names: BTreeSet<(Arc<str>, Uuid)>,
     pub(super) file_bytes: u64,
+    pub(super) name_bytes: usize,
     pub(super) queue: BTreeMap<(u16, Uuid), Row>,
     /// Number of entries of the queue that are listed as failed.
     pub(super) failed: usize,
@@ -83,6 +84,7 @@ impl Naming {
             files: BTreeMap::new(),
             names: BTreeSet::new(),
             file_bytes: 0,
+            name_bytes: 0,
             queue: BTreeMap::new(),
             failed: 0,
             completed: VecDeque::new(),
@@ -160,9 +162,7 @@ impl Naming {
             return refused(Reason::TooFewCopies, &message);
         }
         let (created_ms, copies) = (file.created_ms, file.copies);
-        self.names.insert((Arc::clone(&file.name), key));
-        self.file_bytes += file.size_bytes;
-        self.files.insert(key, file);
+        self.insert(file);
         for Failed { node, error, .. } in missing {
             if let Some(node) = ordinal(node) {
                 self.enqueue(node, key, created_ms, truncated(&error));
@@ -177,9 +177,17 @@ impl Naming {
         self.get(key)
     }
 
+    pub(super) fn insert(&mut self, file: File) {
+        self.names.insert((Arc::clone(&file.name), file.key));
+        self.file_bytes += file.size_bytes;
+        self.name_bytes += file.name.len();
+        self.files.insert(file.key, file);
+    }
+
     pub(super) fn delete(&mut self, key: &[u8]) -> answer::Kind {
         let Ok(key) = Uuid::from_slice(key) else { return invalid("a key must have 16 bytes") };
         let Some(file) = self.files.remove(&key) else { return answer::Kind::NotFound(()) };
+        self.name_bytes -= file.name.len();
         self.names.remove(&(file.name, key));
         self.file_bytes -= file.size_bytes;
         for node in file.owners.iter() {

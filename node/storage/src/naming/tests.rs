@@ -318,3 +318,22 @@ fn every_missing_copy_is_queued_and_snapshots_are_complete() {
     assert_eq!((&other.files, &other.names), (&fixture.naming.files, &fixture.naming.names));
     assert!(other.restore(b"not a snapshot".to_vec().into()).is_err());
 }
+
+/// Version 0.1.0 reads and writes it so.
+#[test]
+fn a_large_snapshot_is_one_protobuf_message() {
+    let mut fixture = Fixture::new();
+    for key in 0..3000 {
+        fixture.register(key, "name", &[0, 1]);
+    }
+    fixture.delete(0);
+    let whole = message::Snapshot::decode(fixture.naming.snapshot()).unwrap();
+    assert_eq!(
+        (whole.nodes.len(), whole.files.len(), whole.queue.len(), whole.deleted.len()),
+        (3, 2999, 2999, 3)
+    );
+    assert!(whole.encoded_len() as u64 <= fixture.view.counts.snapshot_bytes());
+    let mut other = Naming::new(Limits::DEFAULT, Arc::clone(&fixture.view));
+    other.restore(whole.encode_to_vec().into()).unwrap();
+    assert!(other.snapshot().joined() == whole.encode_to_vec() && other.name_bytes == 4 * 2999);
+}

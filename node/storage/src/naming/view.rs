@@ -43,6 +43,8 @@ pub struct View {
 pub struct Counts {
     pub files: AtomicU64,
     pub file_bytes: AtomicU64,
+    /// Length of the names of all files.
+    pub name_bytes: AtomicU64,
     /// Missing copies of all members.
     pub queue: AtomicU64,
     /// Missing copies that have failed repeatedly.
@@ -51,6 +53,12 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// About the size of a snapshot, with errors of usual length.
+    pub fn snapshot_bytes(&self) -> u64 {
+        let parts = [(&self.files, 110), (&self.name_bytes, 1), (&self.queue, 150), (&self.deleted, 22)];
+        parts.iter().map(|(count, bytes)| count.load(Ordering::Relaxed) * bytes).sum()
+    }
+
     /// Missing copies, except those that keep failing.
     pub fn pending(&self) -> u64 {
         self.queue.load(Ordering::Relaxed).saturating_sub(self.failed.load(Ordering::Relaxed))

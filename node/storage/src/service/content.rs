@@ -1,6 +1,5 @@
 //! Returns a file's content or one range of it. Each chunk is checked before it is sent.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -12,9 +11,10 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::stream;
 use quartet_serve::Refusal;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::files::timestamp;
+use super::range::{self, Wanted};
 use super::request;
 use crate::blocks::CHUNK_BYTES;
 use crate::naming::File;
@@ -47,22 +47,21 @@ pub(super) async fn read(
     if client_has_file(&headers, &file) {
         return Ok(not_modified(&file));
     }
-    let Ok(range) = range(&headers, &file) else {
+    let wanted = wanted(&headers, &file);
+    if wanted == Wanted::Unsatisfiable {
         let message = format!("range: the file has {} bytes", file.size_bytes);
         let refusal =
             Refusal::new(StatusCode::RANGE_NOT_SATISFIABLE, "range_not_satisfiable", message, false);
         let content_range = format!("bytes */{}", file.size_bytes);
         return Ok(([(header::CONTENT_RANGE, content_range)], refusal).into_response());
-    };
-    let (from, until) = match &range {
-        Some(range) => (*range.start(), range.end() + 1),
-        None => (0, file.size_bytes),
-    };
-    let memory = storage.memory(Some(until - from)).await?;
+    }
+    let (from, until) =
+        if let Wanted::Part(part) = &wanted { (part.start, part.end) } else { (0, file.size_bytes) };
+    let memory = storage.memory.download(until - from, file.held.contains(storage.view.node)).await?;
     let body = Content::open(&storage, &file, from, until, memory).await?;
     let length = (until - from).to_string();
     let answer = (file_headers(&file), [(header::CONTENT_LENGTH, length)], body);
-    if range.is_none() {
+    if wanted == Wanted::Whole {
         return Ok(answer.into_response());
     }
     let content_range = format!("bytes {from}-{}/{}", until - 1, file.size_bytes);
@@ -80,7 +79,21 @@ struct Content {
     skip: usize,
     left: u64,
     ready: Option<Bytes>,
+    /// Ends when the last piece was sent. A slow client then holds only one chunk in memory.
+    sent: Option<oneshot::Receiver<()>>,
     _memory: OwnedSemaphorePermit,
+}
+
+/// Bytes that the server has not sent yet.
+struct Unsent {
+    piece: Bytes,
+    _sent: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece
+    }
 }
 
 impl Content {
@@ -101,6 +114,7 @@ impl Content {
             skip,
             left: until - from,
             ready: None,
+            sent: None,
             _memory: memory,
         };
         if content.left > 0 {
@@ -122,6 +136,9 @@ impl Content {
         if self.left == 0 {
             return Ok(None);
         }
+        if let Some(sent) = self.sent.take() {
+            let _ = sent.await;
+        }
         let chunk = match self.ready.take() {
             Some(chunk) => Some(chunk),
             None => self.reader.next().await?,
@@ -131,7 +148,9 @@ impl Content {
         piece.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
         self.left -= piece.len() as u64;
         self.storage.metrics.sent(piece.len() as u64);
-        Ok(Some(piece))
+        let (sender, sent) = oneshot::channel();
+        self.sent = Some(sent);
+        Ok(Some(Bytes::from_owner(Unsent { piece, _sent: sender })))
     }
 }
 
@@ -139,14 +158,17 @@ fn etag(file: &File) -> String {
     format!("\"{}\"", file.checksum())
 }
 
+fn modified(file: &File) -> String {
+    timestamp(file.created_ms).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
+}
+
 fn file_headers(file: &File) -> [(HeaderName, String); 5] {
-    let modified = timestamp(file.created_ms).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     let disposition = format!("attachment; filename*=UTF-8''{}", escape_filename(&file.name));
     [
         (header::ETAG, etag(file)),
         (header::ACCEPT_RANGES, "bytes".to_owned()),
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
-        (header::LAST_MODIFIED, modified),
+        (header::LAST_MODIFIED, modified(file)),
         (header::CONTENT_DISPOSITION, disposition),
     ]
 }
@@ -178,22 +200,12 @@ fn not_modified(file: &File) -> Response {
     (StatusCode::NOT_MODIFIED, [(header::ETAG, etag(file))]).into_response()
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct Unsatisfiable;
-
-/// None for the whole file: also for invalid or several ranges, and for another version of the file (`If-Range`).
-fn range(headers: &HeaderMap, file: &File) -> Result<Option<RangeInclusive<u64>>, Unsatisfiable> {
+/// A client that has a part of another file gets the whole one (`If-Range`).
+fn wanted(headers: &HeaderMap, file: &File) -> Wanted {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    if text(header::IF_RANGE).is_some_and(|tag| !is_tag_of(tag, file)) {
-        return Ok(None);
-    }
-    let Some(ranges) =
-        text(header::RANGE).and_then(|range| http_range_header::parse_range_header(range).ok())
-    else {
-        return Ok(None);
-    };
-    let mut ranges = ranges.validate(file.size_bytes).map_err(|_| Unsatisfiable)?;
-    Ok(if ranges.len() == 1 { ranges.pop() } else { None })
+    let is_same =
+        text(header::IF_RANGE).is_none_or(|known| is_tag_of(known, file) || known == modified(file));
+    text(header::RANGE).filter(|_| is_same).map_or(Wanted::Whole, |it| range::wanted(it, file.size_bytes))
 }
 
 #[cfg(test)]
@@ -222,17 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn one_range_is_served_and_invalid_ranges_return_the_whole_file() {
-        let asked = |text: &str| range(&headers(&[(header::RANGE, text)]), &file());
-        assert_eq!(asked("bytes=2-4"), Ok(Some(2..=4)));
-        assert_eq!(asked("bytes=7-"), Ok(Some(7..=9)));
-        assert_eq!(asked("bytes=-3"), Ok(Some(7..=9)));
-        assert_eq!(asked("bytes=10-"), Err(Unsatisfiable));
-        for all in ["bytes=0-1,3-4", "lines=1-2", "bytes"] {
-            assert_eq!(asked(all), Ok(None), "{all}");
+    fn a_range_is_served_only_to_a_client_that_has_a_part_of_the_same_file() {
+        let asked = |known: &str| {
+            wanted(&headers(&[(header::RANGE, "bytes=2-4"), (header::IF_RANGE, known)]), &file())
+        };
+        for same in [&etag(&file()), "Thu, 01 Jan 1970 00:00:00 GMT"] {
+            assert_eq!(asked(same), Wanted::Part(2..5), "{same}");
         }
-        let other = headers(&[(header::RANGE, "bytes=2-4"), (header::IF_RANGE, "\"x\"")]);
-        assert_eq!(range(&other, &file()), Ok(None));
+        assert_eq!(asked("\"x\""), Wanted::Whole);
     }
 
     #[test]

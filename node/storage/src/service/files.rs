@@ -35,15 +35,7 @@ pub(super) async fn upload(
     request: Request,
 ) -> Result<(StatusCode, Json<StoredFile>), Refusal> {
     let size_bytes = length(request.headers());
-    let _memory = storage.memory(size_bytes).await?;
-    storage.store.check_free_space(size_bytes.unwrap_or(0)).or_else(|full| {
-        // Other members may have space.
-        if storage.view.nodes().len() > 1 {
-            Ok(())
-        } else {
-            Err(crate::refusals::disk_full(&full.to_string()))
-        }
-    })?;
+    let _memory = storage.memory.upload(size_bytes).await?;
     let size_bytes = size_bytes.unwrap_or(0);
     let stored = if is_multipart(request.headers()) {
         let form = Multipart::from_request(request, &()).await;

@@ -3,6 +3,7 @@
 mod content;
 mod files;
 mod nodes;
+mod range;
 mod register;
 mod request;
 

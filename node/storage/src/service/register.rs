@@ -22,7 +22,7 @@ use crate::naming::message::Register;
 use crate::naming::{File, KnownNode, NodeSet};
 use crate::refusals::no_such_node;
 use crate::storage::Storage;
-use crate::upload::{register_file, stored};
+use crate::upload::stored;
 
 #[derive(Serialize)]
 pub(super) struct StoredBlock {
@@ -40,7 +40,7 @@ pub(super) async fn store_block(
 ) -> Result<(StatusCode, Json<StoredBlock>), Refusal> {
     let key = key.ok().and_then(|Path(key)| Uuid::try_parse(&key).ok());
     let key = key.ok_or_else(|| Refusal::bad_request("the key must be a UUID"))?;
-    let _memory = storage.memory(None).await?;
+    let _memory = storage.memory.upload(None).await?;
     receive(&storage, key, body).await?;
     let Checksum { size_bytes, sha256, .. } = checksum_of(&storage, key).await?;
     let node = node_name(storage.view.node);
@@ -55,6 +55,7 @@ pub(super) async fn register(
     let asked: RegisterFile = body::read(body)?;
     let name = request::filename(&asked.original_filename)?;
     let sha256 = sha256(&asked.checksum_sha256)?;
+    storage.memory.admit_file(&storage.view.counts)?;
     let nodes = storage.view.nodes();
     let node = |name: &String| {
         let ordinal = request::node(name)?;
@@ -94,7 +95,7 @@ pub(super) async fn register(
         held: NodeSet::default(),
         owners: NodeSet::default(),
     };
-    let file = register_file(&storage, Register { file: Some(file.message()), held, missing }).await?;
+    let file = storage.names.register(Register { file: Some(file.message()), held, missing }).await?;
     // Report the first location as the member that received the upload.
     let taken_by = file.held.iter().next().unwrap_or(storage.view.node);
     Ok((StatusCode::CREATED, Json(stored(&file, taken_by))))

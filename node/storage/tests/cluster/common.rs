@@ -21,6 +21,8 @@ pub(crate) struct Cluster {
     http: Vec<SocketAddr>,
     members: Vec<Option<Member>>,
     pub(crate) reserve_bytes: u64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) copies: Option<u32>,
     pub(crate) sweep_after: Duration,
 }
 
@@ -31,12 +33,15 @@ struct Member {
 
 impl Cluster {
     pub(crate) async fn start() -> Self {
-        let mut cluster = Self::stopped(3);
-        for node in 0..3 {
-            cluster.start_node(node).await;
+        Self::stopped(3).started().await
+    }
+
+    pub(crate) async fn started(mut self) -> Self {
+        for node in (0..).take(self.members.len()) {
+            self.start_node(node).await;
         }
-        cluster.all_ready().await;
-        cluster
+        self.all_ready().await;
+        self
     }
 
     /// A cluster whose members do not run yet.
@@ -49,6 +54,8 @@ impl Cluster {
             http: http.to_vec(),
             members: (0..members).map(|_| None).collect(),
             reserve_bytes: 0,
+            memory_bytes: 512 << 20,
+            copies: None,
             sweep_after: Duration::from_hours(1),
         }
     }
@@ -79,10 +86,13 @@ impl Cluster {
             drain_timeout: Duration::from_secs(5),
             quiet: Duration::ZERO,
         };
+        let usual = Settings::new(member, any);
         let settings = Settings {
+            copies: self.copies.unwrap_or(usual.copies),
+            memory_bytes: self.memory_bytes,
             sweep_after: self.sweep_after,
             reserve_bytes: Some(self.reserve_bytes),
-            ..Settings::new(member, any)
+            ..usual
         };
         let running = quartet_storage::start(settings).await.unwrap();
         let (stops, stop) = watch::channel(0);

@@ -62,7 +62,9 @@ async fn files_are_uploaded_as_forms_or_bodies_and_ranges_are_read() {
     let stored = cluster.put(2, "long.bin", &body).await;
     let file = format!("{url}/files/{}", stored.file_key);
     let range = |range: &str| http().get(&file).header("range", range.to_owned()).send();
-    for (asked, from, until) in [("bytes=300000-300009", 300_000, 300_010), ("bytes=-5", LONG - 5, LONG)] {
+    for (asked, from, until) in
+        [("bytes=300000-300009", 300_000, 300_010), ("bytes=-5", LONG - 5, LONG), ("bytes=-999999", 0, LONG)]
+    {
         let answer = range(asked).await.unwrap();
         assert_eq!(answer.status(), 206);
         let content_range = format!("bytes {from}-{}/{LONG}", until - 1);
@@ -79,6 +81,12 @@ async fn files_are_uploaded_as_forms_or_bodies_and_ranges_are_read() {
     assert_eq!(http().get(format!("{url}/files/x")).send().await.unwrap().status(), 404);
     let empty = cluster.put(0, "empty", b"").await;
     assert_eq!(cluster.get(2, empty.file_key).await, b"");
+    let nothing = http().get(format!("{url}/files/{}", empty.file_key)).header("range", "bytes=0-");
+    let nothing = nothing.send().await.unwrap();
+    assert_eq!(
+        (nothing.status().as_u16(), nothing.headers()["content-range"].to_str().unwrap()),
+        (416, "bytes */0")
+    );
 
     let list = async |query: &str| -> FileList {
         http().get(format!("{url}/files{query}")).send().await.unwrap().json().await.unwrap()

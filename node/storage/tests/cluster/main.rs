@@ -4,4 +4,5 @@
 mod common;
 mod faults;
 mod http;
+mod limits;
 mod openapi;

@@ -1,0 +1,135 @@
+//! Divides the memory of a member: half for the records of files, the rest for transfers and the process.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quartet_serve::Refusal;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::blocks::CHUNK_BYTES;
+use crate::naming::Counts;
+
+/// Peak memory of a file's record: in the state, the log and a snapshot, and in a second state while one is installed.
+const FILE_BYTES: u64 = 700;
+/// The same places have its name.
+const NAME_COPIES: u64 = 4;
+/// A block of a deleted file that a member has not removed yet.
+const DELETED_BYTES: u64 = 64;
+/// More memory than this allows no more transfers, and less no fewer.
+const SCALED_BYTES: (u64, u64) = (32 << 20, 2 << 30);
+const CHUNK: u64 = CHUNK_BYTES as u64;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct Memory {
+    records_bytes: u64,
+    /// A slow client keeps its memory for long. Each kind of transfer has its own share, so that it delays no other kind.
+    small_downloads: Share,
+    large_downloads: Share,
+    small_uploads: Share,
+    large_uploads: Share,
+}
+
+impl Memory {
+    pub(crate) fn new(total_bytes: u64) -> Self {
+        let scaled = total_bytes.clamp(SCALED_BYTES.0, SCALED_BYTES.1);
+        Self {
+            records_bytes: total_bytes / 2,
+            small_downloads: Share::new("small downloads", scaled / 32),
+            large_downloads: Share::new("large downloads", scaled / 8),
+            small_uploads: Share::new("small uploads", scaled / 16),
+            large_uploads: Share::new("large uploads", scaled / 8),
+        }
+    }
+
+    /// Fails if the records leave no room for another file. The replicated state cannot decide this, because members may
+    /// have different settings. So uploads that are in progress can exceed the limit.
+    pub(crate) fn admit_file(&self, counts: &Counts) -> Result<(), Refusal> {
+        if records_bytes(counts) < self.records_bytes {
+            return Ok(());
+        }
+        let message = format!(
+            "the cluster has {} files, and its members have no memory for more; delete files, or increase the memory \
+             (spec.resources, or --memory)",
+            counts.files.load(Ordering::Relaxed)
+        );
+        Err(Refusal::full("too_many_files", message))
+    }
+
+    pub(crate) fn records_bytes_max(&self) -> u64 {
+        self.records_bytes
+    }
+
+    /// Reserves memory until the permit is dropped. A copy from another member also needs buffers for that connection.
+    pub(crate) async fn download(
+        &self,
+        size_bytes: u64,
+        local: bool,
+    ) -> Result<OwnedSemaphorePermit, Refusal> {
+        let share = if size_bytes <= CHUNK { &self.small_downloads } else { &self.large_downloads };
+        share.take(if local { CHUNK } else { 4 * CHUNK }).await
+    }
+
+    /// Reserves memory until the permit is dropped. `size_bytes`: None if unknown.
+    pub(crate) async fn upload(&self, size_bytes: Option<u64>) -> Result<OwnedSemaphorePermit, Refusal> {
+        match size_bytes.filter(|size| *size <= CHUNK) {
+            Some(size) => self.small_uploads.take(size.max(CHUNK / 4)).await,
+            None => self.large_uploads.take(4 * CHUNK).await,
+        }
+    }
+}
+
+/// The memory that the records of all files need at their peak.
+pub(crate) fn records_bytes(counts: &Counts) -> u64 {
+    let [files, name_bytes, deleted] =
+        [&counts.files, &counts.name_bytes, &counts.deleted].map(|count| count.load(Ordering::Relaxed));
+    files * FILE_BYTES + name_bytes * NAME_COPIES + deleted * DELETED_BYTES
+}
+
+#[derive(Debug)]
+struct Share {
+    name: &'static str,
+    free_bytes: Arc<Semaphore>,
+}
+
+impl Share {
+    fn new(name: &'static str, bytes: u64) -> Self {
+        Self { name, free_bytes: Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0))) }
+    }
+
+    async fn take(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Refusal> {
+        let permit =
+            Arc::clone(&self.free_bytes).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        match tokio::time::timeout(TIMEOUT, permit).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(Refusal::full(
+                "busy",
+                format!("too many {} at the same time; try again later", self.name),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// The figures of the sizing table.
+    #[tokio::test]
+    async fn each_kind_of_transfer_gets_its_share_while_the_others_are_used_up() {
+        let memory = Memory::new(512 << 20);
+        let all = |take: &dyn Fn() -> Option<Result<OwnedSemaphorePermit, Refusal>>| {
+            std::iter::from_fn(take).map(Result::unwrap).collect::<Vec<_>>()
+        };
+        let held = [
+            all(&|| tokio::task::unconstrained(memory.download(1 << 30, true)).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.upload(None)).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.upload(Some(CHUNK))).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.download(1, true)).now_or_never()),
+        ];
+        assert_eq!(held.each_ref().map(Vec::len), [256, 64, 128, 64]);
+    }
+}
