@@ -13,6 +13,7 @@ use crate::queue::Micros;
 use crate::queues::{self, QueueClient};
 use crate::register;
 use crate::rng::Rng;
+use crate::system::{Call, Reply};
 
 pub(crate) struct Client {
     pub(crate) number: u32,
@@ -40,6 +41,7 @@ pub(crate) enum Task {
     Register { register: u8, request: RegisterRequest },
     Lock(quartet_history::lock::LockRequest),
     Queue(quartet_history::queue::QueueRequest),
+    System(Call),
 }
 
 /// What to do after a failed attempt.
@@ -83,6 +85,10 @@ impl Client {
             }
             Task::Lock(request) => locks::request(request, group, key),
             Task::Queue(request) => queues::request(request, group, key),
+            Task::System(Call::Command(command)) => {
+                Request::Execute { group, key: None, command: command.clone() }
+            }
+            Task::System(Call::Query(query)) => Request::Query { group, query: query.clone() },
         };
         let wait_us = match &task {
             Task::Lock(quartet_history::lock::LockRequest::Acquire { wait_ms, .. })
@@ -113,6 +119,10 @@ impl PendingRequest {
         match &self.request {
             Request::Execute { group, .. } | Request::Query { group, .. } => *group,
         }
+    }
+
+    pub(crate) fn reply<'a>(&self, answer: Option<&'a [u8]>) -> Reply<'a> {
+        answer.map_or(if self.uncertain { Reply::Unknown } else { Reply::NotApplied }, Reply::Answer)
     }
 
     /// `failure` is None if the attempt timed out.
@@ -147,6 +157,7 @@ impl PendingRequest {
             Task::Queue(request) => {
                 completion.record(request, answer.and_then(queues::answer), &mut record.queues)
             }
+            Task::System(_) => answer.is_some(),
         };
         if answered {
             record.acknowledged += 1;

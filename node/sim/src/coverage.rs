@@ -33,12 +33,16 @@ pub struct Coverage {
     pub unknown: u64,
     /// Values that clients read from caches.
     pub cached: u64,
+    /// Files that clients stored.
+    pub files: u64,
+    /// Changes of the primary of a shard.
+    pub failovers: u64,
     /// Histories whose check was too long and was aborted.
     pub undecided: u64,
 }
 
 impl Coverage {
-    fn each(&mut self) -> [(&mut u64, &'static str); 21] {
+    fn each(&mut self) -> [(&mut u64, &'static str); 23] {
         [
             (&mut self.elections, "elections"),
             (&mut self.crashes, "crashes"),
@@ -59,6 +63,8 @@ impl Coverage {
             (&mut self.acknowledged, "acknowledged operations"),
             (&mut self.unknown, "operations with unknown outcome"),
             (&mut self.cached, "cached values"),
+            (&mut self.files, "stored files"),
+            (&mut self.failovers, "failovers"),
             (&mut self.undecided, "undecided histories"),
             (&mut self.events, "events"),
         ]

@@ -24,6 +24,10 @@ pub enum Invariant {
     Queues,
     /// No cache returns a value that was overwritten or deleted.
     Cache,
+    /// A stored file exists until it is deleted and never after that, and its copies are where they are listed.
+    Files,
+    /// A shard has one primary at a time, which in `mode: sync` has all confirmed writes.
+    Primaries,
     /// After the last fault, every group serves requests again, and all members reach the same state.
     Liveness,
     /// A member starts after every crash, and does not mistake the crash for damage.

@@ -23,6 +23,7 @@ mod queue;
 mod queues;
 mod register;
 mod rng;
+mod system;
 mod volume;
 mod world;
 

@@ -19,7 +19,7 @@ struct Arguments {
     /// Runs only this seed and prints all events.
     #[arg(long, env = "QUARTET_SEED")]
     seed: Option<u64>,
-    /// Runs only this profile. By default, the seeds alternate between all profiles.
+    /// Runs only this profile, such as `naming-chaos`, or those of one system, such as `naming`. By default, the seeds alternate between all profiles.
     #[arg(long, env = "QUARTET_ONLY")]
     only: Option<String>,
     /// Disables one rule, to verify that an invariant detects it.
@@ -79,7 +79,8 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn profiles(only: Option<&str>) -> anyhow::Result<Vec<Profile>> {
     let Some(name) = only else { return Ok(PROFILES.to_vec()) };
-    let found: Vec<Profile> = PROFILES.iter().filter(|profile| profile.name == name).copied().collect();
+    let is_named = |profile: &&Profile| profile.name == name || profile.name.starts_with(&format!("{name}-"));
+    let found: Vec<Profile> = PROFILES.iter().filter(is_named).copied().collect();
     if found.is_empty() {
         let names: Vec<&str> = PROFILES.iter().map(|profile| profile.name).collect();
         bail!("unknown profile {name}; valid profiles: {}", names.join(", "));

@@ -6,7 +6,7 @@ use quartet_raft::Settings;
 use quartet_replica::engine::EngineSettings;
 
 use crate::network::Conditions;
-use crate::profile::{Broken, Profile, Quality};
+use crate::profile::{Broken, Profile, Quality, Work};
 use crate::queue::Micros;
 use crate::rng::Rng;
 
@@ -35,7 +35,10 @@ impl Plan {
             0..=6 => 3,
             _ => 5,
         };
-        let groups = u16::try_from(rng.between(1, 3)).unwrap_or(1);
+        let groups = match profile.work {
+            Work::Naming | Work::Topology => 1,
+            Work::Registers | Work::Locks | Work::Queues => u16::try_from(rng.between(1, 3)).unwrap_or(1),
+        };
         let tick = Duration::from_millis(rng.between(50, 100));
         let raft = Settings {
             election_ticks: u32::try_from(rng.between(4, 10)).unwrap_or(4),
@@ -83,6 +86,11 @@ impl Plan {
             fault_every_us: rng.between(300_000, 1_500_000),
             write_beside_lines: broken == Some(Broken::Cache),
         };
+        if profile.work == Work::Topology {
+            // A failover takes seconds, and managers report a few times per second.
+            (plan.faults_until, plan.fault_every_us) = (3 * plan.faults_until, 2 * plan.fault_every_us);
+            plan.think_max_us += 150_000;
+        }
         if profile.churn {
             plan.churn(rng);
         }

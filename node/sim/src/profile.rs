@@ -10,6 +10,8 @@ pub(crate) enum Work {
     Registers,
     Locks,
     Queues,
+    Naming,
+    Topology,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +47,8 @@ const CALM: Profile = Profile {
 const LOCKS: Profile = Profile { name: "locks-calm", work: Work::Locks, ..CALM };
 const QUEUES: Profile = Profile { name: "queues-calm", work: Work::Queues, ..CALM };
 const CACHES: Profile = Profile { name: "caches-calm", caches: true, ..LOCKS };
+const NAMING: Profile = Profile { name: "naming-calm", work: Work::Naming, ..CALM };
+const TOPOLOGY: Profile = Profile { name: "topology-calm", work: Work::Topology, ..CALM };
 const CRASHES: &[(Fault, u32)] = &[(Fault::Crash, 6), (Fault::CrashAll, 1)];
 const PARTITIONS: &[(Fault, u32)] =
     &[(Fault::Cut, 5), (Fault::Heal, 2), (Fault::Pause, 1), (Fault::Handover, 1)];
@@ -110,6 +114,12 @@ pub const PROFILES: &[Profile] = &[
     Profile { name: "caches-partitions", faults: PARTITIONS, ..CACHES },
     Profile { name: "caches-membership", faults: MEMBERSHIP, ..CACHES },
     Profile { name: "caches-chaos", faults: EVERYTHING, network: Quality::Poor, ..CACHES },
+    NAMING,
+    Profile { name: "naming-partitions", faults: PARTITIONS, ..NAMING },
+    Profile { name: "naming-chaos", faults: EVERYTHING, network: Quality::Poor, ..NAMING },
+    TOPOLOGY,
+    Profile { name: "topology-partitions", faults: PARTITIONS, ..TOPOLOGY },
+    Profile { name: "topology-chaos", faults: EVERYTHING, network: Quality::Poor, ..TOPOLOGY },
 ];
 
 /// A rule that is disabled on purpose.

@@ -26,6 +26,7 @@ use crate::plan::Plan;
 use crate::profile::{Broken, Profile};
 use crate::queue::{Micros, Queue};
 use crate::rng::Rng;
+use crate::system::{self, System};
 use caching::{CacheEvent, CacheState};
 
 /// The result of a run.
@@ -124,6 +125,7 @@ pub(crate) struct World {
     pub(crate) clients_cut: BTreeSet<(u32, u16)>,
     record: Record,
     cache_state: CacheState,
+    system: Option<Box<dyn System>>,
     next_request: u64,
     next_value: u64,
     pub(crate) faults_ended: bool,
@@ -148,12 +150,17 @@ pub fn run(profile: &Profile, seed: u64, broken: Option<Broken>, traced: bool) -
     world.coverage.snapshots = world.observer.snapshots;
     world.coverage.configurations = world.observer.configurations;
     world.coverage.acknowledged = world.record.acknowledged;
+    if let Some(system) = &world.system {
+        system.count(&mut world.coverage);
+    }
     let trace = world.trace.take().unwrap_or_default();
     Outcome { digest: world.digest, coverage: world.coverage, violation, trace }
 }
 
 impl World {
-    fn new(profile: Profile, plan: Plan, rng: Rng, traced: bool) -> Self {
+    fn new(profile: Profile, mut plan: Plan, mut rng: Rng, traced: bool) -> Self {
+        let system = system::draw(profile.work, &mut rng);
+        plan.clients = system.as_ref().map_or(plan.clients, |system| system.clients());
         let network = Network::new(plan.conditions);
         let step_max = u64::try_from(plan.engine.time_step_max.as_micros()).unwrap_or(u64::MAX);
         let observer = Observer::new(plan.drift_ppm, step_max);
@@ -173,6 +180,7 @@ impl World {
             clients_cut: BTreeSet::new(),
             record: Record::default(),
             cache_state: CacheState::default(),
+            system,
             next_request: 0,
             next_value: 0,
             faults_ended: false,
@@ -252,7 +260,7 @@ impl World {
             }
             SimEvent::Think { client } => self.think(client),
             SimEvent::Attempt { client } => self.attempt(client),
-            SimEvent::TimedOut { client, attempt } => self.timed_out(client, attempt),
+            SimEvent::TimedOut { client, attempt } => self.timed_out(client, attempt)?,
             SimEvent::Answer { from, id, result } => self.answered(from, id, result)?,
             SimEvent::Fault => self.fault()?,
             SimEvent::Start { host } => self.start(host)?,

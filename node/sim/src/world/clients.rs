@@ -14,6 +14,7 @@ use crate::locks;
 use crate::profile::Work;
 use crate::queues;
 use crate::register::REGISTERS;
+use crate::system::Step;
 
 impl World {
     fn pending(&mut self, number: u32) -> Option<&mut PendingRequest> {
@@ -46,6 +47,13 @@ impl World {
             Work::Queues => {
                 let (group, request) = client.queues.next(groups, &mut self.rng);
                 (group, Task::Queue(request))
+            }
+            Work::Naming | Work::Topology => {
+                let step = &mut Step { now, faults_until: self.plan.faults_until, rng: &mut self.rng };
+                let Some(call) = self.system.as_mut().and_then(|system| system.next(number, step)) else {
+                    return self.think_later(number);
+                };
+                (GroupId(0), Task::System(call))
             }
         };
         client.ask(task, group, keyed, now, &mut self.rng);
@@ -81,10 +89,8 @@ impl World {
         }
     }
 
-    pub(super) fn timed_out(&mut self, number: u32, attempt: RequestId) {
-        if self.asking.remove(&attempt).is_some() {
-            self.attempt_failed(number, None);
-        }
+    pub(super) fn timed_out(&mut self, number: u32, attempt: RequestId) -> Verdict {
+        if self.asking.remove(&attempt).is_some() { self.attempt_failed(number, None) } else { Ok(()) }
     }
 
     pub(super) fn answered(
@@ -106,28 +112,28 @@ impl World {
                 let detail = format!(
                     "{id:?} of client {number} was refused as KeyReused, but its key was never used for another request"
                 );
-                return Err(Violation::new(Invariant::Linearizability, detail));
+                Err(Violation::new(Invariant::Linearizability, detail))
             }
             Err(failure) => self.attempt_failed(number, Some(failure)),
         }
-        Ok(())
     }
 
-    fn attempt_failed(&mut self, number: u32, failure: Option<Failure>) {
-        let Some(pending) = self.pending(number) else { return };
+    fn attempt_failed(&mut self, number: u32, failure: Option<Failure>) -> Verdict {
+        let Some(pending) = self.pending(number) else { return Ok(()) };
         match pending.attempt_failed(failure) {
             Next::Again => {
                 let wait = self.rng.between(20_000, 300_000);
                 self.after(wait, SimEvent::Attempt { client: number });
+                Ok(())
             }
             Next::Done => self.done(number, None),
         }
     }
 
-    fn done(&mut self, number: u32, answer: Option<&[u8]>) {
+    fn done(&mut self, number: u32, answer: Option<&[u8]>) -> Verdict {
         let now = self.now;
-        let Some(client) = self.clients.get_mut(&number) else { return };
-        let Some(pending) = client.current.take() else { return };
+        let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
+        let Some(pending) = client.current.take() else { return Ok(()) };
         match &pending.task {
             Task::Register { .. } => {}
             Task::Lock(request) => {
@@ -138,11 +144,22 @@ impl World {
                 let reply = answer.and_then(queues::answer);
                 client.queues.handle_answer(pending.group(), request, reply.as_ref());
             }
+            Task::System(_) => {
+                let step = &mut Step { now, faults_until: self.plan.faults_until, rng: &mut self.rng };
+                self.system
+                    .iter_mut()
+                    .try_for_each(|system| system.handle_reply(number, pending.reply(answer), step))?;
+            }
         }
         let task = pending.task.clone();
         let known = answer.map(<[u8]>::len);
         self.coverage.unknown += u64::from(pending.record(number, answer, now, &mut self.record));
         self.note(|| format!("client {number} finished {task:?}, answer bytes: {known:?}"));
+        self.think_later(number);
+        Ok(())
+    }
+
+    fn think_later(&mut self, number: u32) {
         let wait = self.rng.below(self.plan.think_max_us) + 1_000;
         self.after(wait, SimEvent::Think { client: number });
     }

@@ -1,13 +1,16 @@
 //! Creates, starts, stops and resets members.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_raft::MemberId;
 use quartet_replica::StateMachine;
 use quartet_replica::engine::{Engine, Event, MemberCommand};
 use quartet_replica::store::{Batch, Identity, Opened, StoreSettings, Written};
+use quartet_storage::naming::{Limits, Naming, View};
 use quartet_sync::Partition;
 use quartet_sync::partition::LEVEL;
+use quartet_topology::machine::Topology;
 
 use super::{SimEvent, Verdict, World};
 use crate::apply_log::{ApplyLog, RecordedMachine};
@@ -108,7 +111,7 @@ impl World {
         let (apply_log, work) = (ApplyLog::default(), self.profile.work);
         let make = {
             let apply_log = apply_log.clone();
-            move |group| RecordedMachine { inner: machine(work), group, log: apply_log.clone() }
+            move |group| RecordedMachine { inner: machine(work, ordinal), group, log: apply_log.clone() }
         };
         let member = Engine::new(self.plan.engine.clone(), identity, opened, make, base);
         let member = member.map_err(|error| failed(error.to_string()))?;
@@ -252,10 +255,14 @@ impl World {
     }
 }
 
-fn machine(work: Work) -> Box<dyn StateMachine> {
+fn machine(work: Work, ordinal: u16) -> Box<dyn StateMachine> {
     match work {
         Work::Registers => Box::<Registers>::default(),
         Work::Locks => Box::<Partition>::default(),
         Work::Queues => Box::new(Partition::at_level(LEVEL)),
+        Work::Naming => {
+            Box::new(Naming::new(Limits { files: 60, completed: 8 }, Arc::new(View::new(ordinal))))
+        }
+        Work::Topology => Box::<Topology>::default(),
     }
 }

@@ -44,6 +44,7 @@ impl World {
         let reports = self.reports();
         if !groups.iter().all(|group| self.serves(*group))
             || !self.operator.is_settled(self.plan.groups, &reports)
+            || (!self.clients_stopped && self.check_system().is_err())
         {
             return Ok(false);
         }
@@ -74,7 +75,23 @@ impl World {
         Ok(true)
     }
 
+    /// Checks the system against the state of the member that has applied the most.
+    fn check_system(&self) -> Verdict {
+        let Some(system) = &self.system else { return Ok(()) };
+        let members = self.hosts.values().filter_map(|host| Some(&host.running.as_ref()?.member));
+        let newest = members.max_by_key(|member| member.report().groups.first().map(|group| group.applied));
+        let machine = newest.and_then(|member| member.machine(GroupId(0)));
+        system.check_recovered(&|query| {
+            machine.map(|it| it.query(LogTime::default(), query)).unwrap_or_default()
+        })
+    }
+
     pub(super) fn not_recovered(&self) -> Violation {
+        if let (true, Err(violation)) =
+            (self.serves(GroupId(0)) && !self.clients_stopped, self.check_system())
+        {
+            return violation;
+        }
         let mut detail = format!("not recovered {} s after the last fault:", RECOVERY_US / 1_000_000);
         for report in self.reports() {
             for group in report.groups {
