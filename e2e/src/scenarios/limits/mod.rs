@@ -5,6 +5,7 @@
 
 mod galera_cluster;
 mod sharded_database;
+mod storage_cluster;
 mod sync_cluster;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a default SyncCluster filled until it refuses, then killed: locks work, every message is delivered";
     "limits-galera" = run::<galera_cluster::Rows>, on_kind, exclusive, within_mins(30):
         "a default GaleraCluster filled until it is read-only, then killed: all rows are there, a drop frees space";
+    "limits-storage" = run::<storage_cluster::Files>, on_kind, exclusive, within_mins(30):
+        "a default StorageCluster filled until memory and volumes refuse, then killed; needs 15 GiB of disk";
 };
 
 /// Includes the kubelet's delay, and reading a full volume.
