@@ -101,7 +101,11 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
         let field = error.path().to_string();
         let why = error.into_inner();
         // Serde itself names unknown and missing fields.
-        Refusal::bad_request(if field == "." { why.to_string() } else { format!("{field}: {why}") })
+        Refusal::bad_request(if field == "." || field == "?" {
+            why.to_string()
+        } else {
+            format!("{field}: {why}")
+        })
     })?;
     json.end().map_err(|error| Refusal::bad_request(error.to_string()))?;
     Ok(parsed)
