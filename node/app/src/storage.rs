@@ -45,8 +45,8 @@ struct Cluster {
     #[arg(long, env = "QUARTET_REPLICATION_TIMEOUT", value_parser = positive, default_value = "30s")]
     replication_timeout: Duration,
     /// Memory of the member, which limits the number of files and transfers [default: 2Gi]
-    #[arg(long, env = "QUARTET_STORAGE_MEMORY", value_parser = size)]
-    memory: Option<u64>,
+    #[arg(long, env = "QUARTET_MEMORY_LIMIT", value_parser = size)]
+    memory_limit: Option<u64>,
 }
 
 pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
@@ -70,7 +70,7 @@ impl Cluster {
             recovery_interval: self.recovery_interval,
             health_timeout: self.health_timeout,
             replication_timeout: self.replication_timeout,
-            memory_bytes: self.memory.unwrap_or(usual.memory_bytes),
+            memory_bytes: self.memory_limit.unwrap_or(usual.memory_bytes),
             ..usual
         }
     }

@@ -51,7 +51,7 @@ impl Memory {
         }
         let message = format!(
             "the cluster has {} files, and its members have no memory for more; delete files, or increase the memory \
-             (spec.resources, or --memory)",
+             (spec.resources, or --memory-limit)",
             counts.files.load(Ordering::Relaxed)
         );
         Err(Refusal::full("too_many_files", message))

@@ -93,7 +93,7 @@ impl Kind for StorageClusters {
                 ("QUARTET_RECOVERY_INTERVAL", recovery.interval.to_string()),
                 ("QUARTET_HEALTH_TIMEOUT", recovery.health_timeout.to_string()),
                 ("QUARTET_REPLICATION_TIMEOUT", recovery.replication_timeout.to_string()),
-                ("QUARTET_STORAGE_MEMORY", memory_bytes(&spec.resources).to_string()),
+                ("QUARTET_MEMORY_LIMIT", memory_bytes(&spec.resources).to_string()),
             ]
             .into(),
             files: Vec::new(),

@@ -51,7 +51,7 @@ fn members_stay_within_their_memory_limit_or_request() {
     ] {
         let desired =
             cluster().with_spec(|spec| spec.resources = serde_json::from_str(resources).unwrap()).valid();
-        assert_eq!(desired.settings["QUARTET_STORAGE_MEMORY"], (mebibytes << 20).to_string(), "{resources}");
+        assert_eq!(desired.settings["QUARTET_MEMORY_LIMIT"], (mebibytes << 20).to_string(), "{resources}");
     }
 }
 
