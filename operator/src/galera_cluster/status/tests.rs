@@ -73,7 +73,8 @@ fn a_volume_is_nearly_full_relative_to_its_requested_size() {
 #[test]
 fn a_nearly_full_volume_is_reported_once() {
     let mut cluster = cluster().settled();
-    let least = 64 << 20;
+    // From here on the members are read-only, whatever size was requested.
+    let least = cluster.seen().report(0).unwrap().disk_total_bytes / 20;
     cluster.own.free_bytes = least;
     assert_eq!(condition(&cluster.status(), Type::Degraded).0, "False");
     cluster.own.free_bytes = least - 1024;
