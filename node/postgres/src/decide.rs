@@ -34,7 +34,7 @@ pub struct Situation {
     pub rewindable: bool,
     /// The instance has not been able to stream from the primary for a while, or its server fails to start.
     pub stuck: bool,
-    /// The data was rewound since it last streamed.
+    /// A rewind does not help: the data was rewound since it last streamed, or has another history.
     pub rewound: bool,
 }
 

@@ -228,9 +228,14 @@ impl Manager {
             self.following = None;
             return Ok(());
         };
-        if primary.streaming && role == Role::Standby {
+        if self.has_other_history(primary) {
+            self.parts.volume.save(|saved| saved.joined = false)?;
+        } else if primary.streaming && role == Role::Standby {
             self.rewound = false;
-            self.parts.volume.save(|saved| saved.joined = true)?;
+            let followed = (primary.timeline > 0).then_some((primary.timeline, primary.id.incarnation));
+            self.parts
+                .volume
+                .save(|saved| (saved.joined, saved.followed) = (true, followed.or(saved.followed)))?;
         }
         // The time in which the primary is not ready does not count.
         if primary.connected || primary.timeline == 0 || self.following.is_none_or(|(id, _)| id != primary.id)
@@ -238,6 +243,15 @@ impl Manager {
             self.following = Some((primary.id, Instant::now()));
         }
         Ok(())
+    }
+
+    /// Two instances get the same timeline if the second is promoted before it has heard of the first. PostgreSQL does not
+    /// notice that.
+    fn has_other_history(&self, primary: &Upstream) -> bool {
+        let followed = self.parts.volume.saved().followed;
+        followed.is_some_and(|(timeline, writer)| {
+            timeline == primary.timeline && writer != primary.id.incarnation
+        })
     }
 
     /// Writes and reloads the configuration if it has changed.
@@ -316,14 +330,15 @@ impl Manager {
         let disconnected = server != decide::Server::Down
             && self.following.is_some_and(|(_, since)| since.elapsed() > limit);
         let fails = server == decide::Server::Down && self.failed_starts >= FAILED_STARTS_MAX;
+        let foreign = upstream(&status.assignment).is_some_and(|primary| self.has_other_history(primary));
         Situation {
             duty: if released { Duty::Wait } else { status.assignment.duty() },
             data: self.parts.volume.data(),
             server,
             rewindable: upstream(&status.assignment).is_some_and(|primary| primary.timeline > 0),
             // The last assignment may be outdated while the topology cannot be reached.
-            stuck: status.error.is_none() && (disconnected || fails),
-            rewound: self.rewound,
+            stuck: status.error.is_none() && (disconnected || fails || foreign),
+            rewound: self.rewound || foreign,
         }
     }
 

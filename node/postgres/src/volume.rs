@@ -45,6 +45,9 @@ pub(crate) struct SavedState {
     /// A promotion was requested, and the server has not been seen as a primary since.
     #[serde(default)]
     pub(crate) promoting: bool,
+    /// The last timeline that it has streamed, and the incarnation of the primary that wrote it.
+    #[serde(default)]
+    pub(crate) followed: Option<(u32, u64)>,
 }
 
 #[derive(Debug)]

@@ -133,10 +133,10 @@ impl Cluster {
                 pause().await;
             }
         };
-        match tokio::time::timeout(PATIENCE, looked).await {
-            Ok(found) => found,
-            Err(_) => panic!("shard {shard}: {what}: {:?}", self.overview(shard).await),
-        }
+        let Ok(found) = tokio::time::timeout(PATIENCE, looked).await else {
+            panic!("shard {shard}: {what}: {:?}", self.overview(shard).await)
+        };
+        found
     }
 
     /// Kills the leader of the topology, without a handover.

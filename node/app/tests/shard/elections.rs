@@ -7,6 +7,7 @@ use quartet_topology::message::ShardOverview;
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout};
+use super::instance::Instance;
 use super::nothing_is_lost;
 use crate::processes::until;
 
@@ -101,5 +102,33 @@ async fn a_replica_that_received_more_than_the_new_primary_rejoins_after_a_resta
     insert(&cluster.session().await, 20..21).await;
     for instance in [old, ahead] {
         assert_eq!(cluster.rows(0, instance).await, [20].into());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_timelines_with_the_same_number_are_not_mixed() {
+    let mut cluster =
+        Cluster::start(Layout { shards: vec![3], mode: Mode::Async, ..Layout::default() }).await;
+    // Instance 2 misses the promotion of instance 1, which instance 0 follows.
+    assert_eq!(cluster.primary(0).await, 0);
+    cluster.rows(0, 2).await;
+    cluster.shards[0][2].kill();
+    assert_eq!(switch_over(&cluster).await, 1);
+    insert(&cluster.session().await, 0..3).await;
+    cluster.rows(0, 0).await;
+    let knows = async || {
+        let saved = std::fs::read_to_string(cluster.shards[0][0].data().join("manager/memory.json")).ok()?;
+        saved.contains(r#""followed":[2,"#).then_some(())
+    };
+    until("it has recorded the new timeline", knows).await;
+    let term = cluster.term(0).await;
+    cluster.shards[0][..2].iter_mut().for_each(Instance::kill);
+    cluster.shards[0][2].start();
+    assert_eq!(chosen_after(&cluster, term).await, 2);
+    let confirmed = insert(&cluster.session().await, 10..60).await;
+    cluster.shards[0][..2].iter_mut().for_each(Instance::start);
+    cluster.streaming().await;
+    for instance in 0..2 {
+        assert_eq!(Vec::from_iter(cluster.rows(0, instance).await), confirmed);
     }
 }

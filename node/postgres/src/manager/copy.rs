@@ -28,7 +28,7 @@ fn repair(data: Data, own: Control, primary_timeline: u32) -> Repair {
     if is_standby && own.newest_timeline == primary_timeline {
         Repair::Restart
     } else if own.newest_timeline >= primary_timeline || is_standby && own.newest_timeline != own.timeline {
-        // Two instances get the same timeline if the second is promoted before it has heard of the first.
+        // A former primary on the primary's timeline has written another one with the same number.
         Repair::Copy
     } else {
         Repair::Rewind
@@ -162,6 +162,7 @@ impl Manager {
         self.parts.volume.make_standby(&new)?;
         self.parts.volume.save(|saved| saved.joined = false)?;
         self.parts.volume.activate_new()?;
+        self.parts.volume.save(|saved| saved.followed = None)?;
         tracing::info!(address, "copied the primary");
         Ok(())
     }
