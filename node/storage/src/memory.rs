@@ -19,6 +19,8 @@ const DELETED_BYTES: u64 = 64;
 /// More memory than this allows no more transfers, and less no fewer.
 const SCALED_BYTES: (u64, u64) = (32 << 20, 2 << 30);
 const CHUNK: u64 = CHUNK_BYTES as u64;
+/// Measured peak of a large upload at full speed, with the copies that the member receives for the uploads of others.
+const UPLOAD_BYTES: u64 = 7 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -39,7 +41,7 @@ impl Memory {
             small_downloads: Share::new("small downloads", scaled / 32),
             large_downloads: Share::new("large downloads", scaled / 8),
             small_uploads: Share::new("small uploads", scaled / 16),
-            large_uploads: Share::new("large uploads", scaled / 8),
+            large_uploads: Share::new("large uploads", scaled / 16 * 3),
         }
     }
 
@@ -72,11 +74,18 @@ impl Memory {
     }
 
     /// Reserves memory until the permit is dropped. `size_bytes`: None if unknown.
-    pub(crate) async fn upload(&self, size_bytes: Option<u64>) -> Result<OwnedSemaphorePermit, Refusal> {
-        match size_bytes.filter(|size| *size <= CHUNK) {
-            Some(size) => self.small_uploads.take(size.max(CHUNK / 4)).await,
-            None => self.large_uploads.take(4 * CHUNK).await,
+    pub(crate) async fn upload(
+        &self,
+        size_bytes: Option<u64>,
+        counts: &Counts,
+    ) -> Result<OwnedSemaphorePermit, Refusal> {
+        if let Some(size) = size_bytes.filter(|size| *size <= CHUNK) {
+            return self.small_uploads.take(size.max(CHUNK / 4)).await;
         }
+        // Large uploads also use what the records do not need yet, so each takes less of their own share.
+        let lent = self.records_bytes.saturating_sub(records_bytes(counts)).min(SCALED_BYTES.1 / 2);
+        let own = self.large_uploads.bytes;
+        self.large_uploads.take((UPLOAD_BYTES * own / (own + lent)).min(own)).await
     }
 }
 
@@ -90,12 +99,13 @@ pub(crate) fn records_bytes(counts: &Counts) -> u64 {
 #[derive(Debug)]
 struct Share {
     name: &'static str,
+    bytes: u64,
     free_bytes: Arc<Semaphore>,
 }
 
 impl Share {
     fn new(name: &'static str, bytes: u64) -> Self {
-        Self { name, free_bytes: Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0))) }
+        Self { name, bytes, free_bytes: Arc::new(Semaphore::new(usize::try_from(bytes).unwrap_or(0))) }
     }
 
     async fn take(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Refusal> {
@@ -120,16 +130,22 @@ mod tests {
     /// The figures of the sizing table.
     #[tokio::test]
     async fn each_kind_of_transfer_gets_its_share_while_the_others_are_used_up() {
-        let memory = Memory::new(512 << 20);
+        let (memory, counts) = (Memory::new(512 << 20), Counts::default());
         let all = |take: &dyn Fn() -> Option<Result<OwnedSemaphorePermit, Refusal>>| {
             std::iter::from_fn(take).map(Result::unwrap).collect::<Vec<_>>()
         };
         let held = [
             all(&|| tokio::task::unconstrained(memory.download(1 << 30, true)).now_or_never()),
-            all(&|| tokio::task::unconstrained(memory.upload(None)).now_or_never()),
-            all(&|| tokio::task::unconstrained(memory.upload(Some(CHUNK))).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.upload(None, &counts)).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.upload(Some(CHUNK), &counts)).now_or_never()),
             all(&|| tokio::task::unconstrained(memory.download(1, true)).now_or_never()),
         ];
-        assert_eq!(held.each_ref().map(Vec::len), [256, 64, 128, 64]);
+        assert_eq!(held.each_ref().map(Vec::len), [256, 50, 128, 64]);
+        drop(held);
+        counts.files.store(1_000_000, Ordering::Relaxed);
+        assert_eq!(
+            all(&|| tokio::task::unconstrained(memory.upload(None, &counts)).now_or_never()).len(),
+            13
+        );
     }
 }

@@ -230,7 +230,8 @@ impl Upload {
         let full = errors.iter().filter(|(_, error)| error.is_full()).count();
         let failed: Vec<_> =
             errors.iter().map(|(node, error)| format!("{}: {error}", node_name(*node))).collect();
-        let skipped = self.missing.iter().map(|missing| {
+        let is_listed = |node: u32| errors.iter().any(|(listed, _)| u32::from(*listed) == node);
+        let skipped = self.missing.iter().filter(|missing| !is_listed(missing.node)).map(|missing| {
             format!("{}: {}", node_name(u16::try_from(missing.node).unwrap_or(u16::MAX)), missing.error)
         });
         let why = failed.into_iter().chain(skipped).collect::<Vec<_>>().join("; ");

@@ -35,7 +35,7 @@ pub(super) async fn upload(
     request: Request,
 ) -> Result<(StatusCode, Json<StoredFile>), Refusal> {
     let size_bytes = length(request.headers());
-    let _memory = storage.memory.upload(size_bytes).await?;
+    let _memory = storage.memory.upload(size_bytes, &storage.view.counts).await?;
     let size_bytes = size_bytes.unwrap_or(0);
     let stored = if is_multipart(request.headers()) {
         let form = Multipart::from_request(request, &()).await;

@@ -40,7 +40,7 @@ pub(super) async fn store_block(
 ) -> Result<(StatusCode, Json<StoredBlock>), Refusal> {
     let key = key.ok().and_then(|Path(key)| Uuid::try_parse(&key).ok());
     let key = key.ok_or_else(|| Refusal::bad_request("the key must be a UUID"))?;
-    let _memory = storage.memory.upload(None).await?;
+    let _memory = storage.memory.upload(None, &storage.view.counts).await?;
     receive(&storage, key, body).await?;
     let Checksum { size_bytes, sha256, .. } = checksum_of(&storage, key).await?;
     let node = node_name(storage.view.node);

@@ -54,7 +54,7 @@ impl Cluster {
             http: http.to_vec(),
             members: (0..members).map(|_| None).collect(),
             reserve_bytes: 0,
-            memory_bytes: 512 << 20,
+            memory_bytes: 1 << 30,
             copies: None,
             sweep_after: Duration::from_hours(1),
         }
