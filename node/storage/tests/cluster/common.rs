@@ -146,6 +146,16 @@ impl Cluster {
     }
 }
 
+/// A member aborts the process if its directory disappears, so the members end first.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for Member { serving, .. } in self.members.drain(..).flatten() {
+            serving.abort();
+            let _cancelled = tokio::task::block_in_place(|| futures::executor::block_on(serving));
+        }
+    }
+}
+
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !holds().await {
