@@ -2,15 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use quartet_client::sharding::{Reads, Settings, Source};
 use quartet_router::inputs::Sources;
 use quartet_supervise::files;
-use quartet_topology::view::View;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -20,6 +17,8 @@ use crate::process::stops;
 
 /// How long a statement waits for its shard's primary.
 pub(crate) const PRIMARY_WITHIN: Duration = Duration::from_secs(10);
+/// How long a router accepts clients after a signal to stop. A Service needs some time to stop sending them.
+const LEAVE_SERVICE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(crate) struct Router {
@@ -67,25 +66,24 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
         if votes { Some(quartet_topology::start(member, router.topology_token_file).await?) } else { None };
     let probes = if votes { None } else { Some(quartet_topology::serve_probes(router.http).await?) };
     let view = quartet_topology::follow(access)?;
-    let mut clients = JoinSet::new();
-    let mut serve = async |address: SocketAddr, settings, view| {
-        let listener =
-            TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-        let router = quartet_router::Router::new(options.clone(), settings, view);
-        clients.spawn(router.serve(listener, stops.clone(), drain));
-        anyhow::Ok(())
+    let (shards, is_alone) = (settings.borrow().shards, settings.borrow().topology.len() == 1);
+    let (proxy, late_stops) = (quartet_router::Router::new(options, settings, view), delayed(stops.clone()));
+    let listen = async |address: SocketAddr| {
+        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
     };
+    let mut clients = JoinSet::new();
     if let Some(base) = router.shard_base {
-        for shard in 0..settings.borrow().shards {
+        for shard in 0..shards {
             let port = base.checked_add(shard).context("--shard-base leaves no room for all shards")?;
-            let (settings, view) = alone(shard, settings.clone(), view.clone());
-            serve(SocketAddr::new(router.postgres.ip(), port), settings, view).await?;
+            let listener = listen(SocketAddr::new(router.postgres.ip(), port)).await?;
+            clients.spawn(proxy.clone().serve_shard(shard, listener, late_stops.clone(), drain));
         }
     }
-    serve(router.postgres, settings, view).await?;
+    clients.spawn(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain));
     tracing::info!(postgres = %router.postgres, http = %router.http, votes, "serving");
     if let Some(member) = member {
-        member.serve_until(stops).await?;
+        // Without other members, the primaries keep their leases only while this one runs.
+        member.serve_until(if is_alone { late_stops } else { stops }).await?;
     }
     while let Some(ended) = clients.join_next().await {
         ended??;
@@ -96,28 +94,20 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Settings of a router for direct access to one shard.
-fn alone(
-    shard: u16,
-    settings: watch::Receiver<Arc<Settings>>,
-    view: watch::Receiver<View>,
-) -> (watch::Receiver<Arc<Settings>>, watch::Receiver<View>) {
-    let settings = mapped(settings, |all| {
-        let reads = Reads { from: Source::Primary, ..all.reads.clone() };
-        let (topology, users) = (all.topology.clone(), all.users.clone());
-        Arc::new(Settings {
-            shards: 1,
-            topology,
-            users,
-            tables: Vec::new(),
-            reference_tables: Vec::new(),
-            reads,
-        })
+/// Passes the first signal on after [`LEAVE_SERVICE`], and a second one at once.
+fn delayed(mut stops: watch::Receiver<u32>) -> watch::Receiver<u32> {
+    let (tell, late) = watch::channel(0);
+    tokio::spawn(async move {
+        stops.wait_for(|stops| *stops > 0).await.ok();
+        tokio::time::timeout(LEAVE_SERVICE, stops.wait_for(|stops| *stops > 1)).await.ok();
+        loop {
+            tell.send_replace(*stops.borrow_and_update());
+            if stops.changed().await.is_err() {
+                return;
+            }
+        }
     });
-    let view = mapped(view, move |all| View {
-        shards: all.shards.get(usize::from(shard)).cloned().into_iter().collect(),
-    });
-    (settings, view)
+    late
 }
 
 /// Follows `from` until it ends or the receiver is dropped.

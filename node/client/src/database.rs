@@ -17,6 +17,12 @@ use crate::admin::{AdminError, MemberClient};
 pub const CHECK_PORT: u16 = 8200;
 /// Superuser of managers and routers. Its password is stored beside those of the users.
 pub const INTERNAL_USER: &str = "quartet";
+/// Setting of a database that a manager has created and no router has opened yet. Until then, clients cannot connect.
+pub const NEW_DATABASE: &str = "quartet.new";
+/// Its value when initSql has run.
+pub const NEW_DATABASE_READY: &str = "ready";
+/// Setting of a database on shard 0: what the routers want the resource's status to say about its tables.
+pub const PROBLEM: &str = "quartet.problem";
 
 /// `settings.json`: settings that can change without a restart. Written by the operator, and watched by the managers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,10 @@
 //! Creates databases and users from the settings. The primary applies them at its start and after each change.
 
+use std::time::Duration;
+
 use postgres_protocol::escape::escape_identifier;
-use quartet_client::database::{Database, INTERNAL_USER, User};
+use quartet_client::database::{Database, INTERNAL_USER, NEW_DATABASE, NEW_DATABASE_READY, PROBLEM, User};
+use tokio::sync::watch;
 
 use crate::inputs::Inputs;
 use crate::passwords::ensure_user;
@@ -9,6 +12,9 @@ use crate::sql::{Local, Session, SqlError};
 
 /// Parameter of a database that marks `initSql` as done. Set in the same transaction.
 const INITIALISED: &str = "quartet.initialised";
+
+/// The name of a database while it is created. The spec does not allow it.
+const UNNAMED: &str = "quartet new";
 
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {}", source.text())]
@@ -63,6 +69,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         }
         let what = format!("initSql of database {}", database.name);
         initialise(local, database, owner).await.map_err(failed(&what))?;
+        hand_over(&session, &database.name).await.map_err(failed(&what))?;
     }
     Ok(())
 }
@@ -72,13 +79,64 @@ async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<(
     let known = session.query_opt(found, &[&name]).await?;
     let (name, quoted) = (escape_identifier(name), escape_identifier(owner));
     match known.map(|row| row.try_get::<_, String>(0)).transpose()? {
-        None => session.batch_execute(&format!("CREATE DATABASE {name} OWNER {quoted}")).await?,
+        None => {
+            // A database cannot be created with a setting, so it gets its name when it has one.
+            if session.query_opt(found, &[&UNNAMED]).await?.is_none() {
+                session.batch_execute(&format!("CREATE DATABASE \"{UNNAMED}\" CONNECTION LIMIT 0")).await?;
+            }
+            let changes = [
+                format!("OWNER TO {quoted}"),
+                format!("SET {NEW_DATABASE} = 'empty'"),
+                format!("RENAME TO {name}"),
+            ];
+            session
+                .batch_execute(
+                    &changes.map(|change| format!("ALTER DATABASE \"{UNNAMED}\" {change}")).join("; "),
+                )
+                .await?;
+        }
         Some(known) if known != owner => {
             session.batch_execute(&format!("ALTER DATABASE {name} OWNER TO {quoted}")).await?;
         }
         Some(_) => {}
     }
     Ok(())
+}
+
+/// Tells the routers that they can distribute the rows of a new database, and open it.
+async fn hand_over(session: &Session, name: &str) -> Result<(), SqlError> {
+    if settings(session, NEW_DATABASE).await?.contains(&(name.to_owned(), "empty".to_owned())) {
+        let name = escape_identifier(name);
+        session
+            .batch_execute(&format!("ALTER DATABASE {name} SET {NEW_DATABASE} = '{NEW_DATABASE_READY}'"))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Keeps `problem` at what the routers have found wrong with the tables of the databases.
+pub(crate) async fn follow_problems(
+    local: Local,
+    problem: watch::Sender<Option<String>>,
+) -> Result<(), SqlError> {
+    let session = local.connect("postgres").await?;
+    loop {
+        let all = settings(&session, PROBLEM).await?.into_iter();
+        problem.send_replace(
+            all.map(|(database, why)| format!("database {database}: {why}"))
+                .reduce(|all, one| all + " " + &one),
+        );
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// The databases that have this setting, with its value.
+async fn settings(session: &Session, name: &str) -> Result<Vec<(String, String)>, SqlError> {
+    let sql = "SELECT datname::text, substr(setting, length($1::text) + 2) \
+               FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase, unnest(setconfig) AS setting \
+               WHERE setrole = 0 AND starts_with(setting, $1 || '=') ORDER BY 1";
+    let rows = session.query(sql, &[&name]).await?;
+    rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
 }
 
 async fn initialise(local: &Local, database: &Database, owner: &str) -> Result<(), SqlError> {

@@ -1,15 +1,29 @@
 //! A PostgreSQL proxy that makes many shards look like one server.
 //!
-//! `wire` reads and writes protocol messages, `plan` (pure) decides which shards run a statement and how their results
-//! are combined, `session` serves one client, `instance` is a connection to one PostgreSQL. Not in this crate: the
-//! choice of a primary, which `quartet_topology` makes.
+//! | module | |
+//! |---|---|
+//! | `wire` | reads and writes protocol messages |
+//! | `plan` | decides which shards run a statement, and how their results are combined. Pure |
+//! | `session` | serves one client |
+//! | `instance`, `shards` | a connection to one PostgreSQL; the router's own connections |
+//! | `catalog`, `guard` | what a database contains; what makes its shards reject misplaced rows |
+//! | `commit` | two-phase commit, its recovery, and reads that never see half of it |
+//! | `deadlock`, `broadcast`, `sessions` | what concerns sessions of several routers |
+//!
+//! Not in this crate: the choice of a primary, which `quartet_topology` makes.
 
+mod broadcast;
 mod catalog;
+mod commit;
+mod deadlock;
+mod guard;
 pub mod inputs;
 mod instance;
 mod plan;
 mod server;
 mod session;
+mod sessions;
+mod shards;
 mod users;
 mod wire;
 

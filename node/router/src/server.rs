@@ -1,10 +1,9 @@
 //! Accepts clients, and holds the state that their sessions share.
 
-use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use quartet_client::sharding::Settings;
 use quartet_topology::view::View;
@@ -12,19 +11,24 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::instance::CancelKey;
-use crate::plan::Catalog;
+use crate::broadcast::{self, Message};
+use crate::catalog::{self, Catalogs};
+use crate::commit::{gate, recovery};
+use crate::deadlock::{self, Waiters};
 use crate::session;
+use crate::sessions::{CancelKey, Sessions};
+use crate::shards::{Shards, Topology};
 use crate::users::Users;
 
-/// Short, because other routers may change tables.
-const CATALOG_TTL: Duration = Duration::from_secs(10);
+/// Requests to cancel that are passed on to other routers at the same time. They need no password.
+const CANCELS: usize = 2;
+const CANCEL_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Directory that contains a password file for each user.
+    /// Directory that contains a password file for each user, and for the internal superuser.
     pub passwords: PathBuf,
-    /// More clients are rejected with the same error as PostgreSQL returns.
+    /// More clients of one listener are rejected with the same error as PostgreSQL returns.
     pub max_connections: usize,
     /// How long a statement waits for a primary.
     pub primary_within: Duration,
@@ -32,28 +36,16 @@ pub struct Options {
 
 /// Serves clients until it is stopped.
 pub struct Router {
+    /// Random.
+    pub(crate) id: u64,
     pub(crate) settings: watch::Receiver<Arc<Settings>>,
-    pub(crate) view: watch::Receiver<View>,
-    pub(crate) users: Users,
-    pub(crate) options: Options,
-    catalogs: Mutex<HashMap<String, (Instant, Arc<Catalog>)>>,
-    /// Running statements by cancel key. Ended sessions are removed when a new one starts.
-    cancels: Mutex<HashMap<(u32, u32), Weak<Running>>>,
-    slots: Arc<Semaphore>,
-}
-
-/// The connections on which a session is running a statement.
-#[derive(Debug, Default)]
-pub(crate) struct Running(Mutex<Vec<CancelKey>>);
-
-impl Running {
-    pub(crate) fn set(&self, keys: Vec<CancelKey>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = keys;
-    }
-
-    fn get(&self) -> Vec<CancelKey> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
+    pub(crate) shards: Shards,
+    pub(crate) catalogs: Catalogs,
+    pub(crate) sessions: Sessions,
+    pub(crate) waiters: Waiters,
+    pub(crate) gate_turns: Semaphore,
+    cancel_turns: Semaphore,
+    max_connections: usize,
 }
 
 pub(crate) async fn stopped(stops: &mut watch::Receiver<u32>) {
@@ -66,26 +58,66 @@ impl Router {
         settings: watch::Receiver<Arc<Settings>>,
         view: watch::Receiver<View>,
     ) -> Arc<Self> {
+        let topology = Topology { view, patience: options.primary_within };
         Arc::new(Self {
+            id: uuid::Uuid::new_v4().as_u64_pair().1,
             settings,
-            view,
-            users: Users::new(options.passwords.clone()),
-            slots: Arc::new(Semaphore::new(options.max_connections)),
-            options,
-            catalogs: Mutex::default(),
-            cancels: Mutex::default(),
+            shards: Shards::new(topology, Users::new(options.passwords)),
+            catalogs: Catalogs::default(),
+            sessions: Sessions::default(),
+            waiters: Waiters::default(),
+            gate_turns: Semaphore::new(gate::READERS),
+            cancel_turns: Semaphore::new(CANCELS),
+            max_connections: options.max_connections,
         })
     }
 
-    /// Runs until the first stop signal. Sessions end after their statement or transaction, at the latest after
-    /// `drain`.
+    /// Serves the whole database until the first stop signal. Sessions end after their statement or transaction, at the
+    /// latest after `drain`.
     pub async fn serve(
         self: Arc<Self>,
         listener: TcpListener,
-        mut stops: watch::Receiver<u32>,
+        stops: watch::Receiver<u32>,
         drain: Duration,
     ) -> io::Result<()> {
+        let (mut tasks, shards) = (JoinSet::new(), self.settings.borrow().shards);
+        tasks.spawn(catalog::maintain(self.clone()));
+        for shard in 0..shards {
+            tasks.spawn(broadcast::listen(self.clone(), shard));
+        }
+        if shards > 1 {
+            tasks.spawn(deadlock::watch(self.clone()));
+            tasks.spawn(recovery::clean_up(self.clone()));
+        }
+        // Shard 0 is never prepared: it decides whenever it was written.
+        for shard in 1..shards {
+            tasks.spawn(recovery::watch(self.clone(), shard));
+        }
+        self.accept(listener, None, stops, drain).await;
+        Ok(())
+    }
+
+    /// Like [`Self::serve`], which must run too, but gives clients direct access to the primary of one shard.
+    pub async fn serve_shard(
+        self: Arc<Self>,
+        shard: u16,
+        listener: TcpListener,
+        stops: watch::Receiver<u32>,
+        drain: Duration,
+    ) -> io::Result<()> {
+        self.accept(listener, Some(shard), stops, drain).await;
+        Ok(())
+    }
+
+    async fn accept(
+        self: Arc<Self>,
+        listener: TcpListener,
+        direct: Option<u16>,
+        mut stops: watch::Receiver<u32>,
+        drain: Duration,
+    ) {
         let (mut sessions, stop) = (JoinSet::new(), stops.clone());
+        let slots = Arc::new(Semaphore::new(self.max_connections));
         loop {
             tokio::select! {
                 accepted = listener.accept() => {
@@ -98,9 +130,8 @@ impl Router {
                             continue;
                         }
                     };
-                    let slot = self.slots.clone().try_acquire_owned().ok();
-                    let (router, stops) = (self.clone(), stop.clone());
-                    sessions.spawn(async move { session::serve(router, stream, slot, stops).await });
+                    let slot = slots.clone().try_acquire_owned().ok();
+                    sessions.spawn(session::serve(self.clone(), stream, direct, slot, stop.clone()));
                 }
                 Some(_) = sessions.join_next() => {}
                 () = stopped(&mut stops) => break,
@@ -111,44 +142,14 @@ impl Router {
         if tokio::time::timeout(drain, ended).await.is_err() {
             tracing::warn!("clients are still connected, closing their connections");
         }
-        Ok(())
     }
 
-    pub(crate) fn catalog(&self, database: &str) -> Option<Arc<Catalog>> {
-        let catalogs = self.catalogs.lock().unwrap_or_else(PoisonError::into_inner);
-        let (read, catalog) = catalogs.get(database)?;
-        (read.elapsed() < CATALOG_TTL).then(|| catalog.clone())
-    }
-
-    pub(crate) fn set_catalog(&self, database: &str, catalog: Option<Arc<Catalog>>) {
-        let mut catalogs = self.catalogs.lock().unwrap_or_else(PoisonError::into_inner);
-        match catalog {
-            Some(catalog) => catalogs.insert(database.to_owned(), (Instant::now(), catalog)),
-            None => catalogs.remove(database),
-        };
-    }
-
-    /// Returns a new cancel key, and the place where the session registers its running statements.
-    pub(crate) fn register(&self) -> ((u32, u32), Arc<Running>) {
-        let random = uuid::Uuid::new_v4().into_bytes();
-        let number =
-            |at: usize| u32::from_be_bytes([random[at], random[at + 1], random[at + 2], random[at + 3]]);
-        // The process ID must be positive.
-        let key = (number(0) >> 1, number(12));
-        let running = Arc::new(Running::default());
-        let mut cancels = self.cancels.lock().unwrap_or_else(PoisonError::into_inner);
-        cancels.retain(|_, running| running.strong_count() > 0);
-        cancels.insert(key, Arc::downgrade(&running));
-        (key, running)
-    }
-
-    pub(crate) async fn cancel(&self, key: (u32, u32)) {
-        let running =
-            self.cancels.lock().unwrap_or_else(PoisonError::into_inner).get(&key).and_then(Weak::upgrade);
-        for key in running.map(|running| running.get()).unwrap_or_default() {
-            if let Err(error) = key.cancel().await {
-                tracing::debug!(%error, "cannot cancel a statement");
-            }
+    /// A Service sends the request to any router.
+    pub(crate) async fn cancel(&self, key: CancelKey) {
+        if !self.sessions.cancel(key)
+            && let Ok(_turn) = tokio::time::timeout(CANCEL_WITHIN, self.cancel_turns.acquire()).await
+        {
+            self.broadcast(&Message::Cancel(key)).await;
         }
     }
 }

@@ -8,6 +8,7 @@ use tokio::net::tcp::OwnedReadHalf;
 
 /// Larger messages are rejected. PostgreSQL accepts 1 GB, but a router serves many clients.
 const MESSAGE_LIMIT: usize = 128 << 20;
+const LOGIN_LIMIT: usize = 10_000;
 const READ_AHEAD: usize = 16 << 10;
 
 #[derive(Clone, Debug)]
@@ -26,11 +27,17 @@ impl Frame {
 pub(crate) struct Frames<R> {
     stream: R,
     buffer: BytesMut,
+    limit: usize,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
+    /// Accepts only short messages, until [`Self::trust`] is called.
     pub(crate) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::new() }
+        Self { stream, buffer: BytesMut::new(), limit: LOGIN_LIMIT }
+    }
+
+    pub(crate) fn trust(&mut self) {
+        self.limit = MESSAGE_LIMIT;
     }
 
     /// Returns `None` after the connection was closed.
@@ -45,11 +52,11 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    fn buffered(&mut self) -> io::Result<Option<Frame>> {
+    /// The next message, if it has arrived.
+    pub(crate) fn buffered(&mut self) -> io::Result<Option<Frame>> {
         let [tag, a, b, c, d, ..] = self.buffer[..] else { return Ok(None) };
-        let length = length([a, b, c, d])?;
+        let length = length([a, b, c, d], self.limit)?;
         if self.buffer.len() < 1 + length {
-            self.buffer.reserve(1 + length - self.buffer.len());
             return Ok(None);
         }
         self.buffer.advance(5);
@@ -60,10 +67,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     pub(crate) async fn startup_message(&mut self) -> io::Result<Option<Bytes>> {
         loop {
             if let [a, b, c, d, ..] = self.buffer[..] {
-                let length = length([a, b, c, d])?;
-                if length > 10_000 {
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, "not a PostgreSQL client"));
-                }
+                let length = length([a, b, c, d], self.limit)?;
                 if self.buffer.len() >= length {
                     self.buffer.advance(4);
                     return Ok(Some(self.buffer.split_to(length - 4).freeze()));
@@ -95,12 +99,12 @@ impl Frames<OwnedReadHalf> {
     }
 }
 
-fn length(bytes: [u8; 4]) -> io::Result<usize> {
+fn length(bytes: [u8; 4], limit: usize) -> io::Result<usize> {
     let length = u32::from_be_bytes(bytes) as usize;
-    if (4..=MESSAGE_LIMIT).contains(&length) {
+    if (4..=limit).contains(&length) {
         return Ok(length);
     }
-    let why = format!("the message has {length} bytes, the limit is {MESSAGE_LIMIT}");
+    let why = format!("the message has {length} bytes, the limit is {limit}");
     Err(io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
@@ -151,6 +155,10 @@ impl Reader {
         Self(body)
     }
 
+    pub(crate) fn remaining(&self) -> usize {
+        self.0.len()
+    }
+
     pub(crate) fn take(&mut self, count: usize) -> Result<Bytes, SqlError> {
         if count > self.0.len() {
             return Err(malformed());
@@ -191,7 +199,7 @@ impl Reader {
     /// A list with its length.
     pub(crate) fn list<T>(
         &mut self,
-        read: impl Fn(&mut Self) -> Result<T, SqlError>,
+        mut read: impl FnMut(&mut Self) -> Result<T, SqlError>,
     ) -> Result<Vec<T>, SqlError> {
         (0..self.u16()?).map(|_| read(self)).collect()
     }
@@ -229,10 +237,10 @@ impl Bind {
         format.is_some_and(|format| *format == 1)
     }
 
-    /// Adds parameters.
-    pub(crate) fn and(&self, more: Vec<Option<Bytes>>, binary: bool) -> Self {
+    /// Adds parameters in binary format.
+    pub(crate) fn and(&self, more: Vec<Option<Bytes>>) -> Self {
         let formats = (0..self.values.len()).map(|at| u16::from(self.is_binary(at)));
-        let formats = formats.chain(more.iter().map(|_| u16::from(binary))).collect();
+        let formats = formats.chain(more.iter().map(|_| 1)).collect();
         let values = self.values.iter().cloned().chain(more).collect();
         Self { formats, values, ..self.clone() }
     }
@@ -260,11 +268,13 @@ pub(crate) struct SqlError {
     pub(crate) message: String,
     pub(crate) hint: String,
     pub(crate) fatal: bool,
+    /// The function of PostgreSQL that reports this error. Drivers recognize some errors by it.
+    pub(crate) routine: &'static str,
 }
 
 impl SqlError {
     pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new(), fatal: false }
+        Self { code, message: message.into(), hint: String::new(), fatal: false, routine: "" }
     }
 
     /// A statement that the router does not support.
@@ -289,6 +299,7 @@ impl SqlError {
                 (b'C', self.code),
                 (b'M', &self.message),
                 (b'H', &self.hint),
+                (b'R', self.routine),
             ] {
                 if !text.is_empty() {
                     out.put_u8(field);
@@ -304,4 +315,69 @@ impl SqlError {
 pub(crate) fn field_of(body: &[u8], field: u8) -> String {
     let found = body.split(|byte| *byte == 0).find_map(|part| part.strip_prefix(&[field]));
     String::from_utf8_lossy(found.unwrap_or_default()).into_owned()
+}
+
+/// The ErrorResponse with the position of the error moved by `offset` characters, or without a position.
+pub(crate) fn with_position(body: &[u8], offset: Option<usize>) -> Bytes {
+    let mut out = BytesMut::new();
+    for field in body.split_inclusive(|byte| *byte == 0) {
+        if field.first() != Some(&b'P') {
+            out.extend_from_slice(field);
+        } else if let Some((position, offset)) = field_of(field, b'P').parse::<usize>().ok().zip(offset) {
+            put_text(&mut out, &format!("P{}", position.saturating_add(offset)));
+        }
+    }
+    out.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed};
+
+    use super::*;
+
+    /// Mostly small numbers, so that lengths and counts are often valid.
+    fn bytes() -> impl Strategy<Value = Vec<u8>> {
+        vec(prop_oneof![4 => Just(0), 3 => 0..12_u8, 1 => any::<u8>()], 0..120)
+    }
+
+    proptest! {
+        #![proptest_config(Config { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+
+        #[test]
+        fn memory_follows_the_bytes_received_and_not_the_length_announced(stream in bytes(), trusted: bool) {
+            let mut frames = Frames::new(&stream[..]);
+            if trusted {
+                frames.trust();
+            }
+            let mut echoed = BytesMut::new();
+            while let Ok(Some(frame)) = futures::executor::block_on(frames.next()) {
+                frame.write(&mut echoed);
+            }
+            prop_assert!(stream.starts_with(&echoed));
+            prop_assert!(frames.buffer.capacity() <= 4 * READ_AHEAD);
+            let first = futures::executor::block_on(Frames::new(&stream[..]).startup_message());
+            prop_assert!(first.ok().flatten().is_none_or(|body| stream[4..].starts_with(&body)));
+        }
+
+        #[test]
+        fn a_bind_message_is_rejected_or_written_as_it_was_read(body in bytes()) {
+            let Ok(bind) = Bind::read(body.clone().into()) else { return Ok(()) };
+            let mut written = BytesMut::new();
+            bind.write(&mut written, &bind.statement);
+            prop_assert!(body[bind.portal.len()..].starts_with(&written[5..]));
+        }
+
+        #[test]
+        fn only_the_position_of_an_error_is_changed(body in bytes(), position in 1..1000_usize, offset: Option<u16>) {
+            let error = [format!("P{position}\0").as_bytes(), &body].concat();
+            let moved = with_position(&error, offset.map(usize::from));
+            prop_assert_eq!(field_of(&moved, 1), field_of(&error, 1));
+            if let Some(offset) = offset {
+                prop_assert_eq!(field_of(&moved, b'P'), (position + usize::from(offset)).to_string());
+            }
+        }
+    }
 }

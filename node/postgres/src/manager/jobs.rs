@@ -34,6 +34,9 @@ pub(super) struct Jobs {
     /// The last revision that covers all writes.
     pub(super) synced: u64,
     passwords: JoinSet<()>,
+    problems: JoinSet<()>,
+    /// The result of `problems`.
+    pub(super) problem: watch::Sender<Option<String>>,
     measure: JoinSet<()>,
     /// The result of `measure`.
     pub(super) reusable: watch::Sender<u64>,
@@ -57,6 +60,9 @@ impl Manager {
         let (local, inputs) = (&self.parts.local, &self.parts.inputs);
         keep_running(&mut self.jobs.passwords, "cannot set the passwords", || {
             passwords::keep(local.clone(), inputs.clone())
+        });
+        keep_running(&mut self.jobs.problems, "cannot read the problems of tables", || {
+            schema::follow_problems(local.clone(), self.jobs.problem.clone())
         });
         if self.space.pressure() == Pressure::None {
             (self.jobs.measure, self.jobs.reusable) = Default::default();

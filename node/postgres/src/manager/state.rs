@@ -23,7 +23,7 @@ impl Manager {
             replayed: Lsn(status.probe.replayed),
             message: self.message.clone().or_else(|| status.error.clone()).or(reason),
             draining: self.parts.facts.borrow().leaving,
-            schema_error: self.jobs.schema_error.clone(),
+            schema_error: self.jobs.schema_error.clone().or_else(|| self.jobs.problem.borrow().clone()),
             volume: VolumeReport {
                 size_bytes: self.space.total,
                 free_bytes: self.space.free,

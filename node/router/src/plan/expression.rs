@@ -1,4 +1,4 @@
-//! Checks that expressions have the same value on all shards, and rewrites those that use the current time.
+//! Checks that expressions have the same value on all shards.
 
 use pg_query::protobuf::{self, FuncCall, RawStmt, ResTarget, SelectStmt};
 use pg_query::{Node, NodeEnum};
@@ -95,7 +95,10 @@ macro_rules! parts {
                     parts.extend(it.lidx.$part());
                     parts.extend(it.uidx.$part());
                 }
-                NodeEnum::ResTarget(it) => parts.extend(it.val.$part()),
+                NodeEnum::ResTarget(it) => {
+                    parts.extend(it.val.$part());
+                    parts.extend(it.indirection.$iter());
+                }
                 NodeEnum::SortBy(it) => parts.extend(it.node.$part()),
                 _ => return None,
             }
@@ -135,14 +138,14 @@ pub(super) fn check(node: &Node) -> Result<(), SqlError> {
         _ => {}
     }
     let Some(parts) = parts(node) else {
-        return Err(multi_shard_error(&format!("this expression ({})", kind(node))));
+        let kind = node.node.as_ref().map(kind).unwrap_or_default();
+        return Err(multi_shard_error(&format!("this expression ({kind})")));
     };
     parts.into_iter().try_for_each(check)
 }
 
-pub(super) fn kind(node: &Node) -> String {
-    let text = format!("{:?}", node.node);
-    text.trim_start_matches("Some(").chars().take_while(char::is_ascii_alphanumeric).collect()
+pub(super) fn kind(node: &NodeEnum) -> String {
+    format!("{node:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }
 
 pub(super) fn multi_shard_error(what: &str) -> SqlError {
@@ -152,33 +155,8 @@ pub(super) fn multi_shard_error(what: &str) -> SqlError {
     )
 }
 
-fn is_now(name: &str) -> bool {
+pub(super) fn is_now(name: &str) -> bool {
     matches!(name, "now" | "transaction_timestamp" | "statement_timestamp")
-}
-
-/// Replaces the current time with a parameter, so that all shards use the same. Returns whether it was used.
-pub(super) fn replace_current_time(node: &mut Node, parameter: i32) -> Result<bool, SqlError> {
-    use protobuf::SqlValueFunctionOp as Op;
-    let cast = match &node.node {
-        Some(NodeEnum::FuncCall(call)) if is_now(&function_name(call)) => "",
-        Some(NodeEnum::SqlvalueFunction(function)) => match function.op() {
-            Op::SvfopCurrentTimestamp => "",
-            Op::SvfopLocaltimestamp => "::pg_catalog.timestamp",
-            Op::SvfopCurrentDate => "::pg_catalog.date",
-            Op::SvfopCurrentTime => "::pg_catalog.timetz",
-            Op::SvfopLocaltime => "::pg_catalog.time",
-            _ => return Ok(false),
-        },
-        _ => {
-            let mut found = false;
-            for part in parts_mut(node).into_iter().flatten() {
-                found |= replace_current_time(part, parameter)?;
-            }
-            return Ok(found);
-        }
-    };
-    *node = parse(&format!("${parameter}::pg_catalog.timestamptz{cast}"))?;
-    Ok(true)
 }
 
 /// The parts of a name such as `schema.table`, with `*` for a star.
@@ -217,7 +195,7 @@ pub(super) fn statement_sql(node: NodeEnum) -> Result<String, SqlError> {
     let stmt = RawStmt { stmt: Some(Box::new(Node { node: Some(node) })), stmt_location: 0, stmt_len: 0 };
     let tree = protobuf::ParseResult { version: 0, stmts: vec![stmt] };
     pg_query::deparse(&tree, pg_query::DeparseOptions::default()).map_err(|why| {
-        SqlError::unsupported(format!("cannot rewrite this statement for the shards: {why}"), "")
+        SqlError::unsupported(format!("cannot rewrite this statement for the shards: {why}"), "Simplify it.")
     })
 }
 

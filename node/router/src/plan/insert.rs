@@ -17,8 +17,8 @@ pub(crate) struct Insert {
 
 impl Insert {
     pub(super) fn read(schema: &Schema, statement: &InsertStmt, table: usize) -> Result<Self, SqlError> {
-        let rule = schema.table(table);
-        let (name, column) = (&rule.table, &rule.column);
+        let name = &schema.tables[table].name;
+        let column = &schema.key_column(table).cloned().unwrap_or_default();
         let rows = rows(statement).ok_or_else(|| {
             let why = format!("INSERT into the sharded table \"{name}\" is only supported with VALUES");
             SqlError::unsupported(why, "Read the rows first, then insert them with VALUES.")
@@ -32,7 +32,7 @@ impl Insert {
         let named =
             |node: &Node| matches!(&node.node, Some(NodeEnum::ResTarget(target)) if target.name == *column);
         let at = if statement.cols.is_empty() {
-            schema.facts(name).and_then(|facts| facts.columns.iter().position(|it| it == column))
+            schema.tables[table].columns.iter().position(|it| it == column)
         } else {
             statement.cols.iter().position(named)
         };
@@ -75,7 +75,7 @@ pub(super) fn rows(statement: &InsertStmt) -> Option<&SelectStmt> {
 }
 
 /// The rows of VALUES.
-pub(super) fn values_mut(select: &mut Option<Box<Node>>) -> Result<&mut Vec<Node>, SqlError> {
+fn values_mut(select: &mut Option<Box<Node>>) -> Result<&mut Vec<Node>, SqlError> {
     match select.as_deref_mut().and_then(|node| node.node.as_mut()) {
         Some(NodeEnum::SelectStmt(select)) => Ok(&mut select.values_lists),
         _ => Err(multi_shard_error("this INSERT")),

@@ -23,6 +23,8 @@ use crate::wire::SqlError;
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) oid: u32,
+    /// Such as the length of a `varchar`.
+    pub(crate) modifier: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -34,6 +36,8 @@ pub(crate) struct Merge {
 
 #[derive(Clone, Debug, Default)]
 struct Aggregated {
+    /// The query's table, if it has only one.
+    table: Option<String>,
     groups: Vec<String>,
     calls: Vec<(String, FuncCall)>,
 }
@@ -54,7 +58,7 @@ fn has_aggregate(node: &Node) -> bool {
 
 impl Merge {
     /// Requires that the expressions were checked.
-    pub(super) fn new(schema: &Schema, mut select: SelectStmt) -> Result<Self, SqlError> {
+    pub(super) fn new(schema: &Schema, select: SelectStmt) -> Result<Self, SqlError> {
         if select.limit_option() == protobuf::LimitOption::WithTies {
             return Err(multi_shard_error("FETCH FIRST … WITH TIES"));
         }
@@ -70,12 +74,6 @@ impl Merge {
         };
         if !plain(&select.limit_count) || !plain(&select.limit_offset) {
             return Err(multi_shard_error("LIMIT or OFFSET with an expression"));
-        }
-        if let [Node { node: Some(NodeEnum::RangeVar(table)) }] = &select.from_clause[..] {
-            let name = table.alias.as_ref().map_or(&table.relname, |alias| &alias.aliasname).clone();
-            for node in clauses_mut(&mut select) {
-                strip(node, &name);
-            }
         }
         let needed = !select.group_clause.is_empty()
             || select.having_clause.is_some()
@@ -94,8 +92,10 @@ impl Merge {
             // The first rows of the whole result are among the first rows of each shard.
             if let Some(count) = &select.limit_count {
                 let offset = select.limit_offset.as_deref().map(sql).transpose()?;
-                let both =
-                    format!("({})::int8 + ({})::int8", sql(count)?, offset.unwrap_or_else(|| "0".into()));
+                let (count, offset) = (sql(count)?, offset.unwrap_or_else(|| "0".into()));
+                // The final statement rejects negative values.
+                let sum = format!("({count})::int8::numeric + coalesce(({offset})::int8, 0)");
+                let both = format!("greatest(least({sum}, {}), 0)::int8", i64::MAX);
                 select.limit_count = Some(Box::new(parse(&both)?));
                 select.limit_option = protobuf::LimitOption::Count.into();
             } else {
@@ -111,11 +111,12 @@ impl Merge {
         }
         let columns =
             columns.iter().enumerate().map(|(at, text)| Ok(target(parse(text)?, &format!("quartet_{at}"))));
+        let positions = (1..=aggregated.groups.len()).map(|position| parse(&position.to_string()));
         let partial = SelectStmt {
             target_list: columns.collect::<Result<_, SqlError>>()?,
             from_clause: select.from_clause,
             where_clause: select.where_clause,
-            group_clause: aggregated.groups.iter().map(|text| parse(text)).collect::<Result<_, _>>()?,
+            group_clause: positions.collect::<Result<_, _>>()?,
             limit_option: protobuf::LimitOption::Default.into(),
             op: protobuf::SetOperation::SetopNone.into(),
             ..Default::default()
@@ -226,10 +227,12 @@ impl Merge {
                 };
             }
         }
-        let text = sql(expression)?;
+        let table = only_table(&self.select);
+        let text = comparable(expression, table)?;
         let stars = self.select.target_list.iter().any(is_star);
-        let same =
-            |node: &Node| value(node).and_then(|value| sql(value).ok()).is_some_and(|value| value == text);
+        let same = |node: &Node| {
+            value(node).is_some_and(|value| comparable(value, table).is_ok_and(|it| it == text))
+        };
         Ok(self.select.target_list.iter().position(same).filter(|_| !stars))
     }
 
@@ -243,10 +246,9 @@ impl Merge {
             }
         }
         if !sort_only.is_empty() && !self.select.distinct_clause.is_empty() {
-            let why = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
-            return Err(
-                SqlError::new("42P10", why).hint("Repeat the expressions exactly as in the select list.")
-            );
+            let why =
+                "for SELECT DISTINCT on multiple shards, ORDER BY expressions must appear in select list";
+            return Err(SqlError::unsupported(why, "Repeat the expressions exactly as in the select list."));
         }
         Ok(sort_only)
     }
@@ -254,9 +256,9 @@ impl Merge {
 
 impl Aggregated {
     fn read(schema: &Schema, select: &SelectStmt) -> Result<Self, SqlError> {
-        let mut read = Self::default();
+        let mut read = Self { table: only_table(select).map(str::to_owned), ..Self::default() };
         for node in &select.group_clause {
-            let text = sql(grouped(schema, select, node)?)?;
+            let text = comparable(grouped(schema, select, node)?, read.table.as_deref())?;
             if !read.groups.contains(&text) {
                 read.groups.push(text);
             }
@@ -270,7 +272,7 @@ impl Aggregated {
         if let Some(NodeEnum::FuncCall(call)) = &node.node
             && is_aggregate(&function_name(call))
         {
-            let text = sql(node)?;
+            let text = comparable(node, self.table.as_deref())?;
             if !self.calls.iter().any(|(known, _)| *known == text) {
                 partial_calls(call)?;
                 self.calls.push((text, (**call).clone()));
@@ -282,7 +284,7 @@ impl Aggregated {
 
     /// Rewrites an expression to use the columns of the partial results.
     fn rewrite(&self, node: &Node, partial: &[Column]) -> Result<Node, SqlError> {
-        let text = sql(node)?;
+        let text = comparable(node, self.table.as_deref())?;
         if let Some(at) = self.groups.iter().position(|group| *group == text) {
             return parse(&format!("c{at}"));
         }
@@ -309,6 +311,9 @@ impl Aggregated {
 /// The expression that a GROUP BY item refers to, by the rules of PostgreSQL.
 fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Result<&'a Node, SqlError> {
     if let Some(number) = integer(node) {
+        if select.target_list.iter().any(is_star) {
+            return Err(multi_shard_error("GROUP BY a position in a select list with *"));
+        }
         let target =
             usize::try_from(number - 1).ok().and_then(|at| select.target_list.get(at)).and_then(value);
         let missing = || SqlError::new("42P10", format!("GROUP BY position {number} is not in select list"));
@@ -318,7 +323,7 @@ fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Resul
     let [name] = &names(&column.fields)[..] else { return Ok(node) };
     let tables = Scan::of(&NodeEnum::SelectStmt(Box::new(select.clone()))).relations;
     let mut columns =
-        tables.iter().filter_map(|(_, table)| schema.facts(table)).flat_map(|facts| &facts.columns);
+        tables.iter().filter_map(|(_, table)| schema.table(table)).flat_map(|table| &table.columns);
     let is_column = columns.any(|column| column == name);
     let named = |target: &&Node| matches!(&target.node, Some(NodeEnum::ResTarget(it)) if it.name == *name);
     match select.target_list.iter().find(named).and_then(value) {
@@ -327,13 +332,20 @@ fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Resul
     }
 }
 
-/// All expressions of a query except those in FROM and LIMIT.
-pub(super) fn clauses_mut(select: &mut SelectStmt) -> impl Iterator<Item = &mut Node> {
-    let lists = select.target_list.iter_mut().chain(&mut select.group_clause).chain(&mut select.sort_clause);
-    lists.chain(select.where_clause.as_deref_mut()).chain(select.having_clause.as_deref_mut())
+fn only_table(select: &SelectStmt) -> Option<&str> {
+    let [Node { node: Some(NodeEnum::RangeVar(table)) }] = &select.from_clause[..] else { return None };
+    Some(table.alias.as_ref().map_or(&table.relname, |alias| &alias.aliasname))
 }
 
-/// For queries with one table: replaces `table.column` with `column`, so that equal expressions are equal texts.
+/// The SQL of an expression with `column` for `table.column`, so that equal expressions are equal texts.
+fn comparable(node: &Node, table: Option<&str>) -> Result<String, SqlError> {
+    let mut node = node.clone();
+    if let Some(table) = table {
+        strip(&mut node, table);
+    }
+    sql(&node)
+}
+
 fn strip(node: &mut Node, table: &str) {
     if let Some(NodeEnum::ColumnRef(column)) = &mut node.node
         && let [first, second] = &names(&column.fields)[..]

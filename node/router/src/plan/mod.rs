@@ -3,10 +3,14 @@
 //! Only known relations, functions and clauses run on multiple shards, so that no result is wrong.
 
 mod aggregate;
+mod clock;
+mod depth;
+mod effects;
 mod expression;
 mod insert;
 mod key;
 mod merge;
+mod placement;
 mod pruning;
 mod scan;
 mod schema;
@@ -15,55 +19,102 @@ mod statement;
 use pg_query::protobuf::{RangeVar, SelectStmt};
 use pg_query::{Node, NodeEnum};
 
-use expression::{check, multi_shard_error, replace_current_time, statement_sql};
+pub(crate) use clock::shared_time;
+pub(crate) use effects::Effects;
+use expression::{check, multi_shard_error};
 pub(crate) use insert::Insert;
-pub(crate) use key::{KeyType, Keys, Parameters};
+pub(crate) use key::{Keys, Parameters};
 pub(crate) use merge::{Column, Merge};
-pub(crate) use schema::{Catalog, Location, Schema, TableFacts};
-pub(crate) use statement::{Action, Statement, Step, check_setting, read};
+pub(crate) use placement::{Hash, KeyType, Method, Placement, Sharding};
+pub(crate) use scan::is_custom_setting;
+pub(crate) use schema::{RelationEffects, Schema, Table};
+pub(crate) use statement::{Action, Command, Statement, Step, read, tokens};
 
 use crate::wire::SqlError;
 use scan::Scan;
+use schema::Location;
 
 #[derive(Clone, Debug)]
-pub(crate) enum Plan {
-    /// Runs on shard 0, which has all required data.
-    FirstShard { reads: bool },
-    /// Runs on the shards of the keys. If there is more than one, call [`several`] with `colocated`.
-    Sharded { keys: Keys, reads: bool, colocated: bool },
-    /// Runs on all shards: a change of a reference table.
-    AllShards(MultiShard),
+pub(crate) struct Plan {
+    pub(crate) route: Route,
+    /// It writes nothing, so a replica can run it.
+    pub(crate) reads: bool,
+    pub(crate) effects: Effects,
 }
 
-/// A statement for multiple shards.
 #[derive(Clone, Debug)]
-pub(crate) struct MultiShard {
-    pub(crate) strategy: Strategy,
-    /// The current time is passed as an additional parameter.
-    pub(crate) with_time: bool,
+pub(crate) enum Route {
+    /// Shard 0 has all required data.
+    FirstShard,
+    /// The shards of the keys. If there is more than one, call [`several`] with `colocated`.
+    Sharded { keys: Keys, colocated: bool },
+    /// A change of a reference table.
+    AllShards(Strategy),
 }
 
+/// How a statement runs on multiple shards.
 #[derive(Clone, Debug)]
 pub(crate) enum Strategy {
     /// Returns the rows of one shard after the other.
-    Rows(String),
+    Rows,
     Merged(Box<Merge>),
     /// UPDATE or DELETE. The row counts are added.
-    Modify(String),
-    /// A change of a reference table: all shards return the same result.
-    Identical(String),
+    Modify,
+    /// A change of a reference table: all shards must make the same change.
+    Identical {
+        has_triggers: bool,
+    },
     /// INSERT that sends each row to its shard.
     Split(Box<Insert>),
 }
 
-pub(crate) fn plan(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result<Plan, SqlError> {
+pub(crate) fn plan(schema: &Schema, statement: &Statement) -> Result<Plan, SqlError> {
+    let scan = &statement.scan;
     schema.check(scan)?;
     let locations: Vec<Location> =
         scan.relations.iter().map(|(space, name)| schema.location(space, name)).collect();
-    let sharded = locations.iter().filter(|location| matches!(location, Location::Sharded(_))).count();
+    let effects = schema.effects(scan);
     let reads = !scan.writes
+        && effects == Effects::default()
         && !locations.contains(&Location::Catalog)
         && scan.functions.iter().all(|it| expression::only_reads(it));
+    let route = statement.depth.with_stack(|| route(schema, &statement.node, scan, &locations))?;
+    if !matches!(route, Route::FirstShard) {
+        check_calls(schema.called(scan))?;
+    }
+    Ok(Plan { route, reads, effects })
+}
+
+/// Rejects functions that are right only on shard 0.
+fn check_calls(called: Effects) -> Result<(), SqlError> {
+    for (effect, what, hint) in [
+        (
+            Effects::SEQUENCE,
+            "a sequence",
+            "Get the number with SELECT nextval(…) first, then use it as a value.",
+        ),
+        (Effects::LOCK, "an advisory lock", "Take the lock in a statement of its own."),
+        (
+            Effects::DYNAMIC,
+            "a function that builds statements",
+            "Call the function in a statement of its own.",
+        ),
+    ] {
+        if called.has_any(effect) {
+            let why = format!("{what} cannot be used in a statement on a sharded or reference table");
+            return Err(SqlError::unsupported(why, hint));
+        }
+    }
+    Ok(())
+}
+
+fn route(
+    schema: &Schema,
+    statement: &NodeEnum,
+    scan: &Scan,
+    locations: &[Location],
+) -> Result<Route, SqlError> {
+    let sharded = locations.iter().filter(|location| matches!(location, Location::Sharded(_))).count();
     let target = changed(statement).map(|table| schema.location(&table.schemaname, &table.relname));
     if scan.changes > usize::from(target.is_some())
         && locations.iter().any(|location| matches!(location, Location::Sharded(_) | Location::Reference))
@@ -72,8 +123,8 @@ pub(crate) fn plan(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result
     }
     if sharded == 0 {
         return match target {
-            Some(Location::Reference) => Ok(Plan::AllShards(plan_reference_change(statement, scan)?)),
-            _ => Ok(Plan::FirstShard { reads }),
+            Some(Location::Reference) => plan_reference_change(schema, statement, scan).map(Route::AllShards),
+            _ => Ok(Route::FirstShard),
         };
     }
     for (location, (_, name)) in locations.iter().zip(&scan.relations) {
@@ -83,16 +134,6 @@ pub(crate) fn plan(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result
                 "Add the table to referenceTables, or query the tables separately.",
             ));
         }
-    }
-    if let Some(name) =
-        scan.functions.iter().find(|name| matches!(&name[..], "nextval" | "currval" | "lastval" | "setval"))
-    {
-        return Err(SqlError::unsupported(
-            format!(
-                "{name}() is not supported with a sharded table, because each shard has its own sequence"
-            ),
-            "Get the number with SELECT nextval(…) first, then use it as a value.",
-        ));
     }
     let mut references = Vec::new();
     let mut colocated = true;
@@ -116,7 +157,7 @@ pub(crate) fn plan(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result
                 return Err(multi_shard_error("a subquery in INSERT"));
             }
             let keys = Insert::read(schema, insert, table)?.keys;
-            return Ok(Plan::Sharded { keys: Keys::Rows { table, keys }, reads, colocated });
+            return Ok(Route::Sharded { keys: Keys::Rows { table, keys }, colocated });
         }
         _ => return Err(multi_shard_error("this kind of statement")),
     }
@@ -127,31 +168,29 @@ pub(crate) fn plan(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result
     if target.is_some_and(|target| !matches!(target, Location::Sharded(_))) {
         return Err(multi_shard_error("changing another table from sharded ones"));
     }
-    Ok(Plan::Sharded { keys: Keys::References(references), reads, colocated })
+    Ok(Route::Sharded { keys: Keys::References(references), colocated })
 }
 
-/// Plans a statement with [`Plan::Sharded`] for multiple shards.
-pub(crate) fn several(
-    schema: &Schema,
-    statement: &Statement,
-    colocated: bool,
-) -> Result<MultiShard, SqlError> {
-    let scan = &statement.scan;
-    match &statement.node {
+/// Plans a statement with [`Route::Sharded`] for multiple shards.
+pub(crate) fn several(schema: &Schema, statement: &Statement, colocated: bool) -> Result<Strategy, SqlError> {
+    let target = changed(&statement.node).and_then(|table| schema.table(&table.relname));
+    if let Some(trigger) = target.and_then(|table| table.statement_trigger.as_ref()) {
+        return Err(multi_shard_error(&format!("the statement-level trigger \"{trigger}\"")));
+    }
+    statement.depth.with_stack(|| match &statement.node {
         _ if statement.action == Action::Explain => Err(multi_shard_error("EXPLAIN")),
         NodeEnum::SelectStmt(_) if !colocated => Err(not_colocated()),
-        NodeEnum::SelectStmt(select) => plan_select(schema, select, scan),
+        NodeEnum::SelectStmt(select) => plan_select(schema, select),
         NodeEnum::InsertStmt(insert) => {
             match insert.relation.as_ref().map(|it| schema.location(&it.schemaname, &it.relname)) {
                 Some(Location::Sharded(table)) => {
-                    let strategy = Strategy::Split(Box::new(Insert::read(schema, insert, table)?));
-                    Ok(MultiShard { strategy, with_time: false })
+                    Ok(Strategy::Split(Box::new(Insert::read(schema, insert, table)?)))
                 }
                 _ => Err(not_colocated()),
             }
         }
-        other => plan_change(other, scan, Strategy::Modify),
-    }
+        other => check_change(other).map(|()| Strategy::Modify),
+    })
 }
 
 fn changed(statement: &NodeEnum) -> Option<&RangeVar> {
@@ -176,17 +215,18 @@ fn reject_key_update<'a>(
     table: usize,
     targets: impl IntoIterator<Item = &'a Node>,
 ) -> Result<(), SqlError> {
-    let rule = schema.table(table);
+    let Some(column) = schema.key_column(table) else { return Ok(()) };
     let is_key =
-        |node: &Node| matches!(&node.node, Some(NodeEnum::ResTarget(target)) if target.name == rule.column);
+        |node: &Node| matches!(&node.node, Some(NodeEnum::ResTarget(target)) if target.name == *column);
     if !targets.into_iter().any(is_key) {
         return Ok(());
     }
-    let why = format!("the sharding column \"{}\" of \"{}\" cannot be updated", rule.column, rule.table);
+    let why =
+        format!("the sharding column \"{column}\" of \"{}\" cannot be updated", schema.tables[table].name);
     Err(SqlError::unsupported(why, "Delete the row and insert it again with the new value."))
 }
 
-fn plan_select(schema: &Schema, select: &SelectStmt, scan: &Scan) -> Result<MultiShard, SqlError> {
+fn plan_select(schema: &Schema, select: &SelectStmt) -> Result<Strategy, SqlError> {
     for (there, clause) in [
         (select.with_clause.is_some(), "WITH"),
         (!select.window_clause.is_empty(), "WINDOW"),
@@ -198,14 +238,12 @@ fn plan_select(schema: &Schema, select: &SelectStmt, scan: &Scan) -> Result<Mult
         }
     }
     select.from_clause.iter().try_for_each(check_from)?;
-    let mut select = select.clone();
-    let with_time = check_and_rewrite(merge::clauses_mut(&mut select), scan)?;
-    let strategy = if merge::is_needed(&select) {
-        Strategy::Merged(Box::new(Merge::new(schema, select)?))
-    } else {
-        Strategy::Rows(statement_sql(NodeEnum::SelectStmt(Box::new(select)))?)
-    };
-    Ok(MultiShard { strategy, with_time })
+    let lists = select.target_list.iter().chain(&select.group_clause).chain(&select.sort_clause);
+    lists.chain(select.where_clause.as_deref()).chain(select.having_clause.as_deref()).try_for_each(check)?;
+    if merge::is_needed(select) {
+        return Ok(Strategy::Merged(Box::new(Merge::new(schema, select.clone())?)));
+    }
+    Ok(Strategy::Rows)
 }
 
 fn check_from(node: &Node) -> Result<(), SqlError> {
@@ -220,73 +258,38 @@ fn check_from(node: &Node) -> Result<(), SqlError> {
 }
 
 /// UPDATE or DELETE.
-fn plan_change(
-    statement: &NodeEnum,
-    scan: &Scan,
-    strategy: fn(String) -> Strategy,
-) -> Result<MultiShard, SqlError> {
-    let mut statement = statement.clone();
-    let (targets, condition, returning) = match &mut statement {
+fn check_change(statement: &NodeEnum) -> Result<(), SqlError> {
+    let (targets, condition, returning) = match statement {
         NodeEnum::UpdateStmt(it) if it.with_clause.is_some() || !it.from_clause.is_empty() => {
             return Err(multi_shard_error("UPDATE with WITH or FROM"));
         }
         NodeEnum::DeleteStmt(it) if it.with_clause.is_some() || !it.using_clause.is_empty() => {
             return Err(multi_shard_error("DELETE with WITH or USING"));
         }
-        NodeEnum::UpdateStmt(it) => (&mut it.target_list[..], &mut it.where_clause, &mut it.returning_clause),
-        NodeEnum::DeleteStmt(it) => (&mut [][..], &mut it.where_clause, &mut it.returning_clause),
+        NodeEnum::UpdateStmt(it) => (&it.target_list[..], &it.where_clause, &it.returning_clause),
+        NodeEnum::DeleteStmt(it) => (&[][..], &it.where_clause, &it.returning_clause),
         _ => return Err(multi_shard_error("this kind of statement")),
     };
-    let returned = returning.iter_mut().flat_map(|clause| &mut clause.exprs);
-    let with_time =
-        check_and_rewrite(targets.iter_mut().chain(condition.as_deref_mut()).chain(returned), scan)?;
-    Ok(MultiShard { strategy: strategy(statement_sql(statement)?), with_time })
-}
-
-fn check_and_rewrite<'a>(parts: impl Iterator<Item = &'a mut Node>, scan: &Scan) -> Result<bool, SqlError> {
-    let mut with_time = false;
-    for part in parts {
-        check(part)?;
-        with_time |= replace_current_time(part, i32::from(scan.parameters) + 1)?;
-    }
-    Ok(with_time)
+    let returned = returning.iter().flat_map(|clause| &clause.exprs);
+    targets.iter().chain(condition.as_deref()).chain(returned).try_for_each(check)
 }
 
 /// A change of a reference table, which must have the same result on all shards.
-fn plan_reference_change(statement: &NodeEnum, scan: &Scan) -> Result<MultiShard, SqlError> {
+fn plan_reference_change(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result<Strategy, SqlError> {
     if let Some(random) = scan.functions.iter().find(|name| matches!(&name[..], "random" | "gen_random_uuid"))
     {
         let hint = "Generate the value in the application.";
         let why = format!("{random}() would return different values on each shard of a reference table");
         return Err(SqlError::unsupported(why, hint));
     }
-    let NodeEnum::InsertStmt(insert) = statement else {
-        return plan_change(statement, scan, Strategy::Identical);
-    };
-    if insert::rows(insert).is_none() {
-        return Err(multi_shard_error("INSERT without VALUES"));
+    if let NodeEnum::InsertStmt(insert) = statement {
+        let rows = insert::rows(insert).ok_or_else(|| multi_shard_error("INSERT without VALUES"))?;
+        let conflict = insert.on_conflict_clause.iter();
+        let conflict = conflict.flat_map(|it| it.target_list.iter().chain(it.where_clause.as_deref()));
+        rows.values_lists.iter().chain(conflict).try_for_each(check)?;
+    } else {
+        check_change(statement)?;
     }
-    let mut insert = insert.clone();
-    let rows = insert::values_mut(&mut insert.select_stmt)?.iter_mut();
-    let conflict = insert.on_conflict_clause.iter_mut();
-    let conflict = conflict.flat_map(|it| it.target_list.iter_mut().chain(it.where_clause.as_deref_mut()));
-    let with_time = check_and_rewrite(rows.chain(conflict), scan)?;
-    Ok(MultiShard { strategy: Strategy::Identical(statement_sql(NodeEnum::InsertStmt(insert))?), with_time })
-}
-
-/// The names of all relations in a query. `None` if it cannot be parsed.
-pub(crate) fn relations_of(sql: &str) -> Option<Vec<String>> {
-    let statements = read(sql).ok()?;
-    Some(
-        statements.into_iter().flat_map(|statement| statement.scan.relations).map(|(_, name)| name).collect(),
-    )
-}
-
-/// Whether an expression always has the same value.
-pub(crate) fn is_constant(sql: &str) -> bool {
-    let Ok(mut expression) = expression::parse(sql) else { return false };
-    let functions = expression.node.as_ref().map(|node| Scan::of(node).functions).unwrap_or_default();
-    check(&expression).is_ok()
-        && !functions.iter().any(|name| matches!(&name[..], "random" | "gen_random_uuid"))
-        && matches!(replace_current_time(&mut expression, 1), Ok(false))
+    let table = changed(statement).and_then(|table| schema.table(&table.relname));
+    Ok(Strategy::Identical { has_triggers: table.is_some_and(|table| table.has_triggers) })
 }

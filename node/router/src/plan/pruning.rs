@@ -170,7 +170,7 @@ impl<'a> Level<'a> {
     }
 
     fn key_of(&self, relation: usize) -> Option<&String> {
-        Some(&self.schema.table(self.relations[relation].table?).column)
+        self.schema.key_column(self.relations[relation].table?)
     }
 
     /// Records that two sharding columns are equal, for the relations in the range of the condition.
@@ -284,10 +284,8 @@ impl<'a> Level<'a> {
         let (Some(one), Some(other)) = (self.relations[one].table, self.relations[other].table) else {
             return false;
         };
-        let (one, other) = (self.schema.table(one), self.schema.table(other));
-        let kind = |name: &str| self.schema.facts(name).and_then(|facts| facts.key);
-        (&one.range, &one.list, &one.hash) == (&other.range, &other.list, &other.hash)
-            && kind(&one.table) == kind(&other.table)
+        let both = self.schema.trusted_sharding(one).zip(self.schema.trusted_sharding(other));
+        both.is_some_and(|(one, other)| one.is_colocated_with(other))
     }
 }
 
@@ -296,7 +294,10 @@ fn outer_keys(schema: &Schema, node: &Node, outer: &[Relation]) -> Option<Vec<Ke
     let Some(NodeEnum::ColumnRef(column)) = &node.node else { return None };
     let [alias, name] = &names(&column.fields)[..] else { return None };
     let relation = outer.iter().find(|relation| relation.alias == *alias)?;
-    relation.keys.clone().filter(|_| relation.table.is_some_and(|table| schema.table(table).column == *name))
+    relation
+        .keys
+        .clone()
+        .filter(|_| relation.table.is_some_and(|table| schema.key_column(table) == Some(name)))
 }
 
 fn conjuncts(node: &Node) -> Vec<&Node> {

@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 use pg_query::NodeEnum;
 use serde_json::Value;
 
+use super::expression::is_now;
+
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent findings")]
 pub(crate) struct Scan {
     /// Schema (may be empty) and name of each reference to a relation, except WITH queries.
     pub(crate) relations: Vec<(String, String)>,
@@ -21,6 +24,15 @@ pub(crate) struct Scan {
     /// The highest parameter number.
     pub(crate) parameters: u16,
     pub(crate) temporary: bool,
+    /// Tables that it inserts into or updates.
+    pub(crate) adds_to: BTreeSet<String>,
+    /// Reads the time of the transaction or statement.
+    pub(crate) timed: bool,
+    /// Constants that may be names of settings, and numbers of parameters that are.
+    pub(crate) settings: BTreeSet<String>,
+    pub(crate) setting_parameters: Vec<usize>,
+    /// Calls `set_config` with a name that it computes.
+    pub(crate) computes_setting: bool,
 }
 
 impl Scan {
@@ -30,6 +42,8 @@ impl Scan {
         scan.visit(&serde_json::to_value(statement).unwrap_or_default());
         let queries = std::mem::take(&mut scan.queries);
         scan.relations.retain(|(schema, name)| !schema.is_empty() || !queries.contains(name));
+        // Such as `set_config(name, …) FROM pg_settings WHERE name = 'bytea_output'`. The session reads those back.
+        scan.computes_setting &= !scan.relations.iter().any(|(_, name)| name == "pg_settings");
         Self { queries, ..scan }
     }
 
@@ -43,8 +57,14 @@ impl Scan {
                     self.relations.push((schema, name));
                 }
                 if let Some(names) = fields.get("funcname") {
-                    self.functions.insert(function(names));
+                    self.call(function(names), &value["args"][0]);
                 }
+                self.timed |= fields.contains_key("SqlvalueFunction");
+                self.settings.extend(text("sval").filter(|text| is_custom_setting(text)));
+                let adding =
+                    ["InsertStmt", "UpdateStmt", "MergeStmt"].iter().filter_map(|kind| fields.get(*kind));
+                let tables = adding.filter_map(|statement| statement["relation"]["relname"].as_str());
+                self.adds_to.extend(tables.map(str::to_owned));
                 self.queries.extend(text("ctename"));
                 let number = fields.get("ParamRef").and_then(|parameter| parameter["number"].as_u64());
                 let number = number.and_then(|number| u16::try_from(number).ok()).unwrap_or(0);
@@ -64,6 +84,30 @@ impl Scan {
             _ => {}
         }
     }
+
+    fn call(&mut self, name: String, mut argument: &Value) {
+        self.timed |= is_now(&name);
+        if name == "set_config" {
+            while let Some(inner) = argument.pointer("/node/TypeCast/arg") {
+                argument = inner;
+            }
+            let constant = argument.pointer("/node/AConst/val/Sval/sval").and_then(Value::as_str);
+            let parameter = argument.pointer("/node/ParamRef/number").and_then(Value::as_u64);
+            self.settings.extend(constant.map(str::to_owned));
+            self.setting_parameters.extend(parameter.and_then(|number| usize::try_from(number).ok()));
+            self.computes_setting |= constant.is_none() && parameter.is_none();
+        }
+        self.functions.insert(name);
+    }
+}
+
+/// Whether a text has the form of an application's own setting, such as `app.tenant`.
+pub(crate) fn is_custom_setting(text: &str) -> bool {
+    let is_word = |word: &str| {
+        word.starts_with(|first: char| first.is_alphabetic() || first == '_')
+            && word.chars().all(|letter| letter.is_alphanumeric() || letter == '_' || letter == '$')
+    };
+    text.len() < 200 && text.contains('.') && text.split('.').all(is_word)
 }
 
 fn function(names: &Value) -> String {

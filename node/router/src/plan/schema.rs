@@ -1,48 +1,53 @@
-//! The planner's view of a database: sharding rules from the settings, tables from PostgreSQL's catalog.
+//! The planner's view of a database.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashMap};
 
-use quartet_client::sharding::{self, Settings};
+use quartet_client::sharding::bare;
 
-use super::key::KeyType;
+use super::effects::Effects;
+use super::placement::{Placement, Sharding};
 use super::scan::Scan;
 use crate::wire::SqlError;
 
-pub(crate) struct Schema {
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) catalog: Arc<Catalog>,
-}
-
-/// Read from one shard, because all shards have the same tables.
+/// All names are without their schema. The name of a distributed table is unique in all schemas.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog {
-    /// Existing sharded and reference tables, by name without schema.
-    pub(crate) tables: BTreeMap<String, TableFacts>,
-    /// Views, partitions and child tables of sharded tables. They would return the rows of only one shard.
+pub(crate) struct Schema {
+    pub(crate) shards: u16,
+    /// Sharded and reference tables.
+    pub(crate) tables: Vec<Table>,
+    /// All relations, with what their stored code does.
+    pub(crate) relations: HashMap<String, RelationEffects>,
+    /// Views, partitions and other relations that would return the rows of only one shard.
     pub(crate) partial: BTreeSet<String>,
-    /// Functions whose body contains the name of a sharded table.
-    pub(crate) functions: BTreeSet<String>,
-    /// OIDs of types and their array types.
-    pub(crate) arrays: HashMap<u32, u32>,
+    /// Tables that cannot be written, with the reason.
+    pub(crate) blocked: HashMap<String, String>,
+    /// Functions that users have defined.
+    pub(crate) functions: HashMap<String, Effects>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TableFacts {
-    /// OID of the table.
-    pub(crate) oid: String,
+#[derive(Clone, Debug)]
+pub(crate) struct Table {
+    pub(crate) name: String,
     /// In table order.
     pub(crate) columns: Vec<String>,
-    /// Type of the sharding column.
-    pub(crate) key: Option<KeyType>,
-    /// Why the table cannot be used.
-    pub(crate) fault: Option<String>,
+    pub(crate) placement: Placement,
+    pub(crate) has_triggers: bool,
+    /// A trigger that must fire once per statement, and would fire once per shard.
+    pub(crate) statement_trigger: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RelationEffects {
+    /// Of the view's definition and of policies.
+    pub(crate) read: Effects,
+    /// Of triggers, defaults and constraints.
+    pub(crate) write: Effects,
 }
 
 /// The location of a relation's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Location {
-    /// Distributed by the rule with this index in the settings.
+    /// Distributed as the table with this index.
     Sharded(usize),
     /// A copy on each shard.
     Reference,
@@ -54,54 +59,78 @@ pub(crate) enum Location {
 
 impl Schema {
     pub(super) fn location(&self, schema: &str, name: &str) -> Location {
-        let system = matches!(schema, "pg_catalog" | "information_schema" | "pg_toast");
-        if system || (schema.is_empty() && name.starts_with("pg_")) {
+        if matches!(schema, "pg_catalog" | "information_schema" | "pg_toast" | "quartet") {
             return Location::Catalog;
         }
-        let is = |table: &String| sharding::bare(table) == name;
-        match self.settings.tables.iter().position(|table| is(&table.table)) {
-            Some(at) => Location::Sharded(at),
-            None if self.settings.reference_tables.iter().any(is) => Location::Reference,
+        match self.tables.iter().position(|table| table.name == name) {
+            Some(at) if self.tables[at].placement.sharding.is_some() => Location::Sharded(at),
+            Some(_) => Location::Reference,
+            None if schema.is_empty() && name.starts_with("pg_") => Location::Catalog,
             None => Location::FirstShard,
         }
     }
 
-    pub(super) fn table(&self, at: usize) -> &sharding::Table {
-        &self.settings.tables[at]
+    pub(crate) fn table(&self, name: &str) -> Option<&Table> {
+        self.tables.iter().find(|table| table.name == name)
     }
 
-    pub(super) fn facts(&self, name: &str) -> Option<&TableFacts> {
-        self.catalog.tables.get(sharding::bare(name))
+    pub(super) fn key_column(&self, at: usize) -> Option<&String> {
+        Some(&self.tables[at].placement.sharding.as_ref()?.column)
     }
 
-    /// Rejects relations that do not exist, and those that would return only some of their rows.
+    /// `None` if rows may be on other shards than their keys say.
+    pub(super) fn trusted_sharding(&self, at: usize) -> Option<&Sharding> {
+        let placement = &self.tables[at].placement;
+        placement.sharding.as_ref().filter(|_| !placement.misplaced)
+    }
+
+    /// False if the statement names a relation that may have been created since this was read.
+    pub(crate) fn knows(&self, scan: &Scan) -> bool {
+        scan.relations.iter().all(|(schema, name)| {
+            self.relations.contains_key(name) || self.location(schema, name) == Location::Catalog
+        })
+    }
+
+    /// The effects of the functions that a statement calls.
+    pub(super) fn called(&self, scan: &Scan) -> Effects {
+        let of = |name: &String| {
+            Effects::of_builtin(name) | self.functions.get(bare(name)).copied().unwrap_or_default()
+        };
+        scan.functions.iter().map(of).collect()
+    }
+
+    /// The effects of a statement's functions, and of the stored code that it runs.
+    pub(super) fn effects(&self, scan: &Scan) -> Effects {
+        let relations = scan.relations.iter().filter_map(|(_, name)| self.relations.get(name));
+        let stored = relations.map(|it| if scan.changes > 0 { it.read | it.write } else { it.read });
+        self.called(scan) | stored.collect()
+    }
+
+    /// Rejects relations and functions that would see or check only some of their rows.
     pub(super) fn check(&self, scan: &Scan) -> Result<(), SqlError> {
         let refused = |why: String, hint| Err(SqlError::unsupported(why, hint));
-        for (schema, name) in &scan.relations {
-            match self.location(schema, name) {
-                Location::Sharded(_) | Location::Reference => {
-                    let missing = || SqlError::new("42P01", format!("relation \"{name}\" does not exist"));
-                    if let Some(fault) = &self.facts(name).ok_or_else(missing)?.fault {
-                        return refused(format!("table \"{name}\" cannot be sharded: {fault}"), "");
-                    }
-                }
-                Location::FirstShard if self.catalog.partial.contains(name) => {
-                    let why = format!("\"{name}\" is an unsupported view or partition of a sharded table");
-                    return refused(why, "Query the sharded table itself.");
-                }
-                Location::FirstShard | Location::Catalog => {}
-            }
+        if let Some((_, name)) = scan.relations.iter().find(|(_, name)| self.partial.contains(name)) {
+            let why = format!("\"{name}\" depends on a distributed table, and would see only one shard");
+            return refused(why, "Query the distributed table itself.");
         }
-        let hides =
-            |name: &&String| matches!(self.location("", name), Location::Sharded(_) | Location::Reference);
+        if let Some((name, why)) = scan.adds_to.iter().find_map(|name| self.blocked.get_key_value(name)) {
+            let why = format!("table \"{name}\" cannot be written: {why}");
+            return refused(why, "Change the table's definition. Its rows can be read and deleted.");
+        }
+        let hides = |name: &&String| self.table(name).is_some() || self.partial.contains(*name);
         if let Some(name) = scan.queries.iter().find(hides) {
             let why = format!("WITH query \"{name}\" has the same name as a sharded or reference table");
             return refused(why, "Give the WITH query another name.");
         }
-        let uses_one = |name: &&String| self.catalog.functions.contains(sharding::bare(name));
+        let uses_one =
+            |name: &&String| self.functions.get(bare(name)).is_some_and(|it| it.has_any(Effects::SHARDED));
         if let Some(name) = scan.functions.iter().find(uses_one) {
             let why = format!("function {name}() uses a sharded table, but would see only one shard");
             return refused(why, "Run the statements of the function separately.");
+        }
+        if scan.computes_setting && self.shards > 1 {
+            let why = "set_config() needs a constant or a parameter as the name of the setting".to_owned();
+            return refused(why, "Call it once for each setting.");
         }
         Ok(())
     }

@@ -48,7 +48,10 @@ mod tests {
     #[test]
     fn columns_are_converted_to_arrays() {
         let rows = vec![data_row(&[Some("a"), None]), data_row(&[Some("bc"), Some("d")])];
-        let columns = [Column { name: "x".into(), oid: 25 }, Column { name: "y".into(), oid: 1043 }];
+        let columns = [
+            Column { name: "x".into(), oid: 25, modifier: 0 },
+            Column { name: "y".into(), oid: 1043, modifier: 0 },
+        ];
         let made = arrays(vec![Buffered { rows, ..Buffered::default() }], &columns).unwrap();
         let first = b"\0\0\0\x01\0\0\0\x01\0\0\0\x19\0\0\0\x02\0\0\0\x01\0\0\0\x01a\0\0\0\x02bc";
         let second = b"\0\0\0\x01\0\0\0\x01\0\0\x04\x13\0\0\0\x02\0\0\0\x01\xff\xff\xff\xff\0\0\0\x01d";

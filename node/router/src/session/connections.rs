@@ -2,23 +2,16 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::time::{Duration, Instant as Moment};
+use std::time::{Duration, Instant};
 
 use quartet_client::sharding::Source;
-use quartet_topology::view::Primary;
 
-use super::{Session, Setting};
-use crate::instance::{Instance, QueryError};
-use crate::wire::{SqlError, field_of};
+use super::{Session, state};
+use crate::instance::{Credentials, Instance, QueryError};
+use crate::shards::{RETRY_INTERVAL, Role, Target, unreachable};
 
-/// Interval of connection attempts to a primary that is starting.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Role {
-    Primary,
-    Replica,
-}
+/// How often an idle session checks that it still has its advisory locks.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -27,146 +20,151 @@ pub(super) enum Access {
     Write,
 }
 
-/// Identifies an open connection, and the term of the shard when it was chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Identifies one of the session's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Connection {
     pub(super) shard: u16,
     pub(super) role: Role,
-    pub(super) term: u64,
 }
 
 impl Connection {
-    pub(super) fn key(self) -> (u16, Role) {
-        (self.shard, self.role)
+    pub(super) fn primary(shard: u16) -> Self {
+        Self { shard, role: Role::Primary }
     }
 }
 
-pub(super) fn instance_of(
-    instances: &mut HashMap<(u16, Role), Instance>,
-    connection: Connection,
-) -> Result<&mut Instance, QueryError> {
-    let lost = || io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
-    Ok(instances.get_mut(&connection.key()).ok_or_else(lost)?)
+#[derive(Default)]
+pub(super) struct Connections(HashMap<Connection, Instance>);
+
+impl Connections {
+    pub(super) fn get(&mut self, connection: Connection) -> io::Result<&mut Instance> {
+        self.0
+            .get_mut(&connection)
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection was closed"))
+    }
+
+    /// In the order of the shards.
+    pub(super) fn several(&mut self, wanted: &[Connection]) -> Vec<&mut Instance> {
+        let mut instances: Vec<_> =
+            self.0.iter_mut().filter(|(it, _)| wanted.contains(it)).map(|(_, it)| it).collect();
+        instances.sort_by_key(|instance| instance.target.shard);
+        instances
+    }
+
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Instance> {
+        self.0.values_mut()
+    }
+
+    /// Whether the connection to the shard's primary is closed, or another instance may be the primary.
+    pub(super) fn is_lost(&mut self, shard: u16) -> bool {
+        let instance = self.0.get_mut(&Connection::primary(shard));
+        !instance.is_some_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
+    }
+
+    pub(super) async fn until_lost(&mut self, shard: u16) {
+        while !self.is_lost(shard) {
+            tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
+        }
+    }
 }
 
 impl Session {
-    pub(super) async fn query_at(
-        &mut self,
-        connection: Connection,
-        sql: &str,
-    ) -> Result<Vec<Vec<String>>, QueryError> {
-        instance_of(&mut self.instances, connection)?.query(sql).await
-    }
-
-    /// Sends the settings that PostgreSQL reports to new clients.
-    pub(super) async fn report_parameters(&mut self) -> Result<(), QueryError> {
-        let connection = self.connection(0, Access::Read).await?;
-        for (name, value) in &instance_of(&mut self.instances, connection)?.parameters {
-            self.client.report(name, value);
-        }
-        Ok(())
-    }
-
-    /// Returns a connection with the session's settings, in the current transaction if there is one.
+    /// Returns a connection with the session's settings. It must not be in a transaction.
     pub(super) async fn connection(&mut self, shard: u16, access: Access) -> Result<Connection, QueryError> {
-        if self.transaction.is_some() {
-            return self.join(shard).await;
+        self.handle.interrupts.check()?;
+        if access == Access::Read && self.direct.is_none() {
+            for target in self.replicas(shard) {
+                match self.connect(&target).await {
+                    Ok(connection) => return Ok(connection),
+                    Err(error) => {
+                        tracing::debug!(why = error.describe(), target.address, "cannot read from a replica");
+                    }
+                }
+            }
         }
-        if access == Access::Read
-            && let Some(connection) = self.replica(shard).await?
-        {
-            return Ok(connection);
-        }
-        self.primary(shard).await
-    }
-
-    /// Connects to the shard's primary, whose lease must be valid.
-    pub(super) async fn primary(&mut self, shard: u16) -> Result<Connection, QueryError> {
-        let deadline = Moment::now() + self.router.options.primary_within;
+        let router = self.router.clone();
+        let deadline = Instant::now() + router.shards.topology.patience;
         loop {
-            let (primary, term) = self.wait_for_primary(shard, deadline).await?;
-            match self.connect(shard, Role::Primary, &primary.address).await {
-                Ok(()) => return Ok(Connection { shard, role: Role::Primary, term }),
-                Err(QueryError::ConnectionLost(error)) if Moment::now() < deadline => {
-                    tracing::debug!(%error, shard, "cannot connect to the primary, retrying");
+            let target = tokio::select! {
+                biased;
+                target = router.shards.topology.wait_for_primary(shard, deadline) => target?,
+                error = self.handle.interrupts.raised() => return Err(error.into()),
+            };
+            match self.connect(&target).await {
+                // 28P01: the instance and this router get a new password at different times.
+                Err(error) if matches!(&error.code()[..], "08006" | "28P01") => {
+                    if Instant::now() >= deadline {
+                        return Err(unreachable(shard, &error.describe()).into());
+                    }
                     tokio::time::sleep(RETRY_INTERVAL).await;
+                    self.handle.interrupts.check()?;
                 }
-                Err(QueryError::ConnectionLost(error)) => {
-                    let why = format!("cannot connect to shard {shard}: {error}");
-                    return Err(SqlError::new("57P03", why).into());
-                }
-                Err(error) => return Err(error),
+                connected => return connected,
             }
         }
     }
 
-    async fn wait_for_primary(&self, shard: u16, deadline: Moment) -> Result<(Primary, u64), SqlError> {
-        let mut view = self.router.view.clone();
-        loop {
-            let known = view.borrow_and_update().shards.get(usize::from(shard)).cloned().unwrap_or_default();
-            if let Some(primary) = known.primary.filter(|primary| primary.lease_until > Moment::now()) {
-                return Ok((primary, known.term));
-            }
-            let changed = tokio::time::timeout_at(deadline.into(), view.changed()).await;
-            if !matches!(changed, Ok(Ok(()))) {
-                return Err(SqlError::new("57P03", format!("shard {shard} has no primary"))
-                    .hint("The statement was not sent. Retry after a replica has been promoted."));
-            }
-        }
+    /// The first shard that has a primary, for what every shard can answer.
+    pub(super) fn any_shard(&self) -> u16 {
+        let (topology, count) = (&self.router.shards.topology, self.router.settings.borrow().shards);
+        self.direct.or_else(|| (0..count).find(|shard| topology.primary(*shard).is_some())).unwrap_or(0)
     }
 
-    /// Connects to a replica for reading. `None` if there is none that is current enough, or if reads go to primaries.
-    async fn replica(&mut self, shard: u16) -> Result<Option<Connection>, QueryError> {
+    /// The replicas that are current enough, the preferred one first. None if reads go to primaries.
+    fn replicas(&self, shard: u16) -> Vec<Target> {
         let reads = self.router.settings.borrow().reads.clone();
         if reads.from != Source::Replica {
-            return Ok(None);
+            return Vec::new();
         }
-        let shards = self.router.view.borrow().shards.clone();
-        let Some(known) = shards.get(usize::from(shard)) else { return Ok(None) };
         let needed = self.written.get(&shard).copied().unwrap_or(0);
-        let near = known.replicas.iter().filter(|replica| {
-            replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
+        let mut targets: Vec<Target> = self.router.shards.topology.shard(shard, |known| {
+            let near = known.replicas.iter().filter(|replica| {
+                replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
+            });
+            near.map(|it| Target {
+                shard,
+                role: Role::Replica,
+                term: known.term,
+                address: it.address.clone(),
+            })
+            .collect()
         });
-        let mut addresses: Vec<&str> = near.map(|replica| &replica.address[..]).collect();
-        let connected = self.instances.get(&(shard, Role::Replica)).map(|instance| instance.address.clone());
         // Prefers the connected replica. New sessions start with different ones, to distribute the load.
-        addresses.sort_by_key(|address| (Some(*address) != connected.as_deref(), *address));
-        if connected.is_none() && !addresses.is_empty() {
-            let first = self.replica_offset % addresses.len();
-            addresses.rotate_left(first);
-        }
-        for address in addresses {
-            match self.connect(shard, Role::Replica, address).await {
-                Ok(()) => return Ok(Some(Connection { shard, role: Role::Replica, term: known.term })),
-                Err(error) => {
-                    tracing::debug!(why = error.describe(), address, "cannot read from a replica");
-                }
-            }
-        }
-        Ok(None)
+        let connected = self.connections.0.get(&Connection { shard, role: Role::Replica });
+        let position =
+            connected.and_then(|it| targets.iter().position(|target| target.address == it.target.address));
+        let first = position.unwrap_or(self.handle.key.1 as usize % targets.len().max(1));
+        targets.rotate_left(first);
+        targets
     }
 
-    async fn connect(&mut self, shard: u16, role: Role, address: &str) -> Result<(), QueryError> {
-        let usable = |instance: &mut Instance| instance.address == address && instance.is_open();
-        if !self.instances.get_mut(&(shard, role)).is_some_and(usable) {
-            self.instances.remove(&(shard, role));
-            let connected = Instance::connect(address, &self.credentials).await;
-            let instance = connected.map_err(|error| match error {
-                // The server is starting or shutting down, so the caller can retry.
-                QueryError::Postgres(body) if field_of(&body, b'C').starts_with("57P") => {
-                    QueryError::ConnectionLost(io::Error::other(field_of(&body, b'M')))
-                }
-                other => other,
-            })?;
-            self.instances.insert((shard, role), instance);
+    async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
+        let connection = Connection { shard: target.shard, role: target.role };
+        if !self.connections.get(connection).is_ok_and(|it| it.target == *target && it.is_open()) {
+            if self.state.holds_locks && connection == Connection::primary(self.home()) {
+                return Err(state::locks_lost().into());
+            }
+            self.connections.0.remove(&connection);
+            let mut instance = self.log_in(target).await?;
+            state::check_parameters(&instance.parameters)?;
+            instance.interrupts = self.handle.interrupts.clone();
+            self.connections.0.insert(connection, instance);
+            let primaries = self.connections.all().filter(|it| it.target.role == Role::Primary);
+            self.handle.activity().backends = primaries.map(|it| (it.target.shard, it.process.0)).collect();
         }
-        let Some(instance) = self.instances.get_mut(&(shard, role)) else { return Ok(()) };
-        let known = instance.settings;
-        for Setting { sql, number, .. } in self.settings.iter().filter(|setting| setting.number > known) {
-            instance.query(sql).await?;
-            instance.settings = *number;
-        }
-        Ok(())
+        self.state.apply(self.connections.get(connection)?).await?;
+        Ok(connection)
+    }
+
+    /// As on one server, a session outlives a change of its password.
+    async fn log_in(&mut self, target: &Target) -> Result<Instance, QueryError> {
+        let shards = &self.router.shards;
+        let connected = Instance::connect(target, &shards.topology, &self.credentials).await;
+        let is_wrong = connected.as_ref().is_err_and(|error| error.code() == "28P01");
+        let current = is_wrong.then(|| shards.users.password(&self.credentials.user)).flatten();
+        let Some(password) = current.filter(|it| *it != self.credentials.password) else { return connected };
+        Instance::connect(target, &shards.topology, &Credentials { password, ..self.credentials.clone() })
+            .await
     }
 
     /// For `readYourWrites`: records the WAL position that a replica must reach before this client reads from it.
@@ -174,16 +172,9 @@ impl Session {
         if !self.router.settings.borrow().reads.read_your_writes {
             return;
         }
-        let position = self.query_at(connection, "SELECT pg_current_wal_lsn() - '0/0'").await.ok();
-        let position = position.and_then(|rows| rows.first()?.first()?.parse().ok());
+        let position =
+            async { self.connections.get(connection)?.value("SELECT pg_current_wal_lsn() - '0/0'").await };
+        let position = position.await.ok().and_then(|position| position.parse().ok());
         self.written.insert(connection.shard, position.unwrap_or(u64::MAX));
-    }
-
-    /// Whether a result of this primary is valid: its lease has not expired, so no other primary can exist.
-    pub(super) fn has_lease(&self, connection: Connection) -> bool {
-        let view = self.router.view.borrow();
-        let Some(shard) = view.shards.get(usize::from(connection.shard)) else { return false };
-        shard.term == connection.term
-            && shard.primary.as_ref().is_some_and(|primary| primary.lease_until > Moment::now())
     }
 }

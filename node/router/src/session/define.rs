@@ -1,78 +1,121 @@
 //! Runs DDL and other commands on all shards.
 
-use std::ops::Range;
 use std::sync::Arc;
 
+use pg_query::NodeEnum;
+
 use super::Session;
-use super::connections::{Access, instance_of};
-use super::transaction::Transaction;
-use crate::catalog;
+use super::connections::{Access, Connection};
+use super::participants::Needs;
+use super::response::without_position;
+use super::transaction::Kind;
+use crate::commit::confirmed;
+use crate::guard::{Definition, Effort};
 use crate::instance::QueryError;
-use crate::plan::{Schema, Statement};
-use crate::wire::{SqlError, field_of};
+use crate::plan::{Command, Statement, shared_time};
+
+/// The guards accept the statement, because it runs on all shards.
+const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
+const END_SCOPE: &str = "SET LOCAL quartet.scope = ''";
+/// Keeps routers from updating the guards at the same time.
+const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
 
 impl Session {
-    /// Runs a command on all shards, in one transaction if possible.
-    pub(super) async fn define(
+    pub(super) async fn command(
         &mut self,
         statement: &Statement,
-        transactional: bool,
-    ) -> Result<(), QueryError> {
-        let shards = 0..self.router.settings.borrow().shards;
-        if !transactional {
-            return self.on_each(statement, shards).await;
+        command: Command,
+    ) -> Result<String, QueryError> {
+        let settings = self.router.settings.borrow().clone();
+        let mut before = self.catalog().await?;
+        let shards = self.direct.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
+        self.check_space(statement, &shards)?;
+        statement.check_definition(&before.schema)?;
+        // PostgreSQL rejects LOCK outside of a transaction.
+        if command == Command::Maintenance || (command == Command::Lock && self.transaction.is_none()) {
+            return self.maintain(statement, &shards).await;
         }
-        let before = self.schema(false).await?;
-        let own = self.transaction.is_none();
-        self.transaction.get_or_insert_with(Transaction::implicit);
+        let is_checked = command == Command::Definition && self.direct.is_none();
+        if is_checked && !before.snapshot.guarded {
+            self.router.align(&self.database, &settings, Effort::Quick).await?;
+            before = self.router.reload(&self.database).await?;
+        }
+        self.begin(Kind::Statement);
+        self.state.changes += 1;
+        let time =
+            matches!(statement.node, NodeEnum::AlterTableStmt(_)) && (statement.scan.timed || before.timed);
+        let connections =
+            self.enter(&shards, Access::Write, Needs { snapshot: command != Command::Lock, time }).await?;
+        if is_checked {
+            self.connections.get(connections[0])?.queue(LOCK_DEFINITIONS)?;
+        }
         let mut tag = String::new();
-        for shard in shards {
-            let connection = self.join(shard).await?;
-            self.transaction.iter_mut().for_each(|transaction| transaction.wrote(shard));
-            tag = self.run_setting(connection, &statement.text).await?;
+        for connection in &connections {
+            self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
+            tag = self.command_at(*connection, statement, time && !self.has_own_time(*connection)).await?;
         }
-        self.check_definitions(&before).await?;
-        if own {
-            self.commit().await?;
+        let mut instances = self.connections.several(&connections);
+        if is_checked {
+            let names = statement.scan.relations.iter().map(|(_, name)| &name[..]).collect();
+            let created = if let NodeEnum::CreateStmt(create) = &statement.node {
+                create.relation.as_ref()
+            } else {
+                None
+            };
+            let definition = Definition {
+                before: &before,
+                settings: &settings,
+                names,
+                created: created.map(|it| &it.relname[..]),
+            };
+            let after = Arc::new(definition.finish(&mut instances).await?);
+            self.transaction.iter_mut().for_each(|transaction| transaction.catalog = Some(after.clone()));
         }
-        self.complete(&tag);
-        Ok(())
+        instances.into_iter().try_for_each(|instance| instance.queue(END_SCOPE))?;
+        Ok(tag)
     }
 
-    /// Rejects definitions after which the shards would return other results than a single server.
-    async fn check_definitions(&mut self, before: &Schema) -> Result<(), QueryError> {
-        let connection = self.join(0).await?;
-        let after = catalog::read(instance_of(&mut self.instances, connection)?, &before.settings).await?;
-        if let Some(fault) = catalog::new_fault(&before.catalog, &after) {
-            return Err(SqlError::unsupported(fault, "Nothing was changed.").into());
+    /// Only the first shard's notices are forwarded, because all have the same.
+    async fn command_at(
+        &mut self,
+        connection: Connection,
+        statement: &Statement,
+        share_time: bool,
+    ) -> Result<String, QueryError> {
+        self.handle.interrupts.check()?;
+        let is_first = connection.shard == self.home();
+        let mut sql = if is_first { statement.text.clone() } else { statement.lenient_text()? };
+        if share_time {
+            sql = shared_time(&sql, None).unwrap_or(sql);
         }
-        if let Some(transaction) = &mut self.transaction {
-            transaction.catalog = Some(Arc::new(after));
+        let instance = self.connections.get(connection)?;
+        instance.notices.clear();
+        let tag = instance.command(&sql).await;
+        if is_first {
+            self.client.out.extend_from_slice(&instance.notices);
         }
-        Ok(())
+        tag.map_err(|error| if sql == statement.text { error } else { without_position(error) })
     }
 
-    /// Runs a command that PostgreSQL does not allow in a transaction on one shard after the other.
-    async fn on_each(&mut self, statement: &Statement, shards: Range<u16>) -> Result<(), QueryError> {
+    /// Runs a command that PostgreSQL may not allow in a transaction on one shard after the other.
+    async fn maintain(&mut self, statement: &Statement, shards: &[u16]) -> Result<String, QueryError> {
         let mut tag = String::new();
         for shard in shards {
-            let connection = self.connection(shard, Access::Write).await?;
-            match self.run_setting(connection, &statement.text).await {
-                Ok(done) => tag = done,
-                Err(QueryError::Postgres(body)) if shard > 0 => {
-                    let why = format!(
-                        "the command succeeded on {shard} shard(s), but failed on shard {shard}: {}",
-                        field_of(&body, b'M')
-                    );
-                    return Err(SqlError::new("XX000", why)
-                        .hint("Fix the problem and repeat the command.")
-                        .into());
+            let needs = Needs { snapshot: true, time: false };
+            let connection = self.enter(&[*shard], Access::Write, needs).await?[0];
+            let mut done = self.command_at(connection, statement, false).await;
+            if self.transaction.is_none() {
+                done = confirmed(self.connections.get(connection)?, done).await;
+                if done.is_err() && *shard != shards[0] {
+                    let why = format!("the command has run on the shards before shard {shard}");
+                    self.client.warn("01000", &why);
                 }
-                Err(error) => return Err(error),
             }
+            tag = done?;
         }
-        self.router.set_catalog(&self.database, None);
-        self.complete(&tag);
-        Ok(())
+        if matches!(statement.node, NodeEnum::IndexStmt(_) | NodeEnum::DropStmt(_)) {
+            self.router.definitions_changed(&self.database).await;
+        }
+        Ok(tag)
     }
 }

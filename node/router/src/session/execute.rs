@@ -1,21 +1,17 @@
 //! Executes one statement: plans it, sends it to the shards and returns the result.
 
-use std::sync::{Arc, PoisonError};
-
-use bytes::{Bytes, BytesMut};
-use postgres_protocol::message::frontend;
-
-use super::connections::{Access, Connection, Role, instance_of};
-pub(super) use super::response::Describe;
-use super::response::{self, Request, relay};
-use super::{Description, Planned, Prepared, Session};
-use crate::catalog;
+use super::Session;
+use super::connections::{Access, Connection};
+use super::participants::Needs;
+use super::prepared::Prepared;
+use super::response::{Describe, Request, is_undefined, relay, without_position};
+use super::transaction::{Kind, Transaction};
+use crate::catalog::Catalog;
+use crate::commit::{confirmed, is_sync};
 use crate::instance::QueryError;
-use crate::plan::{self, Action, Parameters, Plan, Schema, Statement, Step, Strategy};
-use crate::wire::{Bind, Reader, SqlError, field_of, put, put_complete};
-
-/// Type OID of the parameter that contains the current time.
-pub(super) const TIMESTAMPTZ: u32 = 1184;
+use crate::plan::{self, Action, Effects, Parameters, Plan, Route, Statement, Strategy, shared_time};
+use crate::shards::Role;
+use crate::wire::{Bind, SqlError, put};
 
 /// One execution of a prepared statement.
 #[derive(Clone, Copy)]
@@ -26,274 +22,228 @@ pub(super) struct Execution<'a> {
     pub(super) describe: Describe,
 }
 
+/// An execution with its plan.
+#[derive(Clone, Copy)]
+pub(super) struct Planned<'a> {
+    pub(super) execution: Execution<'a>,
+    pub(super) catalog: &'a Catalog,
+    pub(super) plan: &'a Plan,
+}
+
+impl Planned<'_> {
+    pub(super) fn needs(self) -> Needs {
+        Needs { snapshot: true, time: self.execution.statement.scan.timed || self.catalog.timed }
+    }
+}
+
 impl Session {
+    /// Sends the rows, and returns the command tag. It is empty for an empty statement.
     pub(super) async fn execute(
         &mut self,
         prepared: &Prepared,
         bind: &Bind,
         describe: Describe,
-    ) -> Result<(), QueryError> {
-        let Some(statement) = &prepared.statement else {
-            put(&mut self.client.out, b'I', |_| {});
-            return Ok(());
-        };
-        let ends = matches!(
-            statement.action,
-            Action::Transaction(Step::Commit | Step::Rollback | Step::RollbackTo(_))
-        );
-        if !ends && self.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
-            let why = "current transaction is aborted, commands ignored until end of transaction block";
-            return Err(SqlError::new("25P02", why).into());
-        }
-        if describe == Describe::All && !statement.returns_result() {
+    ) -> Result<String, QueryError> {
+        self.check_not_failed(prepared)?;
+        if describe == Describe::All && !prepared.statement.as_ref().is_some_and(Statement::returns_result) {
             put(&mut self.client.out, b'n', |_| {});
         }
+        let Some(statement) = &prepared.statement else { return Ok(String::new()) };
         let execution = Execution { prepared, statement, bind, describe };
-        match &statement.action {
-            Action::Transaction(step) => self.step(step, statement).await,
-            Action::Set { name, local } => self.set(statement, name, *local).await,
-            Action::DiscardAll => self.discard_all().await,
+        if let Some(name) = statement
+            .needs_block()
+            .filter(|_| self.transaction.as_ref().is_some_and(Transaction::is_pipeline))
+        {
+            let why = format!("{name} can only be used in transaction blocks");
+            if matches!(statement.action, Action::AllShards(_)) {
+                return Err(SqlError::new("25P01", why).into());
+            }
+            self.client.warn("25P01", &why);
+        }
+        if statement.scan.changes > 0 && !self.portals.is_empty() {
+            self.start_bound_reads().await?;
+        }
+        let tag = match &statement.action {
+            Action::Transaction(step) => return self.step(step, statement).await,
+            Action::Set(name) => self.set(statement, name.as_ref()).await?,
+            Action::DiscardAll => self.discard_all().await?,
+            Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
             Action::Deallocate(Some(name)) => {
-                self.close_statement(name);
-                self.complete("DEALLOCATE");
-                Ok(())
+                return Err(
+                    SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")).into()
+                );
             }
             Action::Deallocate(None) => {
-                for name in self.statements.keys().cloned().collect::<Vec<_>>() {
+                for name in
+                    self.statements.keys().filter(|name| !name.is_empty()).cloned().collect::<Vec<_>>()
+                {
                     self.close_statement(&name);
                 }
-                self.complete("DEALLOCATE ALL");
-                Ok(())
+                "DEALLOCATE ALL".into()
             }
-            Action::FirstShard => self.on_one_shard(execution, 0, Access::Write).await,
-            Action::AllShards { transactional } => self.define(statement, *transactional).await,
-            Action::Query | Action::Explain => self.query(execution).await,
+            Action::Refused(error) => return Err(error.clone().into()),
+            Action::AllShards(command) => Box::pin(self.command(statement, *command)).await?,
+            Action::FirstShard => {
+                let plan = Plan { route: Route::FirstShard, reads: false, effects: Effects::default() };
+                let planned = Planned { execution, catalog: &Catalog::default(), plan: &plan };
+                self.on_one_shard(planned, self.home()).await?
+            }
+            Action::Query | Action::Explain => match self.query(execution).await {
+                // PostgreSQL's own objections come first.
+                Err(QueryError::Router(error)) if error.code == "0A000" && !prepared.is_described() => {
+                    self.describe(prepared).await?;
+                    return Err(error.into());
+                }
+                done => done?,
+            },
+        };
+        if self.transaction.as_ref().is_some_and(Transaction::is_single_statement) {
+            self.commit().await?;
         }
+        Ok(tag)
     }
 
-    async fn query(&mut self, execution: Execution<'_>) -> Result<(), QueryError> {
+    pub(super) fn check_not_failed(&self, prepared: &Prepared) -> Result<(), SqlError> {
+        let ends = prepared.statement.as_ref().is_none_or(Statement::ends_failure);
+        if ends || !self.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            "25P02",
+            "current transaction is aborted, commands ignored until end of transaction block",
+        ))
+    }
+
+    async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let Execution { prepared, statement, bind, .. } = execution;
-        let Planned { schema, plan } = self.plan(prepared, statement).await?;
-        let access = |reads: bool| if reads { Access::Read } else { Access::Write };
-        let (keys, access, colocated) = match &*plan {
-            Plan::FirstShard { reads } => return self.on_one_shard(execution, 0, access(*reads)).await,
-            Plan::AllShards(_) if statement.action == Action::Explain => {
-                return self.on_one_shard(execution, 0, Access::Write).await;
+        let (catalog, plan) = self.plan(prepared, statement).await?;
+        let (planned, schema) = (Planned { execution, catalog: &catalog, plan: &plan }, &catalog.schema);
+        if plan.effects.changes_session() {
+            self.begin(Kind::Statement);
+        }
+        let (keys, colocated) = match &plan.route {
+            Route::FirstShard => return self.on_one_shard(planned, self.home()).await,
+            Route::AllShards(_) if statement.action == Action::Explain => {
+                return self.on_one_shard(planned, 0).await;
             }
-            Plan::AllShards(several) => {
-                let shards: Vec<u16> = (0..self.router.settings.borrow().shards).collect();
-                return self.on_multiple_shards(execution, &schema, several, &shards, Access::Write).await;
+            Route::AllShards(strategy) => {
+                return Box::pin(self.modify(planned, strategy, &(0..schema.shards).collect::<Vec<_>>()))
+                    .await;
             }
-            Plan::Sharded { keys, reads, colocated } => (keys, access(*reads), *colocated),
+            Route::Sharded { keys, colocated } => (keys, *colocated),
         };
-        let binary = (0..bind.values.len()).any(|at| bind.is_binary(at));
-        let known = if binary { Some(self.describe(prepared).await?) } else { None };
-        let types = known.as_ref().map_or(&[][..], |known| &known.parameters);
-        let parameters = Parameters { bind, types };
-        let mut shards = keys.shards(&schema, parameters)?;
+        let mut types = prepared.types();
+        if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
+            types.clone_from(&self.describe(prepared).await?.parameters);
+        }
+        let parameters = Parameters { bind, types: &types };
+        let shards = keys.shards(schema, parameters)?;
         if let [shard] = shards[..] {
-            return self.on_one_shard(execution, shard, access).await;
+            return self.on_one_shard(planned, shard).await;
         }
-        let several = plan::several(&schema, statement, colocated)?;
-        if matches!(several.strategy, Strategy::Split(_)) {
-            shards = keys.rows(&schema, parameters)?;
+        match plan::several(schema, statement, colocated)? {
+            Strategy::Rows => Box::pin(self.gather(planned, None, &shards)).await,
+            Strategy::Merged(merge) => Box::pin(self.gather(planned, Some(&merge), &shards)).await,
+            split @ Strategy::Split(_) => {
+                Box::pin(self.modify(planned, &split, &keys.rows(schema, parameters)?)).await
+            }
+            other => Box::pin(self.modify(planned, &other, &shards)).await,
         }
-        self.on_multiple_shards(execution, &schema, &several, &shards, access).await
     }
 
-    /// Runs the unchanged statement on one shard.
-    async fn on_one_shard(
-        &mut self,
-        Execution { prepared, statement, bind, describe }: Execution<'_>,
-        shard: u16,
-        mut access: Access,
-    ) -> Result<(), QueryError> {
-        let request = Request {
-            number: prepared.named.then_some(prepared.number),
-            sql: &statement.text,
-            types: &prepared.types,
-            bind,
-            describe: describe != Describe::Nothing,
-        };
-        let (mut tries, writes) = (0, access == Access::Write);
+    /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
+    async fn on_one_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String, QueryError> {
+        let Planned { execution, catalog, plan } = planned;
+        self.check_space(execution.statement, &[shard])?;
+        let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
+        let mut needs = planned.needs();
+        needs.snapshot = execution.statement.action != Action::FirstShard;
         loop {
-            let connection = self.connection(shard, access).await?;
-            // The result of a write is valid only if the lease has not expired when it arrives.
-            let uncertain = access == Access::Write && self.transaction.is_none();
-            let (start, flushed) = (self.client.out.len(), self.client.flushed);
-            let result = self.request(connection, &request, describe, uncertain).await;
-            let untouched = self.client.flushed == flushed;
+            let connection = self.enter(&[shard], access, needs).await?[0];
+            self.touch(&[connection], execution, catalog, plan.effects);
+            let mark = self.client.mark();
+            let error = match self.run_at(planned, connection).await {
+                Err(error) if plan.reads && self.transaction.is_none() => error,
+                done => return done,
+            };
             tries += 1;
-            match result {
-                Ok(tag) => {
-                    if uncertain && !self.has_lease(connection) {
-                        self.client.out.truncate(start);
-                        return Err(outcome_unknown(shard).into());
-                    }
-                    if writes {
-                        self.record_write(connection, statement).await;
-                    }
-                    put_tag(&mut self.client.out, tag);
-                    return Ok(());
-                }
-                // Replicas receive new tables with a delay.
-                Err(QueryError::Postgres(body))
-                    if connection.role == Role::Replica && untouched && is_undefined(&body) =>
-                {
-                    access = Access::Write;
-                }
-                Err(QueryError::ConnectionLost(error)) => {
-                    self.instances.remove(&connection.key());
-                    let again =
-                        access == Access::Read && self.transaction.is_none() && untouched && tries < 3;
-                    if !again {
-                        return Err(if uncertain {
-                            outcome_unknown(shard).into()
-                        } else {
-                            QueryError::ConnectionLost(error)
-                        });
-                    }
-                }
-                Err(other) => return Err(other),
+            // Replicas receive new tables with a delay.
+            let is_late = connection.role == Role::Replica && is_undefined(&error);
+            let is_lost = matches!(error, QueryError::ConnectionLost(_)) && tries < 3;
+            if !(is_late || is_lost) || !self.client.withdraw(mark) {
+                return Err(error);
             }
-            self.client.out.truncate(start);
+            if is_late {
+                access = Access::Write;
+            }
         }
     }
 
-    async fn request(
+    async fn run_at(&mut self, planned: Planned<'_>, connection: Connection) -> Result<String, QueryError> {
+        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
+        let is_late = statement.scan.timed && !self.has_own_time(connection);
+        let rewritten = is_late.then(|| shared_time(&statement.text, None)).flatten();
+        let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
+        // PostgreSQL checks the columns only of statements that it has prepared itself.
+        let is_prepared = number.is_some_and(|number| {
+            self.connections.get(connection).is_ok_and(|it| it.prepared.contains(&number))
+        });
+        if prepared.is_described() && !is_prepared {
+            self.describe(prepared).await?;
+        }
+        let uses = self.count_uses(planned, connection).await?;
+        let (oids, types) = (self.oids(catalog, connection).await?, prepared.types());
+        let request =
+            Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
+        let commits = !plan.reads && self.transaction.is_none();
+        let instance = self.connections.get(connection)?;
+        request.send(instance, &oids, commits && is_sync(instance)).await?;
+        let mut tag = relay(&mut self.client, instance, &oids, number, describe).await;
+        if commits {
+            tag = confirmed(instance, tag).await;
+        }
+        let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
+        if commits && (statement.scan.writes || !statement.scan.functions.is_empty()) {
+            self.record_position(connection).await;
+        }
+        if uses.is_some() && uses != self.count_uses(planned, connection).await? {
+            let why = "a function has used a sharded table, but has seen only one shard";
+            return Err(SqlError::unsupported(why, "Run the statements of the function separately.").into());
+        }
+        if plan.effects.changes_session() {
+            self.share_settings(connection).await?;
+        }
+        Ok(tag)
+    }
+
+    /// For code that builds its statements: how often the transaction has read or written sharded tables on shard 0.
+    async fn count_uses(
         &mut self,
+        planned: Planned<'_>,
         connection: Connection,
-        request: &Request<'_>,
-        describe: Describe,
-        buffer: bool,
     ) -> Result<Option<String>, QueryError> {
-        let instance = instance_of(&mut self.instances, connection)?;
-        self.running.set(vec![instance.cancel_key()]);
-        request.send(instance).await?;
-        let result = relay(&mut self.client, instance, request.number, describe, buffer).await;
-        self.running.set(Vec::new());
-        result
-    }
-
-    async fn record_write(&mut self, connection: Connection, statement: &Statement) {
-        // Functions may write, too.
-        let wrote = statement.scan.writes || !statement.scan.functions.is_empty();
-        match &mut self.transaction {
-            Some(transaction) if wrote => transaction.wrote(connection.shard),
-            None if wrote => self.record_position(connection).await,
-            _ => {}
-        }
-    }
-
-    /// Returns the cached plan if the tables and settings have not changed.
-    async fn plan(&mut self, prepared: &Prepared, statement: &Statement) -> Result<Planned, QueryError> {
-        let schema = self.schema(false).await?;
-        let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(known) = known.filter(|known| {
-            Arc::ptr_eq(&known.schema.catalog, &schema.catalog)
-                && Arc::ptr_eq(&known.schema.settings, &schema.settings)
-        }) {
-            return Ok(known);
-        }
-        let (schema, planned) = match plan::plan(&schema, &statement.node, &statement.scan) {
-            // Another router may have created the table.
-            Err(error) if error.code == "42P01" => {
-                let schema = self.schema(true).await?;
-                let planned = plan::plan(&schema, &statement.node, &statement.scan);
-                (schema, planned)
-            }
-            planned => (schema, planned),
-        };
-        let planned = Planned { schema: Arc::new(schema), plan: Arc::new(planned?) };
-        *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
-        Ok(planned)
-    }
-
-    pub(super) async fn schema(&mut self, reload: bool) -> Result<Schema, QueryError> {
-        let settings = self.router.settings.borrow().clone();
-        let own = self.transaction.as_ref().and_then(|transaction| transaction.catalog.clone());
-        let known = own.or_else(|| self.router.catalog(&self.database)).filter(|_| !reload);
-        if let Some(catalog) = known {
-            return Ok(Schema { settings, catalog });
-        }
-        // Replicas receive new tables with a delay.
-        let connection = match self.connection(0, Access::Write).await {
-            Err(QueryError::Router(_)) if self.transaction.is_none() => {
-                self.connection(0, Access::Read).await?
-            }
-            connection => connection?,
-        };
-        let catalog =
-            Arc::new(catalog::read(instance_of(&mut self.instances, connection)?, &settings).await?);
-        match &mut self.transaction {
-            Some(transaction) if transaction.catalog.is_some() => transaction.catalog = Some(catalog.clone()),
-            _ => self.router.set_catalog(&self.database, Some(catalog.clone())),
-        }
-        Ok(Schema { settings, catalog })
-    }
-
-    /// The statement's parameters and columns, as described by PostgreSQL.
-    pub(super) async fn describe(&mut self, prepared: &Prepared) -> Result<Arc<Description>, QueryError> {
-        if let Some(known) = prepared.description.get() {
-            return Ok(known.clone());
-        }
-        let Some(statement) = prepared.statement.as_ref().filter(|statement| statement.returns_result())
-        else {
-            return Ok(Arc::default());
-        };
-        let mut out = BytesMut::new();
-        frontend::parse("", &statement.text, prepared.types.iter().copied(), &mut out)?;
-        frontend::describe(b'S', "", &mut out)?;
-        frontend::sync(&mut out);
-        let mut connection = self.connection(0, Access::Read).await?;
-        let mut described = self.description(connection, &out).await;
-        if connection.role == Role::Replica
-            && matches!(&described, Err(QueryError::Postgres(body)) if is_undefined(body))
+        if !planned.plan.effects.has_any(Effects::DYNAMIC) || !matches!(planned.plan.route, Route::FirstShard)
         {
-            connection = self.connection(0, Access::Write).await?;
-            described = self.description(connection, &out).await;
+            return Ok(None);
         }
-        let described = Arc::new(described?);
-        Ok(prepared.description.get_or_init(|| described).clone())
+        let tables = planned.catalog.sharded().map(|oid| oid.to_string()).collect::<Vec<_>>().join(",");
+        let sql = format!(
+            "SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_numscans(oid) + pg_catalog.pg_stat_get_xact_tuples_inserted(oid)) \
+             FROM (SELECT pg_catalog.unnest('{{{tables}}}'::oid[]) \
+             UNION ALL SELECT indexrelid FROM pg_catalog.pg_index WHERE indrelid = ANY ('{{{tables}}}')) AS used (oid)"
+        );
+        self.connections.get(connection)?.value(&sql).await.map(Some)
     }
 
-    async fn description(
-        &mut self,
-        connection: Connection,
-        request: &[u8],
-    ) -> Result<Description, QueryError> {
-        let instance = instance_of(&mut self.instances, connection)?;
-        instance.send(request).await?;
-        let mut description = Description::default();
-        while let Some(frame) = instance.next_message().await? {
-            match frame.tag {
-                b't' => description.parameters = Reader::new(frame.body).list(Reader::u32)?,
-                b'T' => {
-                    description.columns = response::columns(&frame.body)?;
-                    description.rows = Some(frame.body);
-                }
-                _ => {}
-            }
+    /// Rejects a statement that adds data to a shard whose volume is nearly full.
+    pub(super) fn check_space(&self, statement: &Statement, shards: &[u16]) -> Result<(), SqlError> {
+        let topology = &self.router.shards.topology;
+        let is_full =
+            |shard: &&u16| topology.shard(**shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
+        match shards.iter().filter(|_| statement.adds_data()).find(is_full) {
+            None => Ok(()),
+            Some(shard) => Err(SqlError::new("53100", format!("the volume of shard {shard} is nearly full"))
+                .hint("Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.")),
         }
-        Ok(description)
     }
-}
-
-pub(super) fn put_tag(out: &mut BytesMut, tag: Option<String>) {
-    match tag {
-        Some(tag) => put_complete(out, &tag),
-        None => put(out, b'I', |_| {}),
-    }
-}
-
-/// Class 42: syntax errors and undefined objects.
-fn is_undefined(body: &Bytes) -> bool {
-    field_of(body, b'C').starts_with("42")
-}
-
-pub(super) fn outcome_unknown(shard: u16) -> SqlError {
-    let why =
-        format!("shard {shard} lost its primary before it confirmed the statement, the outcome is unknown");
-    SqlError::new("08007", why)
-        .hint("The statement may have taken effect. Check the data before you repeat it.")
 }

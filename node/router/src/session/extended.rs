@@ -4,63 +4,86 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::execute::Describe;
-use super::response::put_columns;
-use super::transaction::Transaction;
-use super::{Portal, Prepared, Session};
+use super::Session;
+use super::prepared::Prepared;
+use super::response::{Describe, put_columns, with_rows};
+use super::transaction::Kind;
 use crate::instance::QueryError;
-use crate::plan;
-use crate::wire::{Bind, Frame, Reader, SqlError, put, put_complete, put_list};
+use crate::plan::{Action, Command, Statement};
+use crate::wire::{Bind, Frame, Reader, SqlError, put, put_list};
 
-/// Limits the memory of clients that never close their statements.
-const STATEMENTS_LIMIT: usize = 10_000;
+/// Limits the memory of clients that never close their statements or portals.
+const OPEN_LIMIT: usize = 10_000;
 /// Bytes that a client may send before Sync.
 const GROUP_LIMIT: usize = 256 << 20;
+
+pub(super) struct Portal {
+    prepared: Arc<Prepared>,
+    bind: Bind,
+    /// The client has requested a description, which is sent together with the rows.
+    describe: bool,
+    stage: Stage,
+    /// The session's counter when it was bound. A rollback to an earlier savepoint closes it.
+    pub(super) number: u64,
+}
+
+enum Stage {
+    Bound,
+    /// With the messages that the client has not fetched yet, and the command tag.
+    Started(BytesMut, String),
+    Failed,
+}
+
+/// What is known about a message's group.
+#[derive(Clone, Copy)]
+struct Group {
+    executions: usize,
+    synced: bool,
+}
 
 impl Session {
     /// Reads all messages up to Sync or Flush first, to know whether several statements form one transaction.
     pub(super) async fn extended(&mut self, first: Frame) -> Result<(), QueryError> {
-        let (mut group, mut bytes) = (vec![first], 0);
-        while !matches!(group.last(), Some(Frame { tag: b'S' | b'H' | b'Q' | b'X', .. })) {
+        let (mut frames, mut bytes) = (vec![first], 0);
+        while !matches!(frames.last(), Some(Frame { tag: b'S' | b'H' | b'Q' | b'X', .. })) {
             let frame = self.client.frames.next().await.map_err(QueryError::Client)?;
-            let Some(frame) = frame else {
-                return Err(QueryError::Client(std::io::ErrorKind::UnexpectedEof.into()));
-            };
-            bytes += frame.body.len();
+            let frame = frame.ok_or_else(|| QueryError::Client(std::io::ErrorKind::UnexpectedEof.into()))?;
+            bytes += frame.body.len() + size_of::<Frame>();
             if bytes > GROUP_LIMIT {
-                return Err(QueryError::Client(std::io::Error::other("too many messages without Sync")));
+                return Err(SqlError::fatal(
+                    "54000",
+                    format!("more than {} MiB of messages without Sync", GROUP_LIMIT >> 20),
+                )
+                .into());
             }
-            group.push(frame);
+            frames.push(frame);
         }
-        let executions = group.iter().filter(|frame| frame.tag == b'E').count();
-        let synced = matches!(group.last(), Some(Frame { tag: b'S', .. }));
-        let alone = synced && executions <= 1;
-        for frame in group {
+        let executions = frames.iter().filter(|frame| frame.tag == b'E').count();
+        let group = Group { executions, synced: matches!(frames.last(), Some(Frame { tag: b'S', .. })) };
+        for frame in frames {
             match frame.tag {
                 b'S' => self.sync().await?,
-                b'H' => self.client.flush().await?,
-                b'Q' => Box::pin(self.simple(frame)).await?,
                 b'X' => return Err(QueryError::Client(std::io::ErrorKind::UnexpectedEof.into())),
                 _ if self.skipping => {}
+                b'Q' => Box::pin(self.simple(frame)).await?,
                 _ => {
-                    if let Err(error) = self.message(frame, alone).await {
+                    if let Err(error) = self.message(frame, group).await {
                         self.skipping = true;
+                        self.portals.values_mut().for_each(|portal| portal.describe = false);
                         self.fail(error).await?;
                     }
                 }
             }
         }
-        Ok(())
+        if self.client.out.is_empty() { Ok(()) } else { self.client.flush().await }
     }
 
     async fn sync(&mut self) -> Result<(), QueryError> {
-        if self.skipping {
-            self.portals.values_mut().for_each(|portal| portal.describe = false);
-        }
-        if let Err(error) = self.send_descriptions().await {
-            self.fail(error).await?;
-        }
-        if let Err(error) = self.end_implicit().await {
+        let ended = async {
+            self.send_description().await?;
+            self.end_implicit().await
+        };
+        if let Err(error) = ended.await {
             self.fail(error).await?;
         }
         self.skipping = false;
@@ -70,14 +93,15 @@ impl Session {
         self.ready().await
     }
 
-    async fn message(&mut self, frame: Frame, alone: bool) -> Result<(), QueryError> {
-        if frame.tag != b'E' {
-            self.send_descriptions().await?;
-        }
+    async fn message(&mut self, frame: Frame, group: Group) -> Result<(), QueryError> {
         let mut body = Reader::new(frame.body.clone());
+        if frame.tag == b'E' {
+            return self.run_portal(body.text()?, body.u32()?, group).await;
+        }
+        self.send_description().await?;
         match frame.tag {
-            b'P' => self.parse(body.text()?, &body.text()?, body.list(Reader::u32)?),
-            b'B' => self.bind(Bind::read(frame.body)?),
+            b'P' => self.parse(body.text()?, &body.text()?, body.list(Reader::u32)?, group).await,
+            b'B' => Ok(self.bind(Bind::read(frame.body)?)?),
             b'D' => {
                 let (kind, name) = (body.u8()?, body.text()?);
                 if kind == b'S' {
@@ -87,7 +111,6 @@ impl Session {
                 self.portals.get_mut(&name).ok_or_else(|| no_portal(&name))?.describe = true;
                 Ok(())
             }
-            b'E' => self.run_portal(body.text()?, body.u32()?, alone).await,
             b'C' => {
                 let (kind, name) = (body.u8()?, body.text()?);
                 if kind == b'S' {
@@ -102,22 +125,43 @@ impl Session {
         }
     }
 
-    fn parse(&mut self, name: String, text: &str, types: Vec<u32>) -> Result<(), QueryError> {
-        if !name.is_empty() && self.statements.contains_key(&name) {
-            let why = format!("prepared statement \"{name}\" already exists");
-            return Err(SqlError::new("42P05", why).into());
+    async fn parse(
+        &mut self,
+        name: String,
+        text: &str,
+        types: Vec<u32>,
+        group: Group,
+    ) -> Result<(), QueryError> {
+        if name.is_empty() {
+            self.statements.remove("");
         }
-        if self.statements.len() >= STATEMENTS_LIMIT {
+        if self.statements.len() >= OPEN_LIMIT {
             return Err(SqlError::new("53400", "too many prepared statements")
                 .hint("Close unused prepared statements.")
                 .into());
         }
-        let mut statements = plan::read(text)?;
+        let mut statements = self.read(text).await?;
         if statements.len() > 1 {
-            let why = "cannot insert multiple commands into a prepared statement";
-            return Err(SqlError::new("42601", why).into());
+            return Err(
+                SqlError::new("42601", "cannot insert multiple commands into a prepared statement").into()
+            );
         }
-        let prepared = self.prepare(statements.pop(), types, !name.is_empty());
+        // With what is before it, so that positions in errors are right.
+        let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
+        let prepared = self.prepare(statement, types, !name.is_empty());
+        self.check_not_failed(&prepared)?;
+        if let Some(Statement { action: Action::Refused(error), .. }) = &prepared.statement {
+            return Err(error.clone().into());
+        }
+        // This fixes its columns. A statement that is used only once is checked when it runs.
+        if prepared.named || group.executions == 0 {
+            self.describe(&prepared).await?;
+        }
+        if self.statements.contains_key(&name) {
+            return Err(
+                SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into()
+            );
+        }
         self.statements.insert(name, prepared);
         put(&mut self.client.out, b'1', |_| {});
         Ok(())
@@ -128,97 +172,136 @@ impl Session {
         self.statements.get(name).cloned().ok_or_else(missing)
     }
 
-    fn bind(&mut self, bind: Bind) -> Result<(), QueryError> {
+    fn bind(&mut self, bind: Bind) -> Result<(), SqlError> {
         let prepared = self.statement(&bind.statement)?;
-        let needed =
-            prepared.statement.as_ref().map_or(0, |statement| usize::from(statement.scan.parameters));
-        if bind.values.len() < needed {
-            let why = format!(
-                "bind message supplies {} parameters, but the statement requires {needed}",
-                bind.values.len()
-            );
-            return Err(SqlError::new("08P01", why).into());
+        let highest =
+            prepared.statement.as_ref().filter(|it| it.returns_result()).map_or(0, |it| it.scan.parameters);
+        let (given, needed) = (bind.values.len(), prepared.types().len().max(highest.into()));
+        if given != needed {
+            let why =
+                format!("bind message supplies {given} parameters, but the statement requires {needed}");
+            return Err(SqlError::new("08P01", why));
         }
-        self.portals
-            .insert(bind.portal.clone(), Portal { prepared, bind, describe: false, done: false, rest: None });
+        self.check_not_failed(&prepared)?;
+        if !bind.portal.is_empty() && self.portals.contains_key(&bind.portal) {
+            return Err(SqlError::new("42P03", format!("cursor \"{}\" already exists", bind.portal)));
+        }
+        if self.portals.len() >= OPEN_LIMIT {
+            return Err(SqlError::new("53400", "too many portals").hint("Close unused portals."));
+        }
+        self.portals.insert(
+            bind.portal.clone(),
+            Portal { prepared, bind, describe: false, stage: Stage::Bound, number: self.counter },
+        );
         put(&mut self.client.out, b'2', |_| {});
         Ok(())
     }
 
     async fn describe_statement(&mut self, name: &str) -> Result<(), QueryError> {
         let prepared = self.statement(name)?;
+        if prepared.statement.as_ref().is_some_and(Statement::returns_result) {
+            self.check_not_failed(&prepared)?;
+        }
         let description = self.describe(&prepared).await?;
         let out = &mut self.client.out;
         put(out, b't', |out| put_list(out, &description.parameters, |out, oid| out.put_u32(*oid)));
         Ok(put_columns(out, description.rows.as_ref(), &[])?)
     }
 
-    /// Describes portals that were not executed after the request.
-    async fn send_descriptions(&mut self) -> Result<(), QueryError> {
-        let asked = self.portals.iter().find(|(_, portal)| portal.describe).map(|(name, _)| name.clone());
-        let Some(portal) = asked.and_then(|name| self.portals.get_mut(&name)) else { return Ok(()) };
+    /// Describes the portal that was not executed after the request.
+    async fn send_description(&mut self) -> Result<(), QueryError> {
+        let Some(portal) = self.portals.values_mut().find(|portal| portal.describe) else { return Ok(()) };
         portal.describe = false;
         let (prepared, formats) = (portal.prepared.clone(), portal.bind.results.clone());
+        if prepared.statement.as_ref().is_some_and(Statement::returns_result) {
+            self.check_not_failed(&prepared)?;
+        }
         let description = self.describe(&prepared).await?;
         Ok(put_columns(&mut self.client.out, description.rows.as_ref(), &formats)?)
     }
 
-    async fn run_portal(&mut self, name: String, limit: u32, alone: bool) -> Result<(), QueryError> {
-        let mut portal = self.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
-        if self.transaction.is_none() && !alone {
-            self.transaction = Some(Transaction::implicit());
-        }
-        let done = self.execute_portal(&mut portal, limit).await;
-        self.portals.insert(name, portal);
-        done
-    }
-
     /// `limit`: maximum number of rows to return; 0 for all.
-    async fn execute_portal(&mut self, portal: &mut Portal, limit: u32) -> Result<(), QueryError> {
-        let describe = if portal.describe { Describe::All } else { Describe::Nothing };
-        portal.describe = false;
-        // A portal is never executed twice.
-        if std::mem::replace(&mut portal.done, true) {
-            put_complete(&mut self.client.out, "SELECT 0");
-            return Ok(());
+    async fn run_portal(&mut self, name: String, limit: u32, group: Group) -> Result<(), QueryError> {
+        if !self
+            .portals
+            .get(&name)
+            .is_some_and(|portal| portal.describe && matches!(portal.stage, Stage::Bound))
+        {
+            self.send_description().await?;
         }
-        if limit == 0 && portal.rest.is_none() {
-            return self.execute(&portal.prepared, &portal.bind, describe).await;
+        let prepared = self.portals.get(&name).ok_or_else(|| no_portal(&name))?.prepared.clone();
+        self.check_not_failed(&prepared)?;
+        let action = prepared.statement.as_ref().map(|statement| &statement.action);
+        let stands_alone =
+            matches!(action, Some(Action::DiscardAll | Action::AllShards(Command::Maintenance)));
+        // A result in parts may be too large, and must then have no effect.
+        let in_parts = limit > 0 && prepared.statement.as_ref().is_some_and(Statement::returns_result);
+        if (!group.synced || group.executions > 1 || in_parts) && !stands_alone {
+            self.begin(Kind::Pipeline);
         }
-        // With a row limit: the whole result is buffered, and returned in parts.
-        let mut rest = if let Some(rest) = portal.rest.take() {
-            rest
-        } else {
-            let before = std::mem::take(&mut self.client.out);
-            self.client.in_parts = true;
-            let done = self.execute(&portal.prepared, &portal.bind, describe).await;
-            self.client.in_parts = false;
-            let response = std::mem::replace(&mut self.client.out, before);
-            done?;
-            response
+        let is_first = self.start_portal(&name, in_parts).await?;
+        let Some(Portal { stage: Stage::Started(rest, tag), .. }) = self.portals.get_mut(&name) else {
+            return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
         };
-        portal.done = !self.send_rows(&mut rest, limit);
-        if !portal.done {
+        let rows = send_part(&mut self.client.out, rest, limit);
+        if limit > 0 && rows == limit {
             put(&mut self.client.out, b's', |_| {});
-            portal.rest = Some(rest);
+        } else if tag.is_empty() {
+            put(&mut self.client.out, b'I', |_| {});
+        } else {
+            // The count is that of the last part.
+            self.client.complete(&if is_first { tag.clone() } else { with_rows(tag, rows.into()) });
+        }
+        if !prepared.statement.as_ref().is_none_or(Statement::returns_result) {
+            self.portals.remove(&name);
         }
         Ok(())
     }
 
-    /// Sends messages with up to `limit` rows to the client. Returns true if rows are left.
-    fn send_rows(&mut self, rest: &mut BytesMut, limit: u32) -> bool {
-        let mut rows = 0;
-        while let [tag, a, b, c, d, ..] = rest[..] {
-            if tag == b'D' && limit > 0 && rows == limit {
-                return true;
-            }
-            rows += u32::from(tag == b'D');
-            let length = 1 + u32::from_be_bytes([a, b, c, d]) as usize;
-            self.client.out.put_slice(&rest[..length.min(rest.len())]);
-            rest.advance(length.min(rest.len()));
+    /// Executes the portal's statement. False if that has happened before. With `in_parts`, the result is buffered.
+    async fn start_portal(&mut self, name: &str, in_parts: bool) -> Result<bool, QueryError> {
+        let Some((name, mut portal)) = self.portals.remove_entry(name) else { return Ok(false) };
+        if !matches!(portal.stage, Stage::Bound) {
+            self.portals.insert(name, portal);
+            return Ok(false);
         }
-        false
+        let describe = if std::mem::take(&mut portal.describe) { Describe::All } else { Describe::Nothing };
+        let before = in_parts.then(|| std::mem::take(&mut self.client.out));
+        let was_in_parts = std::mem::replace(&mut self.client.in_parts, in_parts);
+        let tag = self.execute(&portal.prepared, &portal.bind, describe).await;
+        self.client.in_parts = was_in_parts;
+        let rest = before.map(|before| std::mem::replace(&mut self.client.out, before)).unwrap_or_default();
+        portal.stage = tag.as_ref().map_or(Stage::Failed, |tag| Stage::Started(rest, tag.clone()));
+        self.portals.insert(name, portal);
+        tag.map(|_| true)
     }
+
+    /// Before a write: runs the reads that were bound earlier, because they must not see it.
+    pub(super) async fn start_bound_reads(&mut self) -> Result<(), QueryError> {
+        let is_read = |statement: &Statement| statement.action == Action::Query && !statement.scan.writes;
+        let bound = self.portals.iter().filter(|(_, portal)| {
+            matches!(portal.stage, Stage::Bound) && portal.prepared.statement.as_ref().is_some_and(is_read)
+        });
+        for name in bound.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            Box::pin(self.start_portal(&name, true)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Sends messages with up to `limit` rows. Returns the number of rows.
+fn send_part(out: &mut BytesMut, rest: &mut BytesMut, limit: u32) -> u32 {
+    let mut rows = 0;
+    while let [tag, a, b, c, d, ..] = rest[..] {
+        if tag == b'D' && limit > 0 && rows == limit {
+            break;
+        }
+        rows += u32::from(tag == b'D');
+        let length = (1 + u32::from_be_bytes([a, b, c, d]) as usize).min(rest.len());
+        out.put_slice(&rest[..length]);
+        rest.advance(length);
+    }
+    rows
 }
 
 fn no_portal(name: &str) -> SqlError {

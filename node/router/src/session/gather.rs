@@ -1,263 +1,190 @@
-//! Runs one statement on multiple shards.
+//! Runs a SELECT on multiple shards.
 
-use std::collections::BTreeMap;
+use postgres_protocol::escape::escape_literal;
 
-use bytes::{Bytes, BytesMut};
-
+use super::Session;
 use super::arrays::arrays;
-use super::connections::{Access, Connection, instance_of};
-use super::execute::{Execution, TIMESTAMPTZ, put_tag};
-use super::response::{BUFFER_LIMIT, Buffered, Describe, Request, buffer, put_columns, relay};
-use super::transaction::Transaction;
-use super::{Description, Session};
+use super::connections::{Access, Connection};
+use super::execute::{Execution, Planned};
+use super::prepared::Description;
+use super::response::{
+    BUFFER_LIMIT, Describe, Request, buffer, put_columns, relay, rows_of, without_position,
+};
+use super::transaction::Kind;
+use crate::catalog::Oids;
+use crate::commit::gate::Gate;
 use crate::instance::QueryError;
-use crate::plan::{Merge, MultiShard, Schema, Strategy};
-use crate::wire::{Frame, SqlError, put_complete};
+use crate::plan::{Merge, Statement, shared_time};
+use crate::shards::Role;
+use crate::wire::{Frame, SqlError};
 
 impl Session {
-    /// `shards`: the shards to use; for INSERT, the shard of each row.
-    pub(super) async fn on_multiple_shards(
+    /// Without `merge`, the shards' rows are returned one after the other. Outside of a transaction, the statement is
+    /// repeated on the primaries if an instance fails.
+    pub(super) async fn gather(
         &mut self,
-        Execution { prepared, bind, describe, .. }: Execution<'_>,
-        schema: &Schema,
-        MultiShard { strategy, with_time }: &MultiShard,
+        planned: Planned<'_>,
+        merge: Option<&Merge>,
         shards: &[u16],
-        access: Access,
-    ) -> Result<(), QueryError> {
-        let description = self.describe(prepared).await?;
-        let mut columns = BytesMut::new();
-        if describe == Describe::All || (describe == Describe::RowsOnly && description.rows.is_some()) {
-            put_columns(&mut columns, description.rows.as_ref(), &bind.results)?;
-        }
-        let (mut types, mut bind) = (description.parameters.clone(), bind.clone());
-        if *with_time {
-            types.push(TIMESTAMPTZ);
-            bind = bind.and(vec![Some(jiff::Timestamp::now().to_string().into())], false);
-        }
-        let request = Request { number: None, sql: "", types: &types, bind: &bind, describe: true };
-        let on_all = |sql: &String| shards.iter().map(|shard| (*shard, sql.clone())).collect();
-        let (responses, order) = match strategy {
-            Strategy::Rows(_) | Strategy::Merged(_) => {
-                self.client.out.extend_from_slice(&columns);
-                return self.read(strategy, request, &description, schema, shards, access).await;
-            }
-            Strategy::Modify(sql) => (self.change(on_all(sql), request, false).await?, None),
-            Strategy::Identical(sql) => (self.change(on_all(sql), request, true).await?, None),
-            Strategy::Split(insert) => {
-                let mut parts: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
-                for (row, shard) in shards.iter().enumerate() {
-                    parts.entry(*shard).or_default().push(row);
-                }
-                let task = |(shard, rows): (&u16, &Vec<usize>)| Ok((*shard, insert.with_rows(rows)?));
-                let tasks = parts.iter().map(task).collect::<Result<_, SqlError>>()?;
-                let responses = self.change(tasks, request, false).await?;
-                (responses, insert.returns_all().then(|| parts.into_values().flatten().collect()))
-            }
-        };
-        self.client.out.extend_from_slice(&columns);
-        self.send_result(responses, order);
-        Ok(())
-    }
-
-    /// If replicas fail, the statement is repeated on the primaries.
-    async fn read(
-        &mut self,
-        strategy: &Strategy,
-        request: Request<'_>,
-        description: &Description,
-        schema: &Schema,
-        shards: &[u16],
-        mut access: Access,
-    ) -> Result<(), QueryError> {
-        let (start, flushed) = (self.client.out.len(), self.client.flushed);
+    ) -> Result<String, QueryError> {
+        let description = self.describe_to_client(planned.execution).await?;
+        let (is_own, mark) = (self.transaction.is_none(), self.client.mark());
+        let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
         loop {
-            let done = match strategy {
-                Strategy::Merged(merge) => {
-                    self.merge(merge, request, description, schema, shards, access).await
+            self.begin(Kind::Read(access));
+            let read = async {
+                let connections = self.enter(shards, access, planned.needs()).await?;
+                self.touch(&connections, planned.execution, planned.catalog, planned.plan.effects);
+                match merge {
+                    Some(merge) => self.merge(planned, merge, &description, &connections).await,
+                    None => self.stream(planned, &description, &connections).await,
                 }
-                Strategy::Rows(sql) => self.stream(Request { sql, ..request }, shards, access).await,
-                Strategy::Modify(_) | Strategy::Identical(_) | Strategy::Split(_) => Ok(()),
             };
-            let failed = matches!(&done, Err(QueryError::ConnectionLost(_) | QueryError::Postgres(_)));
-            if !failed
-                || access == Access::Write
-                || self.transaction.is_some()
-                || self.client.flushed != flushed
-            {
-                return done;
-            }
-            access = Access::Write;
-            self.client.out.truncate(start);
-        }
-    }
-
-    /// Returns the rows of one shard after the other.
-    async fn stream(
-        &mut self,
-        request: Request<'_>,
-        shards: &[u16],
-        access: Access,
-    ) -> Result<(), QueryError> {
-        let (mut count, mut failure) = (0, None);
-        for connection in self.send_to_each(request, shards, access).await? {
-            let instance = instance_of(&mut self.instances, connection)?;
-            match relay(&mut self.client, instance, None, Describe::Nothing, false).await {
-                Ok(tag) => count += rows_of(tag.as_deref().unwrap_or_default()),
-                Err(QueryError::Client(error)) => return Err(QueryError::Client(error)),
-                Err(error) => self.record_failure(connection, error, &mut failure),
-            }
-        }
-        self.running.set(Vec::new());
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        put_complete(&mut self.client.out, &format!("SELECT {count}"));
-        Ok(())
-    }
-
-    /// Records the first error. All responses must be read, or the next statement would get them.
-    fn record_failure(&mut self, connection: Connection, error: QueryError, first: &mut Option<QueryError>) {
-        if matches!(error, QueryError::ConnectionLost(_)) {
-            self.instances.remove(&connection.key());
-        }
-        first.get_or_insert(error);
-    }
-
-    /// Sends the same statement to all shards, which then run it in parallel.
-    async fn send_to_each(
-        &mut self,
-        request: Request<'_>,
-        shards: &[u16],
-        access: Access,
-    ) -> Result<Vec<Connection>, QueryError> {
-        let mut connections = Vec::new();
-        for shard in shards {
-            connections.push(self.connection(*shard, access).await?);
-        }
-        let mut keys = Vec::new();
-        for (number, connection) in connections.iter().enumerate() {
-            let instance = instance_of(&mut self.instances, *connection)?;
-            keys.push(instance.cancel_key());
-            if let Err(error) = request.send(instance).await {
-                // Close connections whose responses will not be read.
-                connections[..=number]
-                    .iter()
-                    .for_each(|connection| drop(self.instances.remove(&connection.key())));
+            let error = match read.await {
+                Err(error) if is_own => without_position(error),
+                read => return read.map_err(without_position),
+            };
+            tries += 1;
+            let participants = self.transaction.iter().flat_map(|it| &it.participants);
+            let has_replica = participants.map(|it| it.connection.role).any(|role| role == Role::Replica);
+            let again = match &error {
+                QueryError::ConnectionLost(_) => tries < 3,
+                QueryError::Postgres(_) => has_replica && self.handle.interrupts.reason().is_none(),
+                QueryError::Router(_) | QueryError::Client(_) => false,
+            };
+            if !again || !self.client.withdraw(mark) {
                 return Err(error);
             }
+            self.roll_back().await;
+            access = Access::Write;
         }
-        self.running.set(keys);
-        Ok(connections)
+    }
+
+    /// Sends the columns of a statement on multiple shards, if the client expects them.
+    pub(super) async fn describe_to_client(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<std::sync::Arc<Description>, QueryError> {
+        let description = self.describe(execution.prepared).await?;
+        let Execution { describe, bind, .. } = execution;
+        if describe == Describe::All || (describe == Describe::RowsOnly && description.rows.is_some()) {
+            put_columns(&mut self.client.out, description.rows.as_ref(), &bind.results)?;
+        }
+        Ok(description)
+    }
+
+    /// A function that makes SQL for a shard read the same time on all shards.
+    pub(super) fn with_shared_time(&self, statement: &Statement) -> impl Fn(String) -> String + use<> {
+        let is_alone = self.transaction.as_ref().is_some_and(super::Transaction::is_single_statement);
+        let sent =
+            escape_literal(&if is_alone { "-infinity".into() } else { jiff::Timestamp::now().to_string() });
+        let timed = statement.scan.timed;
+        move |sql| timed.then(|| shared_time(&sql, Some(&sent))).flatten().unwrap_or(sql)
+    }
+
+    /// Starts the statement on all connections. On primaries, their snapshots contain the same commits.
+    async fn start(
+        &mut self,
+        planned: Planned<'_>,
+        request: Request<'_>,
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
+        // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
+        for connection in connections {
+            let oids = self.oids(planned.catalog, *connection).await?;
+            request.parse(self.connections.get(*connection)?, &oids).await?;
+        }
+        let mut instances = self.connections.several(connections);
+        let primaries =
+            instances.iter().map(|it| it.target.clone()).filter(|target| target.role == Role::Primary);
+        let mut targets: Vec<_> = primaries.collect();
+        if targets.len() < 2 || self.transaction.as_ref().is_some_and(|it| it.has_snapshot) {
+            targets.clear();
+        }
+        let gate = match targets[..] {
+            [] => None,
+            _ => Some(Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?),
+        };
+        let bound =
+            futures::future::join_all(instances.iter_mut().map(|instance| request.bind(instance))).await;
+        if let Some(gate) = gate {
+            gate.open().await?;
+        }
+        bound.into_iter().collect::<Result<(), _>>()?;
+        for instance in instances {
+            Request::execute(instance).await?;
+        }
+        Ok(())
+    }
+
+    async fn stream(
+        &mut self,
+        planned: Planned<'_>,
+        description: &Description,
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        let Execution { statement, bind, .. } = planned.execution;
+        let sql = self.with_shared_time(statement)(statement.text.clone());
+        self.start(
+            planned,
+            Request { number: None, sql: &sql, types: &description.parameters, bind },
+            connections,
+        )
+        .await?;
+        let mut count = 0;
+        for connection in connections {
+            let oids = self.oids(planned.catalog, *connection).await?;
+            let instance = self.connections.get(*connection)?;
+            count += rows_of(&relay(&mut self.client, instance, &oids, None, Describe::Nothing).await?);
+        }
+        Ok(format!("SELECT {count}"))
     }
 
     /// Lets one PostgreSQL instance combine the rows of all shards.
     async fn merge(
         &mut self,
+        planned: Planned<'_>,
         merge: &Merge,
-        request: Request<'_>,
         description: &Description,
-        schema: &Schema,
-        shards: &[u16],
-        access: Access,
-    ) -> Result<(), QueryError> {
-        let (sql, bind) = (merge.partial(&description.columns)?, request.bind.with_results(vec![1]));
-        let connections =
-            self.send_to_each(Request { sql: &sql, bind: &bind, ..request }, shards, access).await?;
-        let (mut space_left, mut responses, mut failure) = (BUFFER_LIMIT, Vec::new(), None);
-        for connection in &connections {
-            match buffer(&mut self.client, instance_of(&mut self.instances, *connection)?, &mut space_left)
-                .await
-            {
-                Ok(buffered) => responses.push(buffered),
-                Err(error) => self.record_failure(*connection, error, &mut failure),
-            }
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
+        let (timed, mut types) = (self.with_shared_time(statement), description.parameters.clone());
+        let sql = timed(statement.depth.with_stack(|| merge.partial(&description.columns))?);
+        let binary = bind.with_results(vec![1]);
+        self.start(planned, Request { number: None, sql: &sql, types: &types, bind: &binary }, connections)
+            .await?;
+        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
+        for connection in connections {
+            let instance = self.connections.get(*connection)?;
+            responses.push(buffer(&mut self.client.out, instance, &Oids::default(), &mut space_left).await?);
         }
-        self.running.set(Vec::new());
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        let (Some(connection), Some(first)) = (connections.first(), responses.first()) else { return Ok(()) };
-        let columns = first.columns.clone();
-        let mut types = request.types.to_vec();
+        let (Some(connection), Some(first)) = (connections.first(), responses.first()) else {
+            return Ok(String::new());
+        };
+        let (columns, oids) = (first.columns.clone(), self.oids(catalog, *connection).await?);
+        let sql = timed(
+            statement.depth.with_stack(|| merge.combined(&description.columns, &columns, types.len() + 1))?,
+        );
         for column in &columns {
-            // OIDs of user-defined types differ between shards.
-            let known = column.oid < 16_384 || connection.shard == 0;
-            let array = schema.catalog.arrays.get(&column.oid).filter(|_| known);
             let unknown = || {
-                let name = &column.name;
-                let why = format!("column \"{name}\" has a type that cannot be combined across shards");
-                SqlError::unsupported(why, "")
+                let why = "a column of this type cannot be sorted or grouped across shards";
+                SqlError::unsupported(why, "Cast arrays and composite values to text.")
             };
-            types.push(*array.ok_or_else(unknown)?);
+            types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
         }
-        let sql = merge.combined(&description.columns, &columns, request.types.len() + 1)?;
-        let bind = request.bind.and(arrays(responses, &columns)?, true);
-        let instance = instance_of(&mut self.instances, *connection)?;
-        Request { sql: &sql, types: &types, bind: &bind, ..request }.send(instance).await?;
+        let bind = bind.and(arrays(responses, &columns)?);
+        let instance = self.connections.get(*connection)?;
+        Request { number: None, sql: &sql, types: &types, bind: &bind }.send(instance, &oids, false).await?;
         space_left = BUFFER_LIMIT;
-        let buffered = buffer(&mut self.client, instance, &mut space_left).await?;
-        let types = buffered.columns.iter().map(|column| column.oid);
-        if !types.eq(description.columns.iter().map(|column| column.oid)) {
+        let combined = buffer(&mut self.client.out, instance, &oids, &mut space_left).await?;
+        if !combined.columns.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid)) {
             let why = "an expression has a different result type on multiple shards";
             return Err(SqlError::unsupported(why, "Cast it to the type that you need.").into());
         }
-        self.send_result(vec![buffered], None);
-        Ok(())
-    }
-
-    /// Changes data in one transaction. With `identical`, all shards must report the same result, returned once.
-    async fn change(
-        &mut self,
-        tasks: Vec<(u16, String)>,
-        request: Request<'_>,
-        identical: bool,
-    ) -> Result<Vec<Buffered>, QueryError> {
-        let own = self.transaction.is_none();
-        self.transaction.get_or_insert_with(Transaction::implicit);
-        // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
-        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
-        for (shard, sql) in tasks {
-            let connection = self.connection(shard, Access::Write).await?;
-            self.transaction.iter_mut().for_each(|transaction| transaction.wrote(shard));
-            let instance = instance_of(&mut self.instances, connection)?;
-            self.running.set(vec![instance.cancel_key()]);
-            Request { sql: &sql, ..request }.send(instance).await?;
-            let buffered = buffer(&mut self.client, instance, &mut space_left).await;
-            self.running.set(Vec::new());
-            responses.push(buffered?);
-        }
-        if identical {
-            if responses.iter().any(|other| other.tag != responses[0].tag) {
-                let why = "the rows of this reference table differ between shards";
-                return Err(SqlError::new("XX001", why).into());
-            }
-            responses.truncate(1);
-        }
-        if own {
-            self.commit().await?;
-        }
-        Ok(responses)
-    }
-
-    /// Sends the rows of all responses and the sum of their row counts. `positions`: the original position of each row.
-    fn send_result(&mut self, responses: Vec<Buffered>, positions: Option<Vec<usize>>) {
-        let count: u64 = responses.iter().map(|buffered| rows_of(&buffered.tag)).sum();
-        let tag = responses.first().map(|buffered| buffered.tag.clone()).unwrap_or_default();
-        let mut rows: Vec<Bytes> = responses.into_iter().flat_map(|buffered| buffered.rows).collect();
-        if let Some(positions) = positions.filter(|positions| positions.len() == rows.len()) {
-            let mut sorted: Vec<_> = positions.into_iter().zip(rows).collect();
-            sorted.sort_by_key(|(position, _)| *position);
-            rows = sorted.into_iter().map(|(_, row)| row).collect();
-        }
-        for body in rows {
+        for body in combined.rows {
             Frame { tag: b'D', body }.write(&mut self.client.out);
         }
-        let words = tag.rsplit_once(' ').map_or(&tag[..], |(words, _)| words);
-        put_tag(&mut self.client.out, Some(format!("{words} {count}")));
+        Ok(combined.tag)
     }
-}
-
-/// The row count at the end of a tag such as `INSERT 0 5`.
-fn rows_of(tag: &str) -> u64 {
-    tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
 }

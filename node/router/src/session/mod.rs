@@ -3,153 +3,76 @@
 //! Sessions do not share connections, so that clients cannot see each other's state.
 
 mod arrays;
+mod client;
 mod connections;
 mod define;
 mod execute;
 mod extended;
 mod gather;
+mod modify;
+mod participants;
+mod prepared;
 mod response;
 mod startup;
+mod state;
 mod transaction;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
+use std::time::Instant;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use tokio::io::AsyncWriteExt;
+use bytes::BufMut;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use crate::instance::{Credentials, Instance, QueryError};
-use crate::plan::{self, Column, Plan, Schema, Statement};
-use crate::server::{Router, Running, stopped};
-use crate::wire::{Bind, Frame, Frames, Reader, SqlError, put, put_text};
-use connections::Role;
-use transaction::Transaction;
-
-/// Output is sent when it exceeds this size. The session then waits until the client has read it.
-const FLUSH_BYTES: usize = 64 << 10;
+use crate::guard;
+use crate::instance::{Credentials, QueryError, transaction_lost};
+use crate::server::{Router, stopped};
+use crate::sessions::{Handle, Interrupt};
+use crate::wire::{Bind, Frame, Reader, SqlError, field_of, put, with_position};
+use client::Client;
+use connections::Connections;
+use extended::Portal;
+use prepared::Prepared;
+use response::Describe;
+use state::State;
+use transaction::{Kind, Transaction};
 
 pub(crate) struct Session {
     router: Arc<Router>,
+    /// The only shard of a client with direct access.
+    direct: Option<u16>,
     client: Client,
     credentials: Credentials,
     database: String,
-    instances: HashMap<(u16, Role), Instance>,
+    connections: Connections,
     /// By name. The unnamed statement has an empty name.
     statements: HashMap<String, Arc<Prepared>>,
     portals: HashMap<String, Portal>,
     transaction: Option<Transaction>,
-    settings: Vec<Setting>,
-    /// Last number of a statement or a change of a setting.
+    state: State,
+    /// Last number of a statement or savepoint.
     counter: u64,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
     written: HashMap<u16, u64>,
-    running: Arc<Running>,
+    handle: Arc<Handle>,
     /// After an error, messages are skipped until Sync.
     skipping: bool,
-    /// A random number, so that sessions use different replicas.
-    replica_offset: usize,
-}
-
-/// A SET statement, repeated on connections that are opened later.
-#[derive(Clone, Debug)]
-struct Setting {
-    name: String,
-    sql: String,
-    number: u64,
-}
-
-struct Client {
-    frames: Frames<OwnedReadHalf>,
-    writer: OwnedWriteHalf,
-    out: BytesMut,
-    /// Number of flushes. Output that was flushed cannot be withdrawn.
-    flushed: u64,
-    /// The result is returned in parts, so nothing may be flushed before it is complete.
-    in_parts: bool,
-    /// Settings that were reported to the client.
-    reported: HashMap<String, String>,
-}
-
-impl Client {
-    async fn flush(&mut self) -> Result<(), QueryError> {
-        self.writer.write_all(&self.out).await.map_err(QueryError::Client)?;
-        self.out.clear();
-        self.flushed += 1;
-        Ok(())
-    }
-
-    /// Sends the remaining output and closes the connection.
-    async fn close(mut self) -> io::Result<()> {
-        self.writer.write_all(&self.out).await?;
-        self.writer.shutdown().await
-    }
-
-    fn report(&mut self, name: &str, value: &str) {
-        // These describe one instance, not the whole database.
-        if matches!(name, "in_hot_standby" | "is_superuser") && self.reported.contains_key(name) {
-            return;
-        }
-        if self.reported.get(name).is_none_or(|known| known != value) {
-            put(&mut self.out, b'S', |out| {
-                put_text(out, name);
-                put_text(out, value);
-            });
-            self.reported.insert(name.to_owned(), value.to_owned());
-        }
-    }
-}
-
-struct Prepared {
-    number: u64,
-    /// Also prepared on the instances, under its number.
-    named: bool,
-    /// `None` for an empty statement.
-    statement: Option<Statement>,
-    types: Vec<u32>,
-    description: OnceLock<Arc<Description>>,
-    plan: Mutex<Option<Planned>>,
-}
-
-/// A plan and the schema for which it is valid.
-#[derive(Clone)]
-struct Planned {
-    schema: Arc<Schema>,
-    plan: Arc<Plan>,
-}
-
-/// Description of a statement by PostgreSQL.
-#[derive(Debug, Default)]
-struct Description {
-    parameters: Vec<u32>,
-    /// The body of RowDescription. `None` if the statement returns no rows.
-    rows: Option<Bytes>,
-    columns: Vec<Column>,
-}
-
-struct Portal {
-    prepared: Arc<Prepared>,
-    bind: Bind,
-    /// The client has requested a description, which is sent together with the rows.
-    describe: bool,
-    /// The client has received the whole result.
-    done: bool,
-    /// The remaining part of a result that the client reads in parts.
-    rest: Option<BytesMut>,
+    /// The session has lost a part of its state, and ends with this error.
+    doomed: Option<SqlError>,
 }
 
 /// Serves one client until it disconnects.
 pub(crate) async fn serve(
     router: Arc<Router>,
     stream: TcpStream,
+    direct: Option<u16>,
     slot: Option<OwnedSemaphorePermit>,
     stops: watch::Receiver<u32>,
 ) {
-    let ended = match startup::start_session(router, stream, slot.is_some()).await {
-        Ok(Some(session)) => session.run(stops).await,
+    let ended = match startup::start_session(router, stream, direct, slot.is_some()).await {
+        Ok(Some(session)) => Box::pin(session.run(stops)).await,
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
@@ -160,46 +83,59 @@ pub(crate) async fn serve(
 
 impl Session {
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<()> {
-        loop {
+        let last = loop {
+            if let Some(error) = self.doomed.take() {
+                break error;
+            }
+            let home = self.home();
             let frame = tokio::select! {
-                frame = self.client.frames.next() => frame,
+                biased;
+                () = self.connections.until_lost(home), if self.state.holds_locks => break state::locks_lost(),
                 () = stopped(&mut stops), if self.transaction.is_none() => {
-                    let why = SqlError::fatal("57P01", "terminating connection because the router is shutting down");
-                    why.write(&mut self.client.out);
-                    return self.client.close().await;
+                    break SqlError::fatal("57P01", "terminating connection because the router is shutting down");
                 }
+                frame = self.client.frames.next() => frame,
             };
             let frame = match frame {
-                Ok(Some(frame)) => frame,
-                Ok(None) => return Ok(()),
+                Ok(Some(frame)) if frame.tag != b'X' => frame,
+                Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    SqlError::fatal("08P01", error.to_string()).write(&mut self.client.out);
-                    return self.client.close().await;
+                    break SqlError::fatal("08P01", error.to_string());
                 }
                 Err(error) => return Err(error),
             };
+            // As in PostgreSQL, a request to cancel has no effect on an idle session.
+            self.handle.interrupts.take();
+            self.handle.activity().busy_since = Some(Instant::now());
             let ended = match frame.tag {
-                b'X' => return Ok(()),
+                b'Q' if self.skipping => Ok(()),
                 b'Q' => self.simple(frame).await,
                 b'P' | b'B' | b'D' | b'E' | b'C' | b'H' | b'S' => self.extended(frame).await,
                 // Remaining messages of a COPY that was rejected.
                 b'd' | b'c' | b'f' => Ok(()),
-                _ => {
-                    SqlError::fatal("08P01", "invalid frontend message type").write(&mut self.client.out);
-                    return self.client.close().await;
-                }
+                _ => break SqlError::fatal("08P01", "invalid frontend message type"),
             };
+            self.handle.activity().busy_since = None;
             match ended {
                 Ok(()) => {}
                 Err(QueryError::Client(error)) => return Err(error),
+                Err(QueryError::Router(error)) if error.fatal => break error,
                 Err(other) => return Err(io::Error::other(other.describe())),
             }
-        }
+        };
+        last.write(&mut self.client.out);
+        self.client.close().await
+    }
+
+    /// The shard that has the unsharded tables, the sequences and the advisory locks.
+    fn home(&self) -> u16 {
+        self.direct.unwrap_or(0)
     }
 
     /// Runs a simple query. Several statements form one transaction, unless they contain transaction commands.
     async fn simple(&mut self, frame: Frame) -> Result<(), QueryError> {
         self.statements.remove("");
+        self.portals.remove("");
         if let Err(error) = self.simple_statements(frame).await {
             self.fail(error).await?;
         }
@@ -207,59 +143,73 @@ impl Session {
     }
 
     async fn simple_statements(&mut self, frame: Frame) -> Result<(), QueryError> {
-        let text = Reader::new(frame.body).text()?;
-        let statements = plan::read(&text)?;
+        let statements = self.read(&Reader::new(frame.body).text()?).await?;
         if statements.is_empty() {
             put(&mut self.client.out, b'I', |_| {});
         }
-        let several = statements.len() > 1;
-        for statement in statements {
-            if several && self.transaction.is_none() {
-                self.transaction = Some(Transaction::implicit());
+        let count = statements.len();
+        for (number, statement) in (1..).zip(statements) {
+            if count > 1 {
+                self.begin(Kind::Message);
             }
+            let offset = statement.offset;
             let prepared = self.prepare(Some(statement), Vec::new(), false);
-            self.execute(&prepared, &Bind::default(), execute::Describe::RowsOnly).await?;
+            let tag =
+                self.execute(&prepared, &Bind::default(), Describe::RowsOnly).await.map_err(|error| {
+                    match error {
+                        QueryError::Postgres(body) => {
+                            QueryError::Postgres(with_position(&body, Some(offset)))
+                        }
+                        other => other,
+                    }
+                })?;
+            if number == count {
+                self.end_implicit().await?;
+            }
+            self.client.complete(&tag);
         }
-        self.end_implicit().await
+        Ok(())
     }
 
-    fn prepare(&mut self, statement: Option<Statement>, types: Vec<u32>, named: bool) -> Arc<Prepared> {
-        self.counter += 1;
-        let (description, plan) = (OnceLock::new(), Mutex::default());
-        Arc::new(Prepared { number: self.counter, named, statement, types, description, plan })
-    }
-
-    fn close_statement(&mut self, name: &str) {
-        if let Some(prepared) = self.statements.remove(name) {
-            self.instances.values_mut().for_each(|instance| instance.close(prepared.number));
-        }
-    }
-
-    /// Sends an error to the client. The current transaction has then failed.
+    /// Sends an error to the client. The current transaction has then failed. Returns errors that end the session.
     async fn fail(&mut self, error: QueryError) -> Result<(), QueryError> {
+        let home = self.home();
+        if self.state.holds_locks && self.connections.is_lost(home) {
+            return Err(state::locks_lost().into());
+        }
+        let interrupt = self.handle.interrupts.take();
+        let error = match error {
+            QueryError::Postgres(_) if interrupt == Some(Interrupt::Deadlock) && error.code() == "57014" => {
+                Interrupt::Deadlock.error().into()
+            }
+            QueryError::Postgres(body) if field_of(&body, b'n') == guard::CONSTRAINT => {
+                let why = format!(
+                    "a row of \"{}\" would be on another shard than its key says",
+                    field_of(&body, b't')
+                );
+                let hint = "Give the key as a constant or parameter of its column's type, and do not change it later.";
+                SqlError::unsupported(why, hint).into()
+            }
+            other => other,
+        };
         match error {
-            QueryError::Router(error) => error.write(&mut self.client.out),
+            QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),
             QueryError::Postgres(body) => Frame { tag: b'E', body }.write(&mut self.client.out),
+            // A connection that is lost during a commit is another error.
             QueryError::ConnectionLost(error) => {
-                let why = format!("the connection to a shard was lost: {error}");
-                SqlError::new("08006", why).write(&mut self.client.out);
+                transaction_lost(&error.to_string()).write(&mut self.client.out);
             }
-            QueryError::Client(error) => return Err(QueryError::Client(error)),
+            QueryError::Router(_) | QueryError::Client(_) => return Err(error),
         }
-        if let Some(transaction) = &mut self.transaction {
-            transaction.failed = true;
-            if !transaction.explicit {
-                self.roll_back().await;
-            }
-        }
+        self.abort().await;
         Ok(())
     }
 
     async fn ready(&mut self) -> Result<(), QueryError> {
         let status = match &self.transaction {
             Some(transaction) if transaction.failed => b'E',
-            Some(transaction) if transaction.explicit => b'T',
-            _ => b'I',
+            Some(_) => b'T',
+            None => b'I',
         };
         put(&mut self.client.out, b'Z', |out| out.put_u8(status));
         self.client.flush().await

@@ -3,13 +3,18 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 
-use super::{Client, FLUSH_BYTES};
+use super::client::{Client, FLUSH_BYTES};
+use crate::catalog::Oids;
+use crate::commit::DURABLE;
 use crate::instance::{Instance, QueryError};
 use crate::plan::Column;
-use crate::wire::{Bind, Reader, SqlError, put, put_text};
+use crate::wire::{Bind, Reader, SqlError, put, put_text, with_position};
 
-/// Limit of buffered rows: results that are only sent after confirmation, or are combined with others.
+/// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
 pub(super) const BUFFER_LIMIT: usize = 64 << 20;
+
+/// The number under which [`DURABLE`] is prepared. Those of clients start with 1.
+const DURABLE_NUMBER: u64 = 0;
 
 /// One execution of one statement.
 #[derive(Clone, Copy)]
@@ -17,26 +22,78 @@ pub(super) struct Request<'a> {
     /// Number of the prepared statement, if PostgreSQL keeps it.
     pub(super) number: Option<u64>,
     pub(super) sql: &'a str,
+    /// With the OIDs of shard 0.
     pub(super) types: &'a [u32],
     pub(super) bind: &'a Bind,
-    pub(super) describe: bool,
 }
 
 impl Request<'_> {
-    pub(super) async fn send(&self, instance: &mut Instance) -> Result<(), QueryError> {
+    fn name(&self) -> String {
+        self.number.map(|number| format!("q{number}")).unwrap_or_default()
+    }
+
+    /// Sends it whole. With `durable`, it is its own transaction, whose commit must wait for a replica.
+    pub(super) async fn send(
+        &self,
+        instance: &mut Instance,
+        oids: &Oids,
+        durable: bool,
+    ) -> Result<(), QueryError> {
+        let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
+        if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
+            last.parse(instance, oids).await?;
+            instance.prepared.insert(DURABLE_NUMBER);
+        }
         let mut out = BytesMut::new();
-        let name = self.number.map(|number| format!("q{number}")).unwrap_or_default();
         if self.number.is_none_or(|number| !instance.prepared.contains(&number)) {
-            frontend::parse(&name, self.sql, self.types.iter().copied(), &mut out)?;
+            self.put_parse(oids, &mut out)?;
         }
-        self.bind.write(&mut out, &name);
-        if self.describe {
-            frontend::describe(b'P', "", &mut out)?;
+        self.bind.write(&mut out, &self.name());
+        put_execute(&mut out)?;
+        if durable {
+            last.bind.write(&mut out, &last.name());
+            frontend::execute("", 0, &mut out)?;
         }
-        frontend::execute("", 0, &mut out)?;
         frontend::sync(&mut out);
         Ok(instance.send(&out).await?)
     }
+
+    /// The first of three steps in a transaction. It takes the locks on the tables.
+    pub(super) async fn parse(&self, instance: &mut Instance, oids: &Oids) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        self.put_parse(oids, &mut out)?;
+        exchange(instance, out).await
+    }
+
+    /// The second step. It takes the snapshot of a SELECT.
+    pub(super) async fn bind(&self, instance: &mut Instance) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        self.bind.write(&mut out, &self.name());
+        exchange(instance, out).await
+    }
+
+    /// The last step. The caller reads the response.
+    pub(super) async fn execute(instance: &mut Instance) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        put_execute(&mut out)?;
+        frontend::sync(&mut out);
+        Ok(instance.send(&out).await?)
+    }
+
+    fn put_parse(&self, oids: &Oids, out: &mut BytesMut) -> std::io::Result<()> {
+        frontend::parse(&self.name(), self.sql, self.types.iter().map(|oid| oids.to_shard(*oid)), out)
+    }
+}
+
+fn put_execute(out: &mut BytesMut) -> std::io::Result<()> {
+    frontend::describe(b'P', "", out)?;
+    frontend::execute("", 0, out)
+}
+
+async fn exchange(instance: &mut Instance, mut request: BytesMut) -> Result<(), QueryError> {
+    frontend::sync(&mut request);
+    instance.send(&request).await?;
+    instance.rows().await.map(drop)
 }
 
 /// Which column descriptions the client gets.
@@ -49,40 +106,39 @@ pub(super) enum Describe {
     RowsOnly,
 }
 
-/// Forwards rows to the client. Returns the command tag, which the caller must send; `None` for an empty statement.
+/// Forwards rows to the client, and returns the command tag.
 pub(super) async fn relay(
     client: &mut Client,
     instance: &mut Instance,
+    oids: &Oids,
     number: Option<u64>,
     describe: Describe,
-    buffer: bool,
-) -> Result<Option<String>, QueryError> {
-    let (mut tag, mut fits, start) = (None, true, client.out.len());
-    let buffer = buffer || client.in_parts;
-    while let Some(frame) = instance.next_message().await? {
+) -> Result<String, QueryError> {
+    let (mut tag, mut types, mut fits) = (None, Vec::new(), true);
+    while let Some(mut frame) = instance.next_message().await? {
         match frame.tag {
-            b'D' if fits => {
-                frame.write(&mut client.out);
-                if buffer && client.out.len() - start > BUFFER_LIMIT {
-                    client.out.truncate(start);
-                    fits = false;
-                } else if !buffer && client.out.len() > FLUSH_BYTES {
-                    client.flush().await?;
-                }
+            b'N' => {}
+            // The response to DURABLE follows.
+            _ if tag.is_some() => continue,
+            b'D' if fits => frame.body = oids.row(frame.body, &types),
+            b'T' => (frame.body, types) = oids.columns(frame.body)?,
+            b'n' if describe == Describe::All => {}
+            other => {
+                instance.prepared.extend(number.filter(|_| other == b'1'));
+                tag = (other == b'C').then(|| Reader::new(frame.body).text()).transpose()?;
+                continue;
             }
-            b'T' if describe != Describe::Nothing => frame.write(&mut client.out),
-            b'n' if describe == Describe::All => frame.write(&mut client.out),
-            b'N' => frame.write(&mut client.out),
-            b'1' => instance.prepared.extend(number),
-            b'C' => tag = Some(Reader::new(frame.body).text()?),
-            b'S' => {
-                let mut body = Reader::new(frame.body);
-                client.report(&body.text()?, &body.text()?);
-            }
-            _ => {}
+        }
+        if fits && (frame.tag != b'T' || describe != Describe::Nothing) {
+            frame.write(&mut client.out);
+        }
+        if client.in_parts {
+            fits = client.out.len() <= BUFFER_LIMIT;
+        } else if client.out.len() > FLUSH_BYTES {
+            client.flush().await?;
         }
     }
-    if fits { Ok(tag) } else { Err(too_large().into()) }
+    if fits { Ok(tag.unwrap_or_default()) } else { Err(too_large().into()) }
 }
 
 /// A buffered response that is combined with others.
@@ -96,22 +152,24 @@ pub(super) struct Buffered {
 
 /// Reads a whole response. `space_left`: remaining bytes of [`BUFFER_LIMIT`], which applies to all responses together.
 pub(super) async fn buffer(
-    client: &mut Client,
+    notices: &mut BytesMut,
     instance: &mut Instance,
+    oids: &Oids,
     space_left: &mut usize,
 ) -> Result<Buffered, QueryError> {
-    let (mut buffered, mut fits) = (Buffered::default(), true);
+    let (mut buffered, mut types, mut fits) = (Buffered::default(), Vec::new(), true);
     while let Some(frame) = instance.next_message().await? {
+        let size = frame.body.len() + size_of::<Bytes>();
+        fits &= size <= *space_left;
+        *space_left = space_left.saturating_sub(size);
         match frame.tag {
-            b'T' => buffered.columns = columns(&frame.body)?,
-            b'D' => match space_left.checked_sub(frame.body.len()).filter(|_| fits) {
-                Some(left) => {
-                    *space_left = left;
-                    buffered.rows.push(frame.body);
-                }
-                None => fits = false,
-            },
-            b'N' => frame.write(&mut client.out),
+            b'T' => {
+                let body;
+                (body, types) = oids.columns(frame.body)?;
+                buffered.columns = columns(&body)?;
+            }
+            b'D' if fits => buffered.rows.push(oids.row(frame.body, &types)),
+            b'N' if fits => frame.write(notices),
             b'C' => buffered.tag = Reader::new(frame.body).text()?,
             _ => {}
         }
@@ -120,9 +178,35 @@ pub(super) async fn buffer(
 }
 
 fn too_large() -> SqlError {
-    let limit = BUFFER_LIMIT >> 20;
-    let why = format!("the result is larger than {limit} MiB, the limit for results over several shards");
-    SqlError::unsupported(why, "Add a WHERE or LIMIT, or read the rows in parts.")
+    let why =
+        format!("the result is larger than {} MiB, the most that the router buffers", BUFFER_LIMIT >> 20);
+    SqlError::unsupported(why, "Add a WHERE or LIMIT.")
+}
+
+/// Class 42: syntax errors and undefined objects.
+pub(super) fn is_undefined(error: &QueryError) -> bool {
+    error.code().starts_with("42")
+}
+
+/// For an error of a statement that the router has rewritten.
+pub(super) fn without_position(error: QueryError) -> QueryError {
+    match error {
+        QueryError::Postgres(body) => QueryError::Postgres(with_position(&body, None)),
+        other => other,
+    }
+}
+
+/// The row count at the end of a tag such as `INSERT 0 5`.
+pub(super) fn rows_of(tag: &str) -> u64 {
+    tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// The tag with another row count, if it has one.
+pub(super) fn with_rows(tag: &str, count: u64) -> String {
+    match tag.rsplit_once(' ').filter(|(_, last)| last.parse::<u64>().is_ok()) {
+        Some((words, _)) => format!("{words} {count}"),
+        None => tag.to_owned(),
+    }
 }
 
 /// Column names and types of a RowDescription.
@@ -131,8 +215,10 @@ pub(super) fn columns(body: &Bytes) -> Result<Vec<Column>, SqlError> {
         let name = body.text()?;
         body.take(6)?;
         let oid = body.u32()?;
-        body.take(8)?;
-        Ok(Column { name, oid })
+        body.take(2)?;
+        let modifier = body.u32()?;
+        body.take(2)?;
+        Ok(Column { name, oid, modifier })
     })
 }
 

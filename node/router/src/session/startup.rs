@@ -3,18 +3,20 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::connections::{Access, Connections};
+use super::state::State;
 use super::{Client, Session};
 use crate::instance::{Credentials, QueryError};
-use crate::plan::check_setting;
 use crate::server::Router;
+use crate::shards::RETRY_INTERVAL;
 use crate::users::Login;
-use crate::wire::{Frame, Frames, Reader, SqlError, put, put_text};
+use crate::wire::{Frame, Reader, SqlError, put, put_text};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 const PROTOCOL: u32 = 3;
@@ -26,55 +28,73 @@ const GSS: u32 = 80_877_104;
 pub(super) async fn start_session(
     router: Arc<Router>,
     stream: TcpStream,
+    direct: Option<u16>,
     has_slot: bool,
 ) -> io::Result<Option<Session>> {
-    stream.set_nodelay(true)?;
-    let (reader, writer) = stream.into_split();
-    let mut client = Client {
-        frames: Frames::new(reader),
-        writer,
-        out: BytesMut::new(),
-        flushed: 0,
-        in_parts: false,
-        reported: HashMap::new(),
-    };
+    let mut client = Client::new(stream)?;
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-    match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(late)? {
-        Ok(Some(credentials)) => open(router, client, credentials).await,
-        Ok(None) => Ok(None),
-        Err(error) => client.refuse(error).await,
-    }
-}
-
-/// Connects to the first shard, which checks the database and returns its settings.
-async fn open(router: Arc<Router>, client: Client, credentials: Credentials) -> io::Result<Option<Session>> {
-    let (key, running) = router.register();
-    let database = credentials.options.iter().find(|(name, _)| name == "database");
+    let mut credentials =
+        match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(late)? {
+            Ok(Some(credentials)) => credentials,
+            Ok(None) => return Ok(None),
+            Err(error) => return client.refuse(error).await,
+        };
+    client.frames.trust();
+    // The last value of an option counts, also in PostgreSQL.
+    let database = credentials.options.iter().rfind(|(name, _)| name == "database").map(|(_, name)| name);
+    let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
+    let own = [
+        ("quartet.session", if direct.is_some() { "direct" } else { "routed" }),
+        ("quartet.scope", ""),
+        ("quartet.now", ""),
+    ];
+    credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let mut session = Session {
+        handle: router.sessions.register(),
         router,
+        direct,
         client,
-        database: database.map_or(&credentials.user, |(_, name)| name).clone(),
+        database,
         credentials,
-        instances: HashMap::new(),
+        connections: Connections::default(),
         statements: HashMap::new(),
         portals: HashMap::new(),
         transaction: None,
-        settings: Vec::new(),
+        state: State::default(),
         counter: 0,
         written: HashMap::new(),
-        running,
         skipping: false,
-        replica_offset: key.1 as usize,
+        doomed: None,
     };
-    if let Err(error) = session.report_parameters().await {
-        return session.client.refuse(error).await;
+    match session.open().await {
+        Ok(()) => Ok(Some(session)),
+        Err(error) => session.client.refuse(error).await,
     }
-    put(&mut session.client.out, b'K', |out| {
-        out.put_u32(key.0);
-        out.put_u32(key.1);
-    });
-    session.ready().await.map_err(|error| io::Error::other(error.describe()))?;
-    Ok(Some(session))
+}
+
+impl Session {
+    /// Connects to a shard, which checks the database and the options, and returns its settings.
+    async fn open(&mut self) -> Result<(), QueryError> {
+        let topology = self.router.shards.topology.clone();
+        let deadline = Instant::now() + topology.patience;
+        // Direct access does not depend on shard 0. It needs the catalog only to open a new database.
+        while self.direct.is_none() || topology.view.borrow().is_complete() {
+            match self.router.catalog(&self.database).await {
+                Err(error) if error.code() == "57P03" && Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                Err(error) if self.direct.is_none() => return Err(error),
+                _ => break,
+            }
+        }
+        let connection = self.connection(self.any_shard(), Access::Read).await?;
+        self.client.report(&self.connections.get(connection)?.parameters);
+        put(&mut self.client.out, b'K', |out| {
+            out.put_u32(self.handle.key.0);
+            out.put_u32(self.handle.key.1);
+        });
+        self.ready().await
+    }
 }
 
 impl Client {
@@ -93,9 +113,6 @@ impl Client {
         };
         if options.iter().any(replicates) {
             return refused("0A000", "replication connections are not supported by the router");
-        }
-        for (name, value) in &options {
-            check_setting(name, Some(value)).map_err(|error| SqlError { fatal: true, ..error })?;
         }
         let password = self.authenticate(router, &user).await?;
         Ok(Some(Credentials { user, password, options }))
@@ -167,8 +184,9 @@ impl Client {
         let message = first.value()?.unwrap_or_default();
         // Only users listed in the settings, because the directory may also contain passwords of internal users.
         let listed = router.settings.borrow().users.iter().any(|listed| listed == user);
-        let password = router.users.password(user).filter(|_| listed);
-        let (login, challenge) = Login::start(&router.users, user, password.as_deref(), &text(&message)?)?;
+        let password = router.shards.users.password(user).filter(|_| listed);
+        let (login, challenge) =
+            Login::start(&router.shards.users, user, password.as_deref(), &text(&message)?)?;
         self.sasl(11, &challenge);
         let proof = self.response().await?;
         let signature = login.finish(&text(&proof)?)?;

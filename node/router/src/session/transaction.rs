@@ -1,101 +1,124 @@
-//! Transactions on one or more shards, and settings of sessions and transactions.
-//!
-//! There is no two-phase commit. A transaction that has written on multiple shards first checks all constraints, then
-//! commits on all at the same time. If one commit fails then, others have succeeded, and the client gets an error.
+//! The start and the end of transactions, and their savepoints.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::connections::{Access, Connection, instance_of};
-use super::execute::outcome_unknown;
-use super::response::{Describe, relay};
-use super::{Session, Setting};
+use super::Session;
+use super::connections::{Access, Connection};
+use super::participants::{Isolation, Participant};
+use super::state::Touched;
+use crate::catalog::Catalog;
+use crate::commit::Committer;
 use crate::instance::QueryError;
-use crate::plan::{Catalog, Statement, Step};
-use crate::wire::{SqlError, put, put_complete, put_text};
+use crate::plan::{Statement, Step};
+use crate::wire::SqlError;
 
-#[derive(Default)]
-pub(crate) struct Transaction {
-    /// Started by the client with BEGIN. Otherwise it contains the statements of one message.
-    pub(super) explicit: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Started by the client with BEGIN.
+    Block,
+    /// The statements of one Query message.
+    Message,
+    /// The statements up to Sync.
+    Pipeline,
+    /// One statement that needs several requests.
+    Statement,
+    /// One statement that only reads, maybe from replicas.
+    Read(Access),
+}
+
+pub(super) struct Transaction {
+    pub(super) kind: Kind,
     pub(super) failed: bool,
-    /// The client's BEGIN statement, repeated on each shard.
-    begin: String,
-    shards: BTreeMap<u16, Participant>,
+    /// The BEGIN statement for each shard.
+    pub(super) begin: String,
+    /// In the order in which they joined.
+    pub(super) participants: Vec<Participant>,
     /// Savepoints and settings, repeated on shards that join later.
-    steps: Vec<ReplayedStep>,
+    pub(super) steps: Vec<Repeated>,
+    /// Known when a shard has joined.
+    pub(super) isolation: Isolation,
+    /// It has one snapshot for all its statements, so no more shards can join.
+    pub(super) has_snapshot: bool,
+    /// The connection whose `now()` counts, and that time once another shard has needed it.
+    pub(super) clock: Option<(Connection, Option<String>)>,
+    pub(super) touched: Touched,
     /// The catalog with uncommitted definitions.
     pub(super) catalog: Option<Arc<Catalog>>,
 }
 
-struct Participant {
-    connection: Connection,
-    wrote: bool,
+pub(super) struct Repeated {
+    pub(super) sql: String,
+    pub(super) savepoint: Option<Savepoint>,
 }
 
-/// A statement that is repeated on shards that join the transaction later.
-enum ReplayedStep {
-    Savepoint { name: String, sql: String },
-    Set { setting: Setting, local: bool },
+pub(super) struct Savepoint {
+    name: String,
+    /// From the session's counter.
+    number: u64,
+    catalog: Option<Arc<Catalog>>,
 }
 
 impl Transaction {
-    pub(super) fn implicit() -> Self {
-        Self { begin: "BEGIN".into(), ..Self::default() }
+    /// PostgreSQL does not count these as transaction blocks, although they are on the shards.
+    pub(super) fn is_pipeline(&self) -> bool {
+        self.kind == Kind::Pipeline
     }
 
-    pub(super) fn wrote(&mut self, shard: u16) {
-        if let Some(participant) = self.shards.get_mut(&shard) {
-            participant.wrote = true;
-        }
+    pub(super) fn is_single_statement(&self) -> bool {
+        matches!(self.kind, Kind::Statement | Kind::Read(_))
+    }
+
+    fn connections(&self, which: impl Fn(&Participant) -> bool) -> Vec<Connection> {
+        self.participants.iter().filter(|it| which(it)).map(|participant| participant.connection).collect()
+    }
+
+    fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
+        let at =
+            self.steps.iter().rposition(|step| step.savepoint.as_ref().is_some_and(|it| it.name == name));
+        at.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
     }
 }
 
 impl Session {
-    /// Returns a connection to the shard's primary inside the transaction.
-    pub(super) async fn join(&mut self, shard: u16) -> Result<Connection, QueryError> {
-        let known = self
-            .transaction
-            .as_ref()
-            .and_then(|transaction| transaction.shards.get(&shard))
-            .map(|participant| participant.connection);
-        if let Some(connection) = known {
-            return if self.has_lease(connection) { Ok(connection) } else { Err(new_primary(shard)) };
+    /// Starts a transaction unless there is one. Shards join it when they are needed.
+    pub(super) fn begin(&mut self, kind: Kind) {
+        if self.transaction.is_some() {
+            return;
         }
-        let connection = self.primary(shard).await?;
-        let Some(transaction) = &mut self.transaction else { return Ok(connection) };
-        let mut sql = transaction.begin.clone();
-        for step in &transaction.steps {
-            let (ReplayedStep::Savepoint { sql: step, .. }
-            | ReplayedStep::Set { setting: Setting { sql: step, .. }, .. }) = step;
-            sql.push_str("; ");
-            sql.push_str(step);
-        }
-        transaction.shards.insert(shard, Participant { connection, wrote: false });
-        self.query_at(connection, &sql).await?;
-        Ok(connection)
+        self.handle.activity().began_us = jiff::Timestamp::now().as_microsecond();
+        // A read takes its snapshots when it holds the gate, not when it is parsed.
+        let begin =
+            if matches!(kind, Kind::Read(_)) { "BEGIN ISOLATION LEVEL READ COMMITTED" } else { "BEGIN" };
+        self.transaction = Some(Transaction {
+            kind,
+            failed: false,
+            begin: begin.into(),
+            participants: Vec::new(),
+            steps: Vec::new(),
+            isolation: Isolation::ReadCommitted,
+            has_snapshot: false,
+            clock: None,
+            touched: Touched::default(),
+            catalog: None,
+        });
     }
 
-    pub(super) async fn step(&mut self, step: &Step, statement: &Statement) -> Result<(), QueryError> {
-        let explicit = self.transaction.as_ref().is_some_and(|transaction| transaction.explicit);
+    pub(super) async fn step(&mut self, step: &Step, statement: &Statement) -> Result<String, QueryError> {
+        let in_block = self.transaction.as_ref().is_some_and(|it| it.kind == Kind::Block);
         let tag = match step {
             Step::Begin => {
-                let begun = self.transaction.get_or_insert_default();
-                if begun.shards.is_empty() {
-                    begun.begin.clone_from(&statement.text);
+                if in_block {
+                    self.client.warn("25001", "there is already a transaction in progress");
                 }
-                begun.explicit = true;
-                if explicit {
-                    self.warn("25001", "there is already a transaction in progress");
-                }
-                if statement.text.to_lowercase().starts_with("start") { "START TRANSACTION" } else { "BEGIN" }
+                self.begin_block(&statement.text).await?;
+                if statement.is_start_transaction() { "START TRANSACTION" } else { "BEGIN" }
             }
             Step::Commit | Step::Rollback => {
-                if !explicit {
-                    self.warn("25P01", "there is no transaction in progress");
+                if !in_block {
+                    self.client.warn("25P01", "there is no transaction in progress");
                 }
-                let failed = self.transaction.as_ref().is_some_and(|transaction| transaction.failed);
-                if *step == Step::Rollback || failed {
+                self.portals.clear();
+                if *step == Step::Rollback || self.transaction.as_ref().is_some_and(|it| it.failed) {
                     self.roll_back().await;
                     "ROLLBACK"
                 } else {
@@ -103,255 +126,157 @@ impl Session {
                     "COMMIT"
                 }
             }
-            Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !explicit => {
-                let why = "savepoints can only be used in transaction blocks";
-                return Err(SqlError::new("25P01", why).into());
+            Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
+                return Err(
+                    SqlError::new("25P01", "savepoints can only be used in transaction blocks").into()
+                );
             }
             Step::Savepoint(name) => {
-                self.on_all_participants(&statement.text).await?;
-                let step = ReplayedStep::Savepoint { name: name.clone(), sql: statement.text.clone() };
+                self.on_participants(&statement.text, None).await?;
+                self.counter += 1;
                 if let Some(transaction) = &mut self.transaction {
-                    transaction.steps.push(step);
+                    let savepoint = Some(Savepoint {
+                        name: name.clone(),
+                        number: self.counter,
+                        catalog: transaction.catalog.clone(),
+                    });
+                    transaction.steps.push(Repeated { sql: statement.text.clone(), savepoint });
                 }
                 "SAVEPOINT"
             }
-            Step::Release(name) | Step::RollbackTo(name) => {
-                let back = matches!(step, Step::RollbackTo(_));
-                self.end_savepoint(name, back, &statement.text).await?;
-                if back { "ROLLBACK" } else { "RELEASE" }
+            Step::Release(name) => {
+                let Some(transaction) = &mut self.transaction else { return Ok(String::new()) };
+                let later = transaction.steps.split_off(transaction.savepoint(name)?);
+                transaction.steps.extend(later.into_iter().filter(|step| step.savepoint.is_none()));
+                self.on_participants(&statement.text, None).await?;
+                "RELEASE"
+            }
+            Step::RollbackTo(name) => {
+                let number = self.roll_back_to(name).await?;
+                self.portals.retain(|_, portal| portal.number < number);
+                self.transaction.iter_mut().for_each(|transaction| transaction.failed = false);
+                "ROLLBACK"
             }
         };
-        self.complete(tag);
+        Ok(tag.to_owned())
+    }
+
+    async fn begin_block(&mut self, sql: &str) -> Result<(), QueryError> {
+        let is_new =
+            self.transaction.as_ref().is_none_or(|it| it.kind != Kind::Block && it.participants.is_empty());
+        self.begin(Kind::Block);
+        if !is_new {
+            // PostgreSQL applies its options to the open transaction.
+            let first = self.any_participant().await?;
+            self.connections.get(first)?.query(sql).await?;
+            self.repeat(sql, first).await?;
+        }
+        if let Some(transaction) = &mut self.transaction {
+            transaction.kind = Kind::Block;
+            if is_new {
+                sql.clone_into(&mut transaction.begin);
+            }
+        }
         Ok(())
     }
 
-    pub(super) fn complete(&mut self, tag: &str) {
-        put_complete(&mut self.client.out, tag);
+    /// Returns the savepoint's number.
+    async fn roll_back_to(&mut self, name: &str) -> Result<u64, QueryError> {
+        let Some(transaction) = &mut self.transaction else { return Ok(0) };
+        let at = transaction.savepoint(name)?;
+        transaction.steps.truncate(at + 1);
+        let savepoint = transaction.steps[at].savepoint.as_ref();
+        let number = savepoint.map_or(0, |it| it.number);
+        transaction.catalog = savepoint.and_then(|it| it.catalog.clone());
+        transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
+        let first = transaction.participants.first().map(|participant| participant.connection);
+        self.state.changes += 1;
+        let name = postgres_protocol::escape::escape_identifier(name);
+        self.on_participants(&format!("ROLLBACK TO {name}"), None).await?;
+        if let Some(first) = first {
+            self.client.report(&self.connections.get(first)?.parameters);
+        }
+        Ok(number)
     }
 
-    async fn end_savepoint(&mut self, name: &str, back: bool, sql: &str) -> Result<(), QueryError> {
-        let Some(transaction) = &mut self.transaction else { return Ok(()) };
-        let is = |step: &ReplayedStep| matches!(step, ReplayedStep::Savepoint { name: known, .. } if known == name);
-        let Some(at) = transaction.steps.iter().rposition(is) else {
-            return Err(SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")).into());
-        };
-        if back {
-            // The savepoint itself remains. Later definitions are undone, so the catalog is read again.
-            transaction.steps.truncate(at + 1);
+    /// After an error. As PostgreSQL does, it undoes the work since the last savepoint at once, to release its locks.
+    pub(super) async fn abort(&mut self) {
+        let Some(transaction) = self.transaction.as_ref().filter(|it| !it.failed) else { return };
+        let is_block = transaction.kind == Kind::Block;
+        let last =
+            transaction.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.name.clone()));
+        if let Some(name) = last {
+            // The client's own ROLLBACK TO reports a lost shard.
+            self.roll_back_to(&name).await.ok();
         } else {
-            let mut index = 0;
-            transaction.steps.retain(|step| {
-                index += 1;
-                index <= at || matches!(step, ReplayedStep::Set { .. })
-            });
+            self.roll_back().await;
         }
-        self.on_all_participants(sql).await?;
-        if back {
-            self.transaction.iter_mut().for_each(|transaction| transaction.failed = false);
-            if self.transaction.as_ref().is_some_and(|transaction| transaction.catalog.is_some()) {
-                self.schema(true).await?;
-            }
+        if is_block {
+            self.begin(Kind::Block);
+            self.transaction.iter_mut().for_each(|transaction| transaction.failed = true);
         }
-        Ok(())
     }
 
-    async fn on_all_participants(&mut self, sql: &str) -> Result<(), QueryError> {
-        for connection in self.participants(|_| true) {
-            self.query_at(connection, sql).await?;
-        }
-        Ok(())
-    }
-
-    fn participants(&self, which: impl Fn(&Participant) -> bool) -> Vec<Connection> {
-        let participants = self.transaction.iter().flat_map(|transaction| transaction.shards.values());
-        participants
-            .filter(|participant| which(participant))
-            .map(|participant| participant.connection)
-            .collect()
-    }
-
-    /// Ends a transaction that was not started with BEGIN.
+    /// Commits a transaction that was not started with BEGIN.
     pub(super) async fn end_implicit(&mut self) -> Result<(), QueryError> {
         match &self.transaction {
-            Some(transaction) if !transaction.explicit && transaction.failed => self.roll_back().await,
-            Some(transaction) if !transaction.explicit => return self.commit().await,
-            _ => {}
+            Some(transaction) if transaction.kind != Kind::Block => self.commit().await,
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), QueryError> {
-        let written = self.participants(|participant| participant.wrote);
-        if written.len() > 1 {
-            // Check deferred constraints before anything is committed.
-            if let Err(error) = self.on_all_participants("SET CONSTRAINTS ALL IMMEDIATE").await {
-                self.roll_back().await;
-                return Err(error);
+        let Some(transaction) = &self.transaction else { return Ok(()) };
+        let used = transaction.connections(|participant| participant.is_used);
+        let (mut instances, mut outcome) = (self.connections.several(&used), Ok(()));
+        if !matches!(transaction.kind, Kind::Read(_)) {
+            for instance in &mut instances {
+                instance.notices.clear();
+            }
+            let committer = Committer { shards: &self.router.shards, database: &self.database };
+            outcome =
+                committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
+            // Of deferred triggers.
+            for instance in &instances {
+                self.client.out.extend_from_slice(&instance.notices);
+            }
+            for connection in if outcome.is_ok() { used } else { Vec::new() } {
+                self.record_position(connection).await;
             }
         }
-        if let Some(connection) = written.iter().find(|connection| !self.has_lease(**connection)) {
-            self.roll_back().await;
-            return Err(new_primary(connection.shard));
+        let is_definition = self.transaction.as_ref().is_some_and(|it| it.catalog.is_some());
+        if is_definition {
+            self.router.definitions_changed(&self.database).await;
         }
-        for connection in self.participants(|participant| !participant.wrote) {
-            // Nothing was written, so errors do not matter.
-            if self.query_at(connection, "COMMIT").await.is_err() {
-                self.instances.remove(&connection.key());
-            }
+        // Shards that only have its settings are left.
+        let interrupt = self.handle.interrupts.take();
+        self.end(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
+        if let Some(interrupt) = interrupt.filter(|_| outcome.is_err()) {
+            self.handle.interrupts.raise(interrupt);
         }
-        let outcomes = self.commit_written(&written).await;
-        let Some(transaction) = self.transaction.take() else { return Ok(()) };
-        for step in transaction.steps {
-            if let ReplayedStep::Set { setting, local: false } = step {
-                self.save_setting(setting);
-            }
-        }
-        if transaction.catalog.is_some() {
-            self.router.set_catalog(&self.database, None);
-        }
-        for connection in written {
-            self.record_position(connection).await;
-        }
-        combine_outcomes(outcomes)
-    }
-
-    /// Sends all COMMITs before reading responses, to shorten the time in which only some shards have committed.
-    async fn commit_written(&mut self, written: &[Connection]) -> Vec<(u16, Result<(), QueryError>)> {
-        let mut sent = Vec::new();
-        for connection in written {
-            let instance = instance_of(&mut self.instances, *connection);
-            sent.push(match instance {
-                Ok(instance) => instance.begin_query("COMMIT").await.map_err(QueryError::from),
-                Err(error) => Err(error),
-            });
-        }
-        let mut outcomes = Vec::new();
-        for (connection, sent) in written.iter().copied().zip(sent) {
-            let mut outcome = match (sent, instance_of(&mut self.instances, connection)) {
-                (Ok(()), Ok(instance)) => instance.rows().await.map(|_| ()),
-                (Err(error), _) | (_, Err(error)) => Err(error),
-            };
-            if matches!(outcome, Err(QueryError::ConnectionLost(_))) {
-                self.instances.remove(&connection.key());
-            }
-            if matches!(outcome, Err(QueryError::ConnectionLost(_)))
-                || (outcome.is_ok() && !self.has_lease(connection))
-            {
-                outcome = Err(outcome_unknown(connection.shard).into());
-            }
-            outcomes.push((connection.shard, outcome));
-        }
-        outcomes
+        outcome
     }
 
     pub(super) async fn roll_back(&mut self) {
-        for connection in self.participants(|_| true) {
-            if self.query_at(connection, "ROLLBACK").await.is_err() {
-                // PostgreSQL rolls back the transaction of a closed connection.
-                self.instances.remove(&connection.key());
-            }
-        }
-        self.transaction = None;
+        self.end("ROLLBACK").await;
     }
 
-    fn warn(&mut self, code: &str, message: &str) {
-        put(&mut self.client.out, b'N', |out| {
-            for field in ["SWARNING", "VWARNING", &format!("C{code}"), &format!("M{message}"), ""] {
-                put_text(out, field);
+    /// Ends the transaction on the shards where it is still open.
+    async fn end(&mut self, sql: &str) {
+        let Some(transaction) = self.transaction.take() else { return };
+        let instances = self.connections.several(&transaction.connections(|_| true));
+        let ends = instances.into_iter().filter(|instance| instance.is_busy()).map(async |instance| {
+            // PostgreSQL rolls back the transaction of a closed connection.
+            if !instance.topology.has_role(&instance.target) || instance.query(sql).await.is_err() {
+                instance.abandon().await;
             }
         });
-    }
-
-    pub(super) async fn set(
-        &mut self,
-        statement: &Statement,
-        name: &str,
-        local: bool,
-    ) -> Result<(), QueryError> {
-        self.counter += 1;
-        let setting =
-            Setting { name: name.to_lowercase(), sql: statement.text.clone(), number: self.counter };
-        if self.transaction.is_none() {
-            let connection = self.connection(0, Access::Read).await?;
-            let tag = self.run_setting(connection, &setting.sql).await?;
-            if !local {
-                instance_of(&mut self.instances, connection)?.settings = setting.number;
-                self.save_setting(setting);
-            }
-            self.complete(&tag);
-            return Ok(());
-        }
-        let mut connections = self.participants(|_| true);
-        if connections.is_empty() {
-            connections.push(self.join(0).await?);
-        }
-        let mut tag = String::new();
-        for connection in connections {
-            tag = self.run_setting(connection, &setting.sql).await?;
-        }
-        if let Some(transaction) = &mut self.transaction {
-            transaction.steps.push(ReplayedStep::Set { setting, local });
-        }
-        self.complete(&tag);
-        Ok(())
-    }
-
-    /// Runs a statement and forwards changed settings to the client.
-    pub(super) async fn run_setting(
-        &mut self,
-        connection: Connection,
-        sql: &str,
-    ) -> Result<String, QueryError> {
-        let instance = instance_of(&mut self.instances, connection)?;
-        instance.begin_query(sql).await?;
-        let tag = relay(&mut self.client, instance, None, Describe::Nothing, true).await?;
-        Ok(tag.unwrap_or_default())
-    }
-
-    /// Saves a setting for new connections, and for existing ones when they are used next.
-    fn save_setting(&mut self, setting: Setting) {
-        let resets_all = setting.name == "all";
-        self.settings.retain(|known| known.name != setting.name && !resets_all);
-        self.settings.push(setting);
-    }
-
-    pub(super) async fn discard_all(&mut self) -> Result<(), QueryError> {
-        if self.transaction.is_some() {
-            return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block").into());
-        }
-        // New connections have default settings and no prepared statements.
-        self.instances.clear();
-        self.settings.clear();
-        self.statements.clear();
-        self.portals.clear();
-        self.report_parameters().await?;
-        self.complete("DISCARD ALL");
-        Ok(())
-    }
-}
-
-fn new_primary(shard: u16) -> QueryError {
-    let why = format!("the primary of shard {shard} changed during the transaction");
-    SqlError::new("40001", why).hint("Nothing was committed. Run the transaction again.").into()
-}
-
-/// Combines the outcomes of all shards into one result.
-fn combine_outcomes(outcomes: Vec<(u16, Result<(), QueryError>)>) -> Result<(), QueryError> {
-    let committed: Vec<String> =
-        outcomes.iter().filter(|(_, done)| done.is_ok()).map(|(shard, _)| shard.to_string()).collect();
-    let failed = outcomes.into_iter().find_map(|(shard, done)| Some((shard, done.err()?)));
-    match failed {
-        None => Ok(()),
-        Some((_, error)) if committed.is_empty() => Err(error),
-        Some((shard, error)) => {
-            let (committed, why) = (committed.join(", "), error.describe());
-            let message = format!(
-                "the transaction was committed on shard {committed}, but the outcome on shard {shard} is \
-                 unknown: {why}"
-            );
-            Err(SqlError::new("08007", message)
-                .hint("Compare the data on these shards before you repeat the transaction.")
-                .into())
+        futures::future::join_all(ends.collect::<Vec<_>>()).await;
+        if let Err(error) = self.read_back(transaction.touched).await
+            && sql == "COMMIT"
+        {
+            let why = format!("terminating connection because its settings were lost: {}", error.describe());
+            self.doomed = Some(SqlError::fatal("57P01", why));
         }
     }
 }

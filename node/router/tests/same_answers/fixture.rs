@@ -1,4 +1,4 @@
-//! Starts PostgreSQL servers on this machine, and a router for two of them.
+//! Starts PostgreSQL servers on this machine, and routers for two of them.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use quartet_client::database::INTERNAL_USER;
 use quartet_client::sharding::Settings;
 use quartet_router::{Options, Router};
 use quartet_topology::view::{Primary, Replica, Shard, View};
@@ -47,7 +48,9 @@ impl Server {
         server.arg("-D").arg(&own).args(["-p", &port.to_string(), "-h", "127.0.0.1", "-k", "", "-F"]);
         server.args([
             "-c",
-            "max_connections=50",
+            "max_connections=80",
+            "-c",
+            "max_prepared_transactions=20",
             "-c",
             "shared_buffers=16MB",
             "-c",
@@ -62,7 +65,20 @@ impl Server {
     }
 
     pub(crate) async fn client(&self, database: &str) -> Client {
-        connect(self.port, database).await
+        connect(self.port, USER, database).await
+    }
+
+    pub(crate) async fn superuser(&self) -> Client {
+        connect(self.port, INTERNAL_USER, "postgres").await
+    }
+
+    /// Waits until a query returns true.
+    pub(crate) async fn until(&self, condition: &str) {
+        let (client, deadline) = (self.superuser().await, Instant::now() + READY_WITHIN);
+        while !client.query_one(&format!("SELECT {condition}"), &[]).await.unwrap().get::<_, bool>(0) {
+            assert!(Instant::now() < deadline, "not true in time: {condition}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 
@@ -75,9 +91,9 @@ impl Drop for Server {
 }
 
 /// Waits until the server accepts connections.
-async fn connect(port: u16, database: &str) -> Client {
+async fn connect(port: u16, user: &str, database: &str) -> Client {
     let mut config = tokio_postgres::Config::new();
-    config.host("127.0.0.1").port(port).user(USER).password(PASSWORD).dbname(database);
+    config.host("127.0.0.1").port(port).user(user).password(PASSWORD).dbname(database);
     let deadline = Instant::now() + READY_WITHIN;
     loop {
         match config.connect(NoTls).await {
@@ -85,7 +101,11 @@ async fn connect(port: u16, database: &str) -> Client {
                 tokio::spawn(connection);
                 return client;
             }
-            Err(error) if Instant::now() > deadline => panic!("cannot connect: {error:?}"),
+            Err(error)
+                if Instant::now() > deadline || error.code().is_some_and(|it| it.code() != "57P03") =>
+            {
+                panic!("cannot connect: {error:?}")
+            }
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     }
@@ -133,21 +153,39 @@ fn template() -> Arc<TempDir> {
     std::fs::set_permissions(&password, std::fs::Permissions::from_mode(0o644)).unwrap();
     let mut initdb = Command::new(program("initdb"));
     initdb.arg("-D").arg(template.path().join("data")).arg("--pwfile").arg(&password);
-    initdb.args(["-U", USER, "-A", "scram-sha-256", "--no-sync", "-E", "UTF8"]);
+    initdb.args(["-U", INTERNAL_USER, "-A", "scram-sha-256", "--no-sync", "-E", "UTF8"]);
     initdb.args(["--locale=C.UTF-8", "--locale-provider=icu", "--icu-locale=en-US"]);
     let done = as_postgres(&mut initdb).output().unwrap();
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    let setup = template.path().join("setup");
+    let password = PASSWORD.replace('\'', "''");
+    std::fs::write(
+        &setup,
+        format!("CREATE ROLE {USER} LOGIN PASSWORD '{password}'\nALTER DATABASE postgres OWNER TO {USER}\n"),
+    )
+    .unwrap();
+    let mut single = Command::new(program("postgres"));
+    single.args(["--single", "-F", "-D"]).arg(template.path().join("data")).arg("postgres");
+    assert!(
+        as_postgres(&mut single)
+            .stdin(std::fs::File::open(setup).unwrap())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     *made = Arc::downgrade(&template);
     template
 }
 
-/// Two shards and a router.
+/// Two shards and two routers. The database is one that no manager has created, so it has the hash of format version 1.
 pub(crate) struct Cluster {
     pub(crate) shards: Vec<Server>,
     pub(crate) view: watch::Sender<View>,
-    pub(crate) port: u16,
+    pub(crate) settings: watch::Sender<Arc<Settings>>,
+    pub(crate) ports: Vec<u16>,
+    pub(crate) passwords: TempDir,
     stop: watch::Sender<u32>,
-    _passwords: TempDir,
 }
 
 const SETTINGS: &str = r#"{
@@ -168,7 +206,10 @@ impl Cluster {
     }
 
     pub(crate) async fn with(change: impl FnOnce(&mut Settings)) -> Self {
-        let shards = vec![Server::start(), Server::start()];
+        Self::over(vec![Server::start(), Server::start()], change).await
+    }
+
+    pub(crate) async fn over(shards: Vec<Server>, change: impl FnOnce(&mut Settings)) -> Self {
         for shard in &shards {
             shard.client("postgres").await;
         }
@@ -176,24 +217,33 @@ impl Cluster {
         change(&mut settings);
         settings.check().unwrap();
         let passwords = tempfile::tempdir().unwrap();
-        std::fs::write(passwords.path().join(USER), format!("{PASSWORD}\n")).unwrap();
+        for user in [USER, INTERNAL_USER] {
+            std::fs::write(passwords.path().join(user), format!("{PASSWORD}\n")).unwrap();
+        }
         let view = watch::Sender::new(view(&shards, Duration::from_mins(10)));
         let options = Options {
             passwords: passwords.path().to_owned(),
             max_connections: 20,
             primary_within: Duration::from_secs(5),
         };
-        let settings = watch::Sender::new(Arc::new(settings)).subscribe();
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let stop = watch::Sender::new(0);
-        let router = Router::new(options, settings, view.subscribe());
-        tokio::spawn(router.serve(listener, stop.subscribe(), Duration::from_secs(1)));
-        Self { shards, view, port, stop, _passwords: passwords }
+        let (settings, stop, mut ports) =
+            (watch::Sender::new(Arc::new(settings)), watch::Sender::new(0), Vec::new());
+        for _ in 0..2 {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            ports.push(listener.local_addr().unwrap().port());
+            let router = Router::new(options.clone(), settings.subscribe(), view.subscribe());
+            tokio::spawn(router.serve(listener, stop.subscribe(), Duration::from_secs(1)));
+        }
+        Self { shards, view, settings, ports, passwords, stop }
     }
 
     pub(crate) async fn client(&self) -> Client {
-        connect(self.port, "postgres").await
+        connect(self.ports[0], USER, "postgres").await
+    }
+
+    /// A client of the second router.
+    pub(crate) async fn other_client(&self) -> Client {
+        connect(self.ports[1], USER, "postgres").await
     }
 
     pub(crate) fn stop(&self) {

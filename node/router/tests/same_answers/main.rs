@@ -4,6 +4,10 @@
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod guards;
+#[cfg(test)]
+mod isolation;
+#[cfg(test)]
 mod sessions;
 
 use std::fmt::Write;

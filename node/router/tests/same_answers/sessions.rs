@@ -9,9 +9,9 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::fixture::{Cluster, replica, shared, view};
 
-const TABLE: &str = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
+pub(crate) const TABLE: &str = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
 
-fn test<F: Future<Output = ()>>(body: impl FnOnce(Cluster) -> F) {
+pub(crate) fn test<F: Future<Output = ()>>(body: impl FnOnce(Cluster) -> F) {
     shared().block_on(async {
         let cluster = Cluster::start().await;
         run(&cluster.client().await, TABLE).await;
@@ -19,20 +19,20 @@ fn test<F: Future<Output = ()>>(body: impl FnOnce(Cluster) -> F) {
     });
 }
 
-async fn run(client: &Client, sql: &str) {
+pub(crate) async fn run(client: &Client, sql: &str) {
     client.batch_execute(sql).await.unwrap();
 }
 
 /// Returns the SQLSTATE of the error.
-async fn refused(client: &Client, sql: &str) -> String {
+pub(crate) async fn refused(client: &Client, sql: &str) -> String {
     code(&client.batch_execute(sql).await.unwrap_err()).to_owned()
 }
 
-async fn ids(client: &Client) -> Vec<i64> {
+pub(crate) async fn ids(client: &Client) -> Vec<i64> {
     client.query("SELECT id FROM data ORDER BY id", &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
 }
 
-fn code(error: &tokio_postgres::Error) -> &str {
+pub(crate) fn code(error: &tokio_postgres::Error) -> &str {
     error.code().map_or("none", SqlState::code)
 }
 
@@ -146,18 +146,80 @@ fn results_can_be_read_in_parts() {
 }
 
 #[test]
-fn a_statement_can_be_cancelled() {
+fn a_statement_canceled_through_any_router_never_runs() {
+    test(async |cluster| {
+        let (client, holder) = (cluster.client().await, cluster.client().await);
+        run(&client, "INSERT INTO data VALUES (1, 'a'), (9, 'b')").await;
+        for (port, statement) in cluster.ports.iter().zip(["TRUNCATE data", "DELETE FROM data"]) {
+            run(&holder, "BEGIN; UPDATE data SET value = 'x' WHERE id = 9").await;
+            let cancel = async {
+                cluster.shards[1].until("EXISTS (SELECT FROM pg_locks WHERE NOT granted)").await;
+                let stream = tokio::net::TcpStream::connect(("127.0.0.1", *port)).await.unwrap();
+                client.cancel_token().cancel_query_raw(stream, NoTls).await.unwrap();
+            };
+            assert_eq!(tokio::join!(refused(&client, statement), cancel).0, "57014");
+            run(&holder, "COMMIT").await;
+            assert_eq!(ids(&client).await, [1, 9]);
+        }
+    });
+}
+
+#[test]
+fn a_session_outlives_a_change_of_its_password() {
     test(async |cluster| {
         let client = cluster.client().await;
-        let token = client.cancel_token();
-        let slow = tokio::spawn(async move { client.batch_execute("SELECT pg_sleep(60)").await });
-        // Wait until the statement runs.
-        let own = cluster.shards[0].client("postgres").await;
-        let running =
-            "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep%' AND state = 'active'";
-        while own.query_one(running, &[]).await.unwrap().get::<_, i64>(0) == 0 {}
-        token.cancel_query(NoTls).await.unwrap();
-        assert_eq!(code(&slow.await.unwrap().unwrap_err()), "57014");
+        assert_eq!(refused(&client, "ALTER ROLE app PASSWORD 'mine'").await, "0A000");
+        for shard in &cluster.shards {
+            run(&shard.superuser().await, "ALTER ROLE app PASSWORD 'rotated'").await;
+        }
+        std::fs::write(cluster.passwords.path().join("app"), "rotated").unwrap();
+        run(&client, "INSERT INTO data VALUES (9, 'on a shard that is new to the session')").await;
+    });
+}
+
+#[test]
+fn a_new_term_ends_statements_and_tells_the_holders_of_advisory_locks() {
+    test(async |cluster| {
+        let (sleeper, holder, former) =
+            (cluster.client().await, cluster.client().await, cluster.client().await);
+        run(&holder, "SELECT pg_advisory_lock(1)").await;
+        run(&former, "SELECT pg_advisory_lock(2); SELECT pg_advisory_unlock(2)").await;
+        run(&sleeper, "BEGIN").await;
+        let failover = async {
+            cluster.shards[0]
+                .until("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')")
+                .await;
+            cluster.view.send_modify(|view| view.shards[0].term += 1);
+        };
+        assert_eq!(tokio::join!(refused(&sleeper, "SELECT pg_sleep(600)"), failover).0, "40001");
+        run(&sleeper, "ROLLBACK; SELECT 1").await;
+        run(&former, "SELECT 1").await;
+        assert!(holder.batch_execute("SELECT 1").await.is_err());
+    });
+}
+
+#[test]
+fn a_full_shard_refuses_new_data_and_allows_deleting() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        run(&client, "INSERT INTO data VALUES (8, 'a'), (9, 'b')").await;
+        cluster.view.send_modify(|view| view.shards[1].primary.as_mut().unwrap().full = true);
+        for adds in [
+            "INSERT INTO data VALUES (7, 'c')",
+            "UPDATE data SET value = 'x'",
+            "CREATE INDEX ON data (value)",
+        ] {
+            assert_eq!(refused(&client, adds).await, "53100", "{adds}");
+        }
+        for frees in [
+            "INSERT INTO data VALUES (1, 'c')",
+            "DELETE FROM data WHERE id = 8",
+            "VACUUM data",
+            "TRUNCATE data",
+            "DROP TABLE data",
+        ] {
+            run(&client, frees).await;
+        }
     });
 }
 
@@ -165,7 +227,7 @@ fn a_statement_can_be_cancelled() {
 fn wrong_credentials_are_rejected() {
     test(async |cluster| {
         let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(cluster.port).dbname("postgres");
+        config.host("127.0.0.1").port(cluster.ports[0]).dbname("postgres");
         for (user, password) in [("app", "wrong"), ("postgres", ""), ("quartet", "x")] {
             let refused = config.user(user).password(password).connect(NoTls).await;
             assert_eq!(code(&refused.err().unwrap()), "28P01");

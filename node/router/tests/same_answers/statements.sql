@@ -253,7 +253,6 @@
 ! CREATE SCHEMA more CREATE TABLE data (a int)
 ! ALTER TABLE data ADD COLUMN n serial
 ! ALTER TABLE data RENAME COLUMN id TO key
-! ALTER TABLE countries ADD COLUMN made timestamptz DEFAULT now()
 
 -- Tables on shard 0, reference tables, and no table
 = SELECT * FROM plain ORDER BY x
@@ -342,3 +341,20 @@
 = SELECT * FROM countries ORDER BY code
 = SELECT name, age FROM people ORDER BY name
 = SELECT * FROM plain ORDER BY id
+= SELECT id::text FROM data ORDER BY data.id
+= SELECT id FROM data ORDER BY id LIMIT 9223372036854775807 OFFSET 1
+= SELECT 5, count(*) FROM data GROUP BY 1
+= SELECT id+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1 AS n FROM data ORDER BY n
+= INSERT INTO people VALUES ('001'::int, 1), ('0002'::int, 2), ('03'::int, 3), ('04'::int, 4)
+= SELECT age FROM people WHERE name = '1' OR name = '2'
+= SELECT age FROM people WHERE name = '3'
+! SELECT pg_try_advisory_lock(id) FROM data WHERE id = 7
+! ALTER TABLE data ALTER id TYPE bigint USING id + 100
+! ALTER TABLE data DROP COLUMN id
+! ALTER TABLE data DROP CONSTRAINT quartet_shard
+! CREATE UNIQUE INDEX CONCURRENTLY ON data (value)
+! ALTER TABLE data ALTER value SET DEFAULT 'INV-' || nextval('plain_id_seq')
+! ALTER TABLE data ADD x int REFERENCES plain
+= ALTER TABLE countries ADD COLUMN made timestamptz DEFAULT now()
+= SELECT count(*) FROM (SELECT DISTINCT made FROM countries) AS times
+= SELECT count(*) FROM data

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use futures::FutureExt;
+use quartet_client::database::INTERNAL_USER;
 use quartet_postgres::Supervisor;
 use quartet_topology::client::Access;
 use quartet_topology::view::View;
@@ -66,6 +67,9 @@ impl Database {
         let view = quartet_topology::follow(access.subscribe())?;
         let passwords = data.join("passwords");
         spec.write_passwords(&passwords)?;
+        // The token is also the password of the internal superuser.
+        std::fs::copy(data.join("token"), passwords.join(INTERNAL_USER))
+            .context("cannot write a password")?;
         let options = quartet_router::Options {
             passwords,
             max_connections: CONNECTIONS_MAX,

@@ -1,0 +1,182 @@
+//! Keeps the catalog of each database, and keeps the shards' guards in line with the spec.
+//!
+//! A router that changes definitions tells the others. A check every few seconds finds all other changes.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quartet_client::database::{NEW_DATABASE, PROBLEM};
+use quartet_client::sharding::Settings;
+
+use super::snapshot::Snapshot;
+use super::{Catalog, Oids};
+use crate::guard::{self, Effort};
+use crate::instance::QueryError;
+use crate::server::Router;
+
+/// How often routers look for new databases, and for changes of known ones.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+const DATABASES: &str =
+    "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
+
+#[derive(Default)]
+pub(crate) struct Catalogs {
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    catalogs: HashMap<String, Arc<Catalog>>,
+    /// Counts changes, so that a catalog that was read before one is not kept.
+    changes: u64,
+}
+
+impl Catalogs {
+    fn known(&self) -> std::sync::MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn databases(&self) -> Vec<String> {
+        self.known().catalogs.keys().cloned().collect()
+    }
+
+    pub(crate) fn forget(&self, database: &str) {
+        let mut known = self.known();
+        known.catalogs.remove(database);
+        known.changes += 1;
+    }
+}
+
+impl Router {
+    pub(crate) async fn catalog(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+        let known = self.catalogs.known().catalogs.get(database).cloned();
+        match known {
+            Some(catalog) => Ok(catalog),
+            None => self.reload(database).await,
+        }
+    }
+
+    /// Reads the catalog again. Sets up a database that no router has used yet.
+    pub(crate) async fn reload(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+        let (changes, settings) = (self.catalogs.known().changes, self.settings.borrow().clone());
+        let snapshot = match self.snapshot(database, 0).await {
+            Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
+                // For example, initSql has created a table. The next check repeats a failed attempt.
+                let is_due = snapshot.guarded && !snapshot.settings.contains_key(PROBLEM);
+                if is_due && guard::has_pending(&snapshot, &settings) {
+                    self.align(database, &settings, Effort::Quick).await.ok();
+                    self.snapshot(database, 0).await?
+                } else {
+                    snapshot
+                }
+            }
+            // 3F000: the schema `quartet` does not exist.
+            Err(error) if error.code() != "3F000" => return Err(error),
+            _ => {
+                self.align(database, &settings, Effort::Open).await?;
+                self.snapshot(database, 0).await?
+            }
+        };
+        let placements = guard::in_effect(&snapshot, &settings);
+        let is_same = |it: &Arc<Catalog>| {
+            it.snapshot.fingerprint == snapshot.fingerprint && it.placements == placements
+        };
+        let same = self.catalogs.known().catalogs.get(database).cloned().filter(is_same);
+        let catalog =
+            same.unwrap_or_else(|| Arc::new(Catalog::new(Arc::new(snapshot), placements, settings.shards)));
+        let mut known = self.catalogs.known();
+        if known.changes == changes {
+            known.catalogs.insert(database.to_owned(), catalog.clone());
+        }
+        Ok(catalog)
+    }
+
+    pub(crate) async fn oids(
+        &self,
+        database: &str,
+        catalog: &Catalog,
+        shard: u16,
+    ) -> Result<Arc<Oids>, QueryError> {
+        let Some(place) = catalog.oids.get(usize::from(shard)) else { return Ok(Arc::default()) };
+        if let Some(oids) = place.get() {
+            return Ok(oids.clone());
+        }
+        let oids = match shard {
+            0 => Oids::default(),
+            _ => Oids::new(&catalog.snapshot, &self.snapshot(database, shard).await?),
+        };
+        Ok(place.get_or_init(|| Arc::new(oids)).clone())
+    }
+
+    async fn snapshot(&self, database: &str, shard: u16) -> Result<Snapshot, QueryError> {
+        Snapshot::read(&mut *self.shards.reader(database, shard).await?).await
+    }
+
+    pub(crate) async fn align(
+        &self,
+        database: &str,
+        settings: &Settings,
+        effort: Effort,
+    ) -> Result<(), QueryError> {
+        let mut changed = false;
+        let aligned = guard::align(&self.shards, database, settings, effort, &mut changed).await;
+        if changed {
+            self.definitions_changed(database).await;
+        }
+        aligned
+    }
+}
+
+/// The last check of a database.
+struct Checked {
+    /// The next one is due then, or when the settings change.
+    next: Instant,
+    settings: Arc<Settings>,
+    /// The catalog's fingerprint and the shards' terms, if nothing was left to do for them.
+    aligned: Option<(u64, Vec<u64>)>,
+}
+
+/// Runs as long as the router.
+pub(crate) async fn maintain(router: Arc<Router>) {
+    let mut checked: HashMap<String, Checked> = HashMap::new();
+    loop {
+        let listed = async { router.shards.admin("postgres", 0).await?.query(DATABASES).await };
+        for database in listed.await.into_iter().flatten().flatten() {
+            let (settings, started) = (router.settings.borrow().clone(), Instant::now());
+            let last = checked.get(&database).filter(|last| last.settings == settings);
+            if last.is_some_and(|last| started < last.next) {
+                continue;
+            }
+            let aligned = last.and_then(|last| last.aligned.clone());
+            let (aligned, pause) = match check(&router, &database, &settings, aligned).await {
+                Ok(aligned) => (aligned, CHECK_INTERVAL),
+                Err(error) => {
+                    tracing::debug!(why = error.describe(), database, "cannot check the distributed tables");
+                    (None, Duration::ZERO)
+                }
+            };
+            // A check that reads large tables is repeated less often.
+            let pause = pause.max(started.elapsed().saturating_sub(CHECK_INTERVAL) * 10);
+            checked.insert(database, Checked { next: Instant::now() + pause, settings, aligned });
+        }
+        tokio::time::sleep(LIST_INTERVAL).await;
+    }
+}
+
+async fn check(
+    router: &Router,
+    database: &str,
+    settings: &Settings,
+    aligned: Option<(u64, Vec<u64>)>,
+) -> Result<Option<(u64, Vec<u64>)>, QueryError> {
+    let catalog = router.reload(database).await?;
+    let state = Some((catalog.snapshot.fingerprint, router.shards.terms()));
+    if state != aligned {
+        router.align(database, settings, Effort::Thorough).await?;
+    }
+    // A problem may be solved without a change of definitions, by deleting rows.
+    Ok(state.filter(|_| !catalog.snapshot.settings.contains_key(PROBLEM)))
+}

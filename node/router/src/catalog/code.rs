@@ -1,0 +1,129 @@
+//! Finds the effects of stored code. Functions are searched for names, so the result errs on the safe side. Pure.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::snapshot::{Part, Snapshot, Use};
+use crate::plan::{Effects, RelationEffects, is_custom_setting, tokens};
+
+#[derive(Debug, Default)]
+pub(super) struct Code {
+    pub(super) functions: HashMap<String, Effects>,
+    pub(super) relations: HashMap<String, RelationEffects>,
+    /// Settings that functions may change.
+    pub(super) settings: BTreeSet<String>,
+}
+
+impl Code {
+    /// `sharded`: the names of relations whose rows are on several shards.
+    pub(super) fn new(snapshot: &Snapshot, sharded: &BTreeSet<&str>) -> Self {
+        let mut code = Self::default();
+        let mut bodies = Vec::new();
+        for function in &snapshot.functions {
+            let words = words(&function.body);
+            let own = code.read_body(&words);
+            *code.functions.entry(function.name.clone()).or_default() |= own;
+            bodies.push((&function.name, BTreeSet::from_iter(words)));
+        }
+        // Repeated, because functions and views use each other.
+        loop {
+            let mut changed = false;
+            for relation in &snapshot.relations {
+                let mut found = code.relations.get(&relation.name).copied().unwrap_or_default();
+                for used in &relation.uses {
+                    let part = if used.part == Part::Read { &mut found.read } else { &mut found.write };
+                    *part |= code.of_use(used, sharded);
+                }
+                let before = code.relations.insert(relation.name.clone(), found);
+                changed |=
+                    before.is_none_or(|before| (before.read, before.write) != (found.read, found.write));
+            }
+            let named = code.by_word(sharded);
+            for (name, words) in &bodies {
+                let found: Effects = words.iter().filter_map(|word| named.get(word).copied()).collect();
+                let known = code.functions.entry((*name).clone()).or_default();
+                changed |= *known | found != *known;
+                *known |= found;
+            }
+            if !changed {
+                return code;
+            }
+        }
+    }
+
+    pub(super) fn of_use(&self, used: &Use, sharded: &BTreeSet<&str>) -> Effects {
+        if used.function {
+            return Effects::of_builtin(&used.name)
+                | self.functions.get(&used.name).copied().unwrap_or_default();
+        }
+        let read = self.relations.get(&used.name).map(|it| it.read).unwrap_or_default();
+        if sharded.contains(&used.name[..]) { read | Effects::SHARDED } else { read }
+    }
+
+    /// The effects of mentioning each name.
+    fn by_word(&self, sharded: &BTreeSet<&str>) -> HashMap<String, Effects> {
+        let functions = self.functions.iter().map(|(name, effects)| (&name[..], *effects));
+        let relations = self.relations.iter().map(|(name, effects)| (&name[..], effects.read));
+        let tables = sharded.iter().map(|name| (*name, Effects::SHARDED));
+        let mut named: HashMap<String, Effects> = HashMap::new();
+        for (name, effects) in functions.chain(relations).chain(tables) {
+            *named.entry(words(name).into_iter().next().unwrap_or_default()).or_default() |= effects;
+        }
+        named
+    }
+
+    /// The effects that do not depend on other code. Adds the names of settings.
+    fn read_body(&mut self, words: &[String]) -> Effects {
+        let mut effects: Effects = words.iter().map(|word| Effects::of_builtin(word)).collect();
+        for statement in words.split(|word| word == ";") {
+            let mut updates = false;
+            for (at, word) in statement.iter().enumerate() {
+                let rest = &statement[at + 1..];
+                match &word[..] {
+                    "execute" => effects |= Effects::DYNAMIC,
+                    "update" => updates = true,
+                    "set" if updates => updates = false,
+                    "set" | "reset" | "set_config" => {
+                        effects |= Effects::SETTING;
+                        self.settings.extend(next_name(rest));
+                    }
+                    "current_setting" => {
+                        self.settings.extend(next_name(rest).filter(|it| is_custom_setting(it)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        effects
+    }
+}
+
+/// The first name, which may contain dots.
+fn next_name(words: &[String]) -> Option<String> {
+    let mut words = words.iter().skip_while(|word| matches!(&word[..], "local" | "session"));
+    let mut name = words.next()?.clone();
+    while words.next().is_some_and(|word| word == ".") {
+        name = format!("{name}.{}", words.next()?);
+    }
+    Some(name)
+}
+
+/// The names in lower case, also those in strings, and separators and comparison signs. Comments are left out.
+pub(super) fn words(body: &str) -> Vec<String> {
+    let mut plain = body.to_owned();
+    for token in tokens(body).iter().rev() {
+        use pg_query::protobuf::Token::{CComment, SqlComment};
+        let span = token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize;
+        if matches!(token.token(), CComment | SqlComment) && plain.get(span.clone()).is_some() {
+            plain.replace_range(span, " ");
+        }
+    }
+    let mut words = Vec::new();
+    let is_sign = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    for part in plain.to_lowercase().split_inclusive(is_sign) {
+        let word = part.trim_end_matches(is_sign);
+        let sign = &part[word.len()..];
+        words.extend((!word.is_empty()).then(|| word.to_owned()));
+        words.extend(matches!(sign, "." | "," | ";" | "=" | "<" | ">" | "!").then(|| sign.to_owned()));
+    }
+    words
+}

@@ -1,0 +1,129 @@
+//! What the router knows about a database. It is read back from shard 0, never predicted from statements.
+
+mod cache;
+mod code;
+mod faults;
+mod oids;
+pub(crate) mod snapshot;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, OnceLock};
+
+pub(crate) use cache::{Catalogs, maintain};
+use code::Code;
+pub(crate) use faults::Fault;
+use faults::Survey;
+pub(crate) use oids::Oids;
+use snapshot::{Relation, Snapshot};
+
+use crate::plan::{Effects, Placement, Schema, Table};
+
+/// Creates the function that [`Snapshot::read`] calls.
+pub(crate) const DESCRIBE_SQL: &str = include_str!("describe.sql");
+
+/// The distributed tables, by their OID on shard 0.
+pub(crate) type Placements = BTreeMap<u32, Placement>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    pub(crate) snapshot: Arc<Snapshot>,
+    pub(crate) placements: Placements,
+    pub(crate) schema: Schema,
+    pub(crate) faults: Vec<Fault>,
+    /// Settings that stored code may change.
+    pub(crate) settings: BTreeSet<String>,
+    /// Stored code reads the time of the transaction.
+    pub(crate) timed: bool,
+    /// By shard. Each is read when it is first needed.
+    pub(crate) oids: Vec<OnceLock<Arc<Oids>>>,
+}
+
+impl Catalog {
+    pub(crate) fn new(snapshot: Arc<Snapshot>, placements: Placements, shards: u16) -> Self {
+        let is_sharded = |it: &Relation| placements.get(&it.oid).is_some_and(|it| it.sharding.is_some());
+        let relatives = relatives(&snapshot, &placements);
+        let spread = snapshot.relations.iter().filter(|it| is_sharded(it) || relatives.contains(&it.oid));
+        let sharded: BTreeSet<&str> = spread.map(|relation| &relation.name[..]).collect();
+        let code = Code::new(&snapshot, &sharded);
+        let survey = Survey { snapshot: &snapshot, placements: &placements, code: &code, sharded: &sharded };
+        let mut namesakes: HashMap<&str, usize> = HashMap::new();
+        snapshot.relations.iter().for_each(|relation| *namesakes.entry(&relation.name).or_default() += 1);
+        let (mut schema, mut faults) = (Schema { shards, ..Schema::default() }, Vec::new());
+        for relation in &snapshot.relations {
+            let (name, placement) = (&relation.name, placements.get(&relation.oid));
+            let reads_sharded = code.relations.get(name).is_some_and(|it| it.read.has_any(Effects::SHARDED));
+            let partial = match placement {
+                Some(_) if namesakes[&name[..]] > 1 => {
+                    Some("another schema has a relation with the same name")
+                }
+                None if relatives.contains(&relation.oid) || reads_sharded => {
+                    Some("it would return the rows of only one shard")
+                }
+                _ => None,
+            };
+            if let Some(why) = partial {
+                schema.partial.insert(name.clone());
+                faults.push(Fault { relation: relation.oid, other: None, why: why.into(), blocks: false });
+            }
+            for fault in survey.faults(relation) {
+                schema.blocked.extend(fault.blocks.then(|| (name.clone(), fault.why.clone())));
+                faults.push(fault);
+            }
+            schema.tables.extend(placement.map(|placement| table(relation, placement)));
+        }
+        let Code { functions, relations, settings } = code;
+        let timed = reads_time(&snapshot);
+        let oids = (0..shards).map(|_| OnceLock::new()).collect();
+        Self {
+            snapshot,
+            placements,
+            schema: Schema { relations, functions, ..schema },
+            faults,
+            settings,
+            timed,
+            oids,
+        }
+    }
+
+    /// OIDs of the sharded tables on shard 0.
+    pub(crate) fn sharded(&self) -> impl Iterator<Item = u32> {
+        self.placements.iter().filter(|(_, placement)| placement.sharding.is_some()).map(|(oid, _)| *oid)
+    }
+}
+
+fn table(relation: &Relation, placement: &Placement) -> Table {
+    let mut triggers = relation.triggers.iter().filter(|it| it.enabled && !it.name.starts_with("quartet_"));
+    Table {
+        name: relation.name.clone(),
+        columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
+        placement: placement.clone(),
+        has_triggers: triggers.clone().next().is_some(),
+        statement_trigger: triggers.find(|trigger| trigger.once).map(|trigger| trigger.name.clone()),
+    }
+}
+
+/// Partitions, children and parents of distributed tables that are not distributed themselves.
+pub(crate) fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSet<u32> {
+    let mut family: BTreeSet<u32> = placements.keys().copied().collect();
+    loop {
+        let links =
+            snapshot.relations.iter().flat_map(|it| it.parents.iter().map(|parent| [it.oid, *parent]));
+        let new: Vec<[u32; 2]> =
+            links.filter(|[one, other]| family.contains(one) != family.contains(other)).collect();
+        if new.is_empty() {
+            family.retain(|oid| !placements.contains_key(oid));
+            return family;
+        }
+        family.extend(new.into_iter().flatten());
+    }
+}
+
+fn reads_time(snapshot: &Snapshot) -> bool {
+    let is_clock = |name: &str| name == "now" || name.contains("time") || name == "current_date";
+    let in_relation = |relation: &Relation| {
+        relation.uses.iter().any(|used| used.function && is_clock(&used.name))
+            || relation.columns.iter().any(|column| column.timed_default.is_some())
+    };
+    snapshot.relations.iter().any(in_relation)
+        || snapshot.functions.iter().any(|it| it.timed_definition.is_some() || it.body.contains("quartet."))
+}

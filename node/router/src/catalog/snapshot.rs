@@ -1,0 +1,207 @@
+//! One shard's description of a database, as `describe.sql` returns it.
+
+use std::collections::HashMap;
+
+use quartet_client::sharding::{Settings, bare};
+use serde::Deserialize;
+
+use super::Placements;
+use crate::instance::{Instance, QueryError};
+use crate::plan::{Hash, KeyType, Method, Placement, Sharding};
+use crate::wire::SqlError;
+
+pub(crate) const DESCRIBE: &str = "SELECT quartet.describe()";
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Snapshot {
+    /// `None` until a router has chosen it.
+    pub(crate) hash: Option<Hash>,
+    /// Every distributed table has its constraint. Until then, the spec says which tables are distributed.
+    pub(crate) guarded: bool,
+    /// Set with ALTER DATABASE.
+    pub(crate) settings: HashMap<String, String>,
+    pub(crate) relations: Vec<Relation>,
+    pub(crate) functions: Vec<Function>,
+    pub(crate) types: Vec<Type>,
+    /// OIDs of types and their array types.
+    pub(crate) arrays: HashMap<u32, u32>,
+    /// Equal for equal descriptions.
+    #[serde(skip)]
+    pub(crate) fingerprint: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "columns of pg_class")]
+pub(crate) struct Relation {
+    pub(crate) oid: u32,
+    pub(crate) name: String,
+    /// The quoted name with its schema. It is the same on all shards.
+    pub(crate) path: String,
+    /// False for views, sequences, and tables of extensions.
+    pub(crate) table: bool,
+    /// The current role can alter it.
+    pub(crate) owned: bool,
+    /// Row-level security is enabled, and applies to the owner.
+    pub(crate) secured: bool,
+    pub(crate) forced: bool,
+    pub(crate) parents: Vec<u32>,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) guard: Option<Guard>,
+    pub(crate) triggers: Vec<Trigger>,
+    /// Only the router's own.
+    pub(crate) policies: Vec<String>,
+    pub(crate) unique: Vec<Index>,
+    pub(crate) foreign: Vec<ForeignKey>,
+    pub(crate) uses: Vec<Use>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Column {
+    pub(crate) number: i16,
+    pub(crate) name: String,
+    /// Of its type.
+    pub(crate) oid: u32,
+    pub(crate) identity: bool,
+    pub(crate) generated: bool,
+    /// Its collation compares bytes for equality.
+    pub(crate) deterministic: bool,
+    /// Its default, if that reads the shard's own clock.
+    pub(crate) timed_default: Option<String>,
+}
+
+/// The constraint `quartet_shard`. Its comment is the table's [`Placement`].
+#[derive(Debug, Deserialize)]
+pub(crate) struct Guard {
+    comment: Option<String>,
+    column: Option<i16>,
+    pub(crate) validated: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Trigger {
+    pub(crate) name: String,
+    pub(crate) enabled: bool,
+    /// Fires once per statement, without seeing the changed rows.
+    pub(crate) once: bool,
+}
+
+/// A unique index or an exclusion constraint, with the columns that it compares for equality.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Index {
+    pub(crate) name: String,
+    pub(crate) columns: Vec<i16>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ForeignKey {
+    pub(crate) name: String,
+    pub(crate) target: u32,
+    pub(crate) columns: Vec<i16>,
+    pub(crate) targets: Vec<i16>,
+}
+
+/// A function or relation that a part of a relation's definition refers to.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Use {
+    pub(crate) part: Part,
+    pub(crate) name: String,
+    pub(crate) function: bool,
+    pub(crate) volatile: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Part {
+    Default,
+    Check,
+    Trigger,
+    /// A view's definition, a rule or a policy.
+    Read,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Function {
+    pub(crate) name: String,
+    pub(crate) body: String,
+    pub(crate) owned: bool,
+    /// Its CREATE statement, if it may read the shard's own clock.
+    pub(crate) timed_definition: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Type {
+    pub(crate) oid: u32,
+    pub(crate) path: String,
+    /// `A` for arrays, `C` for composite types.
+    pub(crate) category: char,
+}
+
+impl Snapshot {
+    pub(crate) async fn read(instance: &mut Instance) -> Result<Self, QueryError> {
+        Ok(Self::parse(&instance.value(DESCRIBE).await?)?)
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
+        let unreadable =
+            |error| SqlError::new("XX000", format!("cannot read the database's catalog: {error}"));
+        let snapshot = serde_json::from_str(text).map_err(unreadable)?;
+        Ok(Self { fingerprint: xxhash_rust::xxh3::xxh3_64(text.as_bytes()), ..snapshot })
+    }
+
+    pub(crate) fn relation(&self, oid: u32) -> Option<&Relation> {
+        self.relations.binary_search_by_key(&oid, |relation| relation.oid).ok().map(|at| &self.relations[at])
+    }
+
+    /// The placements that are stored with the tables.
+    pub(crate) fn stored(&self) -> Placements {
+        self.relations.iter().filter_map(|relation| Some((relation.oid, relation.placement()?))).collect()
+    }
+
+    /// What the spec says about a table. `None` if it is not listed, an error if it cannot be sharded that way.
+    pub(crate) fn listed(
+        &self,
+        relation: &Relation,
+        settings: &Settings,
+    ) -> Option<Result<Placement, String>> {
+        if !relation.table || settings.shards == 1 {
+            return None;
+        }
+        if settings.reference_tables.iter().any(|name| bare(name) == relation.name) {
+            return Some(Ok(Placement { sharding: None, misplaced: false }));
+        }
+        let rule = settings.tables.iter().find(|rule| bare(&rule.table) == relation.name)?;
+        let method = match (&rule.range, &rule.list) {
+            (Some(ranges), _) => Method::Range(ranges.clone()),
+            (_, Some(lists)) => Method::List(lists.clone()),
+            (None, None) => Method::Hash(self.hash.unwrap_or(Hash::Xxh3)),
+        };
+        let sharding = |key| Sharding { column: rule.column.clone(), key, method, shards: settings.shards };
+        let key = relation.key_type(&rule.column);
+        Some(key.map(|key| Placement { sharding: Some(sharding(key)), misplaced: false }))
+    }
+}
+
+impl Relation {
+    pub(crate) fn placement(&self) -> Option<Placement> {
+        let guard = self.guard.as_ref()?;
+        let mut placement: Placement = serde_json::from_str(guard.comment.as_ref()?).ok()?;
+        if let Some(sharding) = &mut placement.sharding {
+            let column = self.columns.iter().find(|column| Some(column.number) == guard.column)?;
+            sharding.column.clone_from(&column.name);
+        }
+        Some(placement)
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    pub(crate) fn key_type(&self, name: &str) -> Result<KeyType, String> {
+        let column = self.column(name).ok_or_else(|| format!("column \"{name}\" does not exist"))?;
+        if !column.deterministic {
+            return Err(format!("column \"{name}\" has a nondeterministic collation"));
+        }
+        KeyType::of_oid(column.oid)
+            .ok_or_else(|| format!("the sharding column \"{name}\" must be an integer, text or uuid"))
+    }
+}

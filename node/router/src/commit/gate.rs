@@ -1,0 +1,63 @@
+//! Lets a reader take its snapshots on several shards between two commits, so that it never sees half of one.
+//!
+//! The gate is a lock on an empty table. Commits over several shards share it, and readers share it, but the two
+//! exclude each other. All take it in the order of the shards. Readers hold it on the router's own connections, so they
+//! can release it while their statement still runs.
+
+use tokio::sync::SemaphorePermit;
+
+use crate::instance::{QueryError, on_each, transaction_lost};
+use crate::server::Router;
+use crate::sessions::Interrupts;
+use crate::shards::{Admin, Target};
+
+/// Readers of one router that hold the gate at the same time. Each needs a connection to each of its shards.
+pub(crate) const READERS: usize = 4;
+
+/// A router that hangs must not block commits.
+const CLOSE: &str =
+    "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; LOCK quartet.gate IN SHARE MODE";
+
+/// While it exists, no transaction commits on more than one of the shards.
+pub(crate) struct Gate<'a> {
+    admins: Vec<Admin<'a>>,
+    _turn: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Gate<'a> {
+    /// `targets`: primaries, in the order of their shards.
+    pub(crate) async fn close(
+        router: &'a Router,
+        database: &str,
+        targets: &[Target],
+        interrupts: &Interrupts,
+    ) -> Result<Self, QueryError> {
+        let turn = tokio::select! {
+            turn = router.gate_turns.acquire() => turn.ok(),
+            error = interrupts.raised() => return Err(error.into()),
+        };
+        let mut admins = Vec::new();
+        for target in targets {
+            let mut admin = router.shards.at(database, target).await?;
+            admin.interrupts = interrupts.clone();
+            admins.push(admin);
+        }
+        for admin in &mut admins {
+            match admin.query(CLOSE).await {
+                Err(error) if error.code() == "55P03" => {
+                    let why =
+                        format!("a commit on shard {} is waiting for another shard", admin.target.shard);
+                    return Err(transaction_lost(&why).into());
+                }
+                closed => closed?,
+            };
+        }
+        Ok(Self { admins, _turn: turn })
+    }
+
+    /// Fails if the gate has not been closed all the time.
+    pub(crate) async fn open(mut self) -> Result<(), QueryError> {
+        let mut instances: Vec<_> = self.admins.iter_mut().map(|admin| &mut **admin).collect();
+        on_each(&mut instances, "ROLLBACK").await
+    }
+}

@@ -1,0 +1,196 @@
+//! Commits a transaction on all its shards or on none.
+//!
+//! If it has written on several shards, the first of them decides:
+//!
+//! 1. The deciding shard inserts the transaction's ID into `quartet.decisions`, without committing.
+//! 2. The others prepare. The name of a prepared transaction contains the ID and the deciding shard.
+//! 3. The deciding shard commits. This is the decision: it is replicated and fails over with the data.
+//! 4. The others commit. If the router or a primary fails, `recovery` does that, or rolls them back.
+//!
+//! Each shard holds the `gate` from its first step until it has committed.
+
+pub(crate) mod gate;
+pub(crate) mod recovery;
+
+use std::time::Instant;
+
+use recovery::Prepared;
+
+use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
+use crate::shards::{RETRY_INTERVAL, Shards};
+
+/// Runs last in a transaction. Whatever the client has set, the commit then waits for a synchronous replica, and warns
+/// if it stops waiting.
+pub(crate) const DURABLE: &str = "SELECT pg_catalog.set_config('synchronous_commit', 'on', true), \
+    CASE WHEN pg_catalog.current_setting('client_min_messages') = 'error' \
+    THEN pg_catalog.set_config('client_min_messages', 'warning', true) END";
+
+const HAS_WRITTEN: &str =
+    "SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
+
+/// A router that hangs must not keep the transaction undecided and the gate locked.
+const ENTER: &str = "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = 0; \
+    LOCK quartet.gate IN ROW EXCLUSIVE MODE";
+
+#[derive(Clone, Copy)]
+pub(crate) struct Committer<'a> {
+    pub(crate) shards: &'a Shards,
+    pub(crate) database: &'a str,
+}
+
+impl Committer<'_> {
+    /// `instances` are primaries, in the order of their shards. After an error, the caller must roll back.
+    pub(crate) async fn commit(
+        self,
+        instances: &mut [&mut Instance],
+        serializable: bool,
+    ) -> Result<(), QueryError> {
+        let mut written = match instances.len() {
+            0 | 1 => vec![true],
+            _ => value_on_each(instances, HAS_WRITTEN).await?.iter().map(|it| it == "t").collect(),
+        };
+        if serializable && instances.len() > 1 && written.contains(&true) {
+            // A shard cannot see a cycle of dependencies that runs through another one. So all such transactions that
+            // overlap are made to conflict.
+            for instance in instances.iter_mut() {
+                instance.query("UPDATE quartet.serializable SET commits = commits + 1").await?;
+            }
+            written.fill(true);
+        }
+        // The locks on shards that were only read count, too.
+        for instance in instances.iter_mut() {
+            check_alive(instance).await?;
+        }
+        let (writers, readers): (Vec<_>, Vec<_>) =
+            instances.iter_mut().zip(written).partition(|(_, written)| *written);
+        let mut writers: Vec<&mut Instance> =
+            writers.into_iter().map(|(instance, _)| &mut **instance).collect();
+        match &mut writers[..] {
+            [] => {}
+            [only] => decide(only, is_sync(only)).await?,
+            [decider, others @ ..] => self.in_two_phases(decider, others).await?,
+        }
+        // Last, because they hold locks that the client expects to last until its writes are visible.
+        for (reader, _) in readers {
+            if let Err(error) = reader.query("COMMIT").await {
+                if writers.is_empty() {
+                    return Err(error);
+                }
+                reader.abandon().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn in_two_phases(
+        self,
+        decider: &mut Instance,
+        others: &mut [&mut Instance],
+    ) -> Result<(), QueryError> {
+        let prepared = Prepared { decider: decider.target.shard, id: uuid::Uuid::now_v7() };
+        decider
+            .query(&format!("{ENTER}; INSERT INTO quartet.decisions (id) VALUES ('{}')", prepared.id))
+            .await?;
+        let mut count = 0;
+        let steps = async {
+            for other in others.iter_mut() {
+                // One that fails may be prepared anyway. Recovery finds it.
+                prepare(other, prepared).await?;
+                count += 1;
+            }
+            check_alive(decider).await?;
+            decide(decider, true).await
+        };
+        let outcome = steps.await;
+        decider.interrupts.take();
+        if let Err(error) = outcome {
+            for other in others[..count].iter_mut().filter(|_| error.code() != "08007") {
+                other.query(&prepared.finish(false)).await.ok();
+            }
+            return Err(error);
+        }
+        await_replica(decider).await.map_err(|error| outcome_unknown(prepared.decider, &error.describe()))?;
+        let finished =
+            futures::future::join_all(others.iter_mut().map(|other| self.finish(other, prepared))).await;
+        finished.into_iter().collect()
+    }
+
+    /// The client is told of success only when every shard shows the transaction.
+    async fn finish(self, instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
+        let (shard, deadline) = (instance.target.shard, Instant::now() + self.shards.topology.patience);
+        let mut finished = recovery::finish(instance, prepared, true).await;
+        while let Err(error) = finished {
+            if Instant::now() > deadline || instance.interrupts.reason().is_some() {
+                let why = format!(
+                    "the transaction is committed, and appears there when it is back: {}",
+                    error.describe()
+                );
+                return Err(outcome_unknown(shard, &why).into());
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let again = async {
+                recovery::finish(&mut *self.shards.admin(self.database, shard).await?, prepared, true).await
+            };
+            finished = again.await;
+        }
+        Ok(())
+    }
+}
+
+async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
+    if !instance.is_open() || !instance.is_still_primary().await {
+        return Err(transaction_lost(&format!("shard {} has lost its primary", instance.target.shard)).into());
+    }
+    Ok(instance.interrupts.check()?)
+}
+
+async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
+    match instance.query(&format!("{ENTER}; {DURABLE}; PREPARE TRANSACTION '{prepared}'")).await {
+        // Nothing is decided yet, so the outcome is known.
+        Err(error) if error.code() == "08007" => {
+            instance.interrupts.check()?;
+            return Err(transaction_lost("no replica has confirmed its part").into());
+        }
+        other => other?,
+    };
+    await_replica(instance).await?;
+    check_alive(instance).await
+}
+
+/// Commits one shard's transaction. Every error but 08007 means that it was rolled back.
+async fn decide(instance: &mut Instance, durable: bool) -> Result<(), QueryError> {
+    let sql = if durable { format!("{DURABLE}; COMMIT") } else { "COMMIT".to_owned() };
+    let committed = instance.command(&sql).await;
+    match confirmed(instance, committed).await? {
+        tag if tag == "COMMIT" => Ok(()),
+        _ => Err(transaction_lost(&format!("shard {} has rolled it back", instance.target.shard)).into()),
+    }
+}
+
+/// The result of a request that commits. It counts only if the instance was the primary all the time.
+pub(crate) async fn confirmed<T>(
+    instance: &Instance,
+    result: Result<T, QueryError>,
+) -> Result<T, QueryError> {
+    match result {
+        Ok(_) if !instance.is_still_primary().await => {
+            Err(outcome_unknown(instance.target.shard, "it has lost its primary").into())
+        }
+        Err(QueryError::ConnectionLost(error)) => {
+            Err(outcome_unknown(instance.target.shard, &error.to_string()).into())
+        }
+        other => other,
+    }
+}
+
+pub(crate) fn is_sync(instance: &Instance) -> bool {
+    instance.topology.shard(instance.target.shard, |shard| shard.sync)
+}
+
+/// With `mode: async`, a promoted replica has only what it has received. So a step is passed on before the next begins.
+async fn await_replica(instance: &mut Instance) -> Result<(), QueryError> {
+    if instance.topology.shard(instance.target.shard, |shard| !shard.sync && !shard.replicas.is_empty()) {
+        instance.query("SELECT quartet.await_replica()").await?;
+    }
+    Ok(())
+}

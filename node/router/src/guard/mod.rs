@@ -1,0 +1,154 @@
+//! Makes each shard enforce where rows may be, so that a case that the planner does not know is an error, not damage.
+//!
+//! | table | guard |
+//! |---|---|
+//! | sharded | a constraint that rejects rows of other shards |
+//! | reference | a trigger that rejects changes that do not run on all shards |
+//! | unsharded | on other shards than 0, a policy that rejects reads and writes |
+//!
+//! The constraint's comment says how the table is distributed. The spec only decides for tables that have none.
+
+mod align;
+mod new_database;
+mod statements;
+
+use std::sync::Arc;
+
+pub(crate) use align::{Effort, align};
+use quartet_client::sharding::Settings;
+pub(crate) use statements::CONSTRAINT;
+use statements::Wanted;
+
+use crate::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
+use crate::catalog::{Catalog, Oids, Placements};
+use crate::instance::{Instance, QueryError, value_on_each};
+use crate::plan::Placement;
+use crate::wire::SqlError;
+
+/// The placements that statements are routed by.
+pub(crate) fn in_effect(snapshot: &Snapshot, settings: &Settings) -> Placements {
+    let mut placements = snapshot.stored();
+    if !snapshot.guarded {
+        let listed =
+            pending(snapshot, settings).filter_map(|(table, listed)| Some((table.oid, listed.ok()?)));
+        placements = listed.chain(placements).collect();
+    }
+    placements
+}
+
+pub(crate) fn has_pending(snapshot: &Snapshot, settings: &Settings) -> bool {
+    pending(snapshot, settings).next().is_some()
+}
+
+/// Tables that are not distributed as the spec says, with what it says.
+fn pending<'a>(
+    snapshot: &'a Snapshot,
+    settings: &'a Settings,
+) -> impl Iterator<Item = (&'a Relation, Result<Placement, String>)> {
+    snapshot.relations.iter().filter_map(|table| {
+        let listed = snapshot.listed(table, settings)?;
+        let is_done =
+            listed.as_ref().ok().zip(table.placement()).is_some_and(|(a, b)| a.sharding == b.sharding);
+        (!is_done).then_some((table, listed))
+    })
+}
+
+/// What a client's DDL statement is about.
+pub(crate) struct Definition<'a> {
+    pub(crate) before: &'a Catalog,
+    pub(crate) settings: &'a Settings,
+    /// Names of the relations in it.
+    pub(crate) names: Vec<&'a str>,
+    /// For CREATE TABLE, which may copy another table's constraint: the name of the table.
+    pub(crate) created: Option<&'a str>,
+}
+
+impl Definition<'_> {
+    /// Checks the result of the statement and updates the guards, in the client's transaction on all shards.
+    pub(crate) async fn finish(&self, instances: &mut [&mut Instance]) -> Result<Catalog, QueryError> {
+        let snapshots = snapshots(instances).await?;
+        let first = &snapshots[0];
+        let after = Catalog::new(first.clone(), self.placements(first)?, self.settings.shards);
+        if let Some(fault) = after.faults.iter().find(|fault| !self.before.faults.contains(fault)) {
+            let name = first.relation(fault.relation).map_or("", |relation| &relation.name);
+            return Err(refused(name, &fault.why).into());
+        }
+        let wanted = Wanted { first, placements: &after.placements, unchecked: &[] };
+        for ((instance, own), place) in instances.iter_mut().zip(&snapshots).zip(&after.oids) {
+            let statements = wanted.statements(instance.target.shard, own).into_values().flatten();
+            let statements = statements.collect::<Vec<_>>().join(";\n");
+            if self.settings.shards > 1 && !statements.is_empty() {
+                instance.query(&statements).await?;
+            }
+            place.get_or_init(|| Arc::new(Oids::new(first, own)));
+        }
+        for (oid, _) in after.placements.iter().filter(|(_, it)| it.sharding.is_none() && !it.misplaced) {
+            let Some(table) = first.relation(*oid) else { continue };
+            let is_new = self.before.placements.get(oid).is_none_or(|it| it.sharding.is_some());
+            if (is_new || self.names.contains(&&table.name[..]))
+                && !has_equal_copies(instances, table).await?
+            {
+                return Err(refused(&table.name, "its rows would differ between shards").into());
+            }
+        }
+        Ok(after)
+    }
+
+    fn placements(&self, after: &Snapshot) -> Result<Placements, SqlError> {
+        let mut placements = Placements::new();
+        for table in &after.relations {
+            let earlier = self.before.snapshot.relation(table.oid);
+            let is_copy = earlier.is_none() && self.created == Some(&table.name);
+            let stored = table.placement().filter(|_| !is_copy);
+            let was = self.before.placements.get(&table.oid);
+            if was.is_some() && stored.is_none() {
+                return Err(refused(
+                    &table.name,
+                    &format!("it needs its sharding column and the constraint {CONSTRAINT}"),
+                ));
+            }
+            if let Some(sharding) = stored.as_ref().and_then(|it| it.sharding.as_ref()) {
+                table.key_type(&sharding.column).map_err(|why| refused(&table.name, &why))?;
+            }
+            // A table that could not be distributed as the spec says stays as it is.
+            let was_pending = |earlier: &Relation| {
+                let listed = self.before.snapshot.listed(earlier, self.settings).map(Result::ok);
+                earlier.name == table.name
+                    && listed
+                        .is_some_and(|it| it.map(|it| it.sharding).as_ref() != was.map(|it| &it.sharding))
+            };
+            let placement =
+                match after.listed(table, self.settings).filter(|_| !earlier.is_some_and(was_pending)) {
+                    None => stored,
+                    Some(listed) => {
+                        let listed = listed.map_err(|why| refused(&table.name, &why))?;
+                        Some(stored.filter(|it| it.sharding == listed.sharding).unwrap_or(listed))
+                    }
+                };
+            placements.extend(placement.map(|placement| (table.oid, placement)));
+        }
+        Ok(placements)
+    }
+}
+
+fn refused(name: &str, why: &str) -> SqlError {
+    SqlError::unsupported(
+        format!("\"{name}\" would not work on several shards: {why}"),
+        "Nothing was changed.",
+    )
+}
+
+/// At least one, in the order of the instances.
+async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc<Snapshot>>, QueryError> {
+    let texts = value_on_each(instances, DESCRIBE).await?;
+    texts.iter().map(|text| Ok(Arc::new(Snapshot::parse(text)?))).collect()
+}
+
+/// The caller must keep others from changing the table.
+async fn has_equal_copies(instances: &mut [&mut Instance], table: &Relation) -> Result<bool, QueryError> {
+    let hash = "pg_catalog.hashtextextended(pg_catalog.format('%s', copy.*), 0)";
+    let sums =
+        value_on_each(instances, &format!("SELECT pg_catalog.sum({hash}) FROM {} AS copy", table.path))
+            .await?;
+    Ok(sums.iter().all(|sum| *sum == sums[0]))
+}

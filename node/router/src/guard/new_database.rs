@@ -1,0 +1,105 @@
+//! The first use of a database: installs the schema `quartet`, chooses the hash, and distributes the rows of initSql.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use postgres_protocol::escape::escape_identifier;
+use postgres_protocol::message::frontend;
+use quartet_client::database::{NEW_DATABASE, NEW_DATABASE_READY};
+
+use crate::catalog::snapshot::{Relation, Snapshot};
+use crate::catalog::{DESCRIBE_SQL, Placements};
+use crate::instance::{Instance, QueryError};
+use crate::wire::SqlError;
+
+const INSTALL: [&str; 3] = [include_str!("install.sql"), include_str!("xxh3.sql"), DESCRIBE_SQL];
+
+pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
+    let owner = "SELECT pg_get_userbyid(nspowner) = current_user FROM pg_namespace WHERE nspname = 'quartet'";
+    loop {
+        match &instance.value(owner).await?[..] {
+            "t" => return Ok(()),
+            "f" => {
+                let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
+                return Err(SqlError::new("42P06", why)
+                    .hint("Connect to each shard's instance and rename it.")
+                    .into());
+            }
+            _ => {}
+        }
+        match instance.query(&INSTALL.concat()).await {
+            // Another router was faster.
+            Err(error) if matches!(&error.code()[..], "42P06" | "23505") => {}
+            installed => return installed.map(drop),
+        }
+    }
+}
+
+/// Whether the managers have just created the database on all shards. No client has connected to it then.
+pub(super) fn is_new(snapshots: &[Arc<Snapshot>]) -> Result<bool, SqlError> {
+    let states: Vec<_> =
+        snapshots.iter().filter_map(|snapshot| snapshot.settings.get(NEW_DATABASE)).collect();
+    if states.iter().any(|state| *state != NEW_DATABASE_READY) {
+        return Err(SqlError::new("57P03", "the database is being created")
+            .hint("Try again. If its initSql has failed, the status of the ShardedDatabase says why."));
+    }
+    Ok(states.len() == snapshots.len())
+}
+
+/// initSql has run on every shard. Keeps the rows that it made on shard 0, and moves them to where they belong.
+pub(super) async fn distribute(
+    instances: &mut [&mut Instance],
+    first: &Snapshot,
+    placements: &Placements,
+) -> Result<(), QueryError> {
+    let Some((source, others)) = instances.split_first_mut() else { return Ok(()) };
+    // Without triggers and foreign keys.
+    let prepare =
+        "SET LOCAL session_replication_role = replica; SET LOCAL idle_in_transaction_session_timeout = '1h'";
+    source.query(prepare).await?;
+    for other in others.iter_mut() {
+        other.query(prepare).await?;
+        for table in first.relations.iter().filter(|relation| relation.table) {
+            other.query(&format!("DELETE FROM ONLY {}", table.path)).await?;
+        }
+    }
+    for (oid, placement) in placements {
+        let Some(table) = first.relation(*oid) else { continue };
+        for other in others.iter_mut() {
+            let condition = placement.sharding.as_ref().map(|it| it.condition(other.target.shard));
+            copy(source, other, table, condition.as_deref().unwrap_or("true")).await?;
+            if let Some(condition) = condition {
+                source.query(&format!("DELETE FROM {} WHERE {condition}", table.path)).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn copy(
+    from: &mut Instance,
+    to: &mut Instance,
+    table: &Relation,
+    condition: &str,
+) -> Result<(), QueryError> {
+    let columns = table.columns.iter().filter(|column| !column.generated);
+    let columns = columns.map(|column| escape_identifier(&column.name)).collect::<Vec<_>>().join(", ");
+    if columns.is_empty() {
+        return Ok(());
+    }
+    from.begin_query(&format!("COPY (SELECT {columns} FROM {} WHERE {condition}) TO STDOUT", table.path))
+        .await?;
+    to.begin_query(&format!("COPY {} ({columns}) FROM STDIN", table.path)).await?;
+    let mut out = BytesMut::new();
+    while let Some(frame) = from.next_message().await? {
+        if frame.tag == b'd' {
+            frame.write(&mut out);
+        }
+        if out.len() > 64 << 10 {
+            to.write(&out.split()).await?;
+        }
+    }
+    frontend::copy_done(&mut out);
+    to.write(&out).await?;
+    to.rows().await.map(drop)
+}

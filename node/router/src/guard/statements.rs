@@ -1,0 +1,122 @@
+//! The statements that give one shard's tables the guards that their placement needs. Pure.
+
+use std::collections::{BTreeMap, HashMap};
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+
+use crate::catalog::snapshot::{Function, Relation, Snapshot};
+use crate::catalog::{Placements, relatives};
+use crate::plan::{Placement, shared_time};
+
+/// The name of the constraint that every distributed table has.
+pub(crate) const CONSTRAINT: &str = "quartet_shard";
+
+pub(super) struct Wanted<'a> {
+    /// Shard 0.
+    pub(super) first: &'a Snapshot,
+    pub(super) placements: &'a Placements,
+    /// Tables whose rows are checked later, without blocking writes.
+    pub(super) unchecked: &'a [u32],
+}
+
+impl Wanted<'_> {
+    /// By the table's OID on shard 0. Statements about functions have the key 0. Empty if nothing is missing.
+    pub(super) fn statements(&self, shard: u16, own: &Snapshot) -> BTreeMap<u32, Vec<String>> {
+        let by_path: HashMap<&str, &Relation> = own.relations.iter().map(|it| (&it.path[..], it)).collect();
+        let relatives = relatives(self.first, self.placements);
+        let mut all = BTreeMap::from([(0, own.functions.iter().filter_map(timed_function).collect())]);
+        for first in self.first.relations.iter().filter(|it| it.table && it.owned) {
+            let Some(table) = by_path.get(&first.path[..]) else { continue };
+            let mut statements = timed_defaults(table);
+            if !relatives.contains(&first.oid) {
+                let placement = self.placements.get(&first.oid);
+                statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
+                statements.extend(policies(table, first, placement.is_none() && shard > 0));
+            }
+            all.insert(first.oid, statements);
+        }
+        all.retain(|_, statements| !statements.is_empty());
+        all
+    }
+}
+
+/// The constraint that rejects rows of other shards, and triggers that reject changes of only one shard.
+fn guard(table: &Relation, wanted: Option<&Placement>, shard: u16, unchecked: bool) -> Vec<String> {
+    let (path, stored, mut statements) = (&table.path, table.placement(), Vec::new());
+    let is_other = stored.as_ref().map(|it| &it.sharding) != wanted.map(|it| &it.sharding);
+    if table.guard.is_some() && (is_other || wanted.is_none()) {
+        statements.push(format!("ALTER TABLE {path} DROP CONSTRAINT {CONSTRAINT}"));
+    }
+    if let Some(wanted) = wanted {
+        if is_other {
+            let condition = wanted.sharding.as_ref().map_or("(true)".into(), |it| it.condition(shard));
+            let later = if unchecked && wanted.sharding.is_some() { " NOT VALID" } else { "" };
+            statements
+                .push(format!("ALTER TABLE {path} ADD CONSTRAINT {CONSTRAINT} CHECK {condition}{later}"));
+        }
+        if stored.as_ref() != Some(wanted) {
+            // Plain data can always be serialized.
+            let comment = escape_literal(&serde_json::to_string(wanted).unwrap_or_default());
+            statements.push(format!("COMMENT ON CONSTRAINT {CONSTRAINT} ON {path} IS {comment}"));
+        }
+    }
+    let copied = wanted.is_some_and(|it| it.sharding.is_none());
+    for (name, is_needed, events, each) in [
+        ("quartet_truncate", wanted.is_some(), "BEFORE TRUNCATE", "STATEMENT"),
+        ("quartet_copies", copied, "AFTER INSERT OR UPDATE OR DELETE", "ROW"),
+    ] {
+        let existing = table.triggers.iter().find(|trigger| trigger.name == name);
+        let is_right = is_needed && !is_other && existing.is_some_and(|trigger| trigger.enabled);
+        if existing.is_some() && !is_right {
+            statements.push(format!("DROP TRIGGER {name} ON {path}"));
+        }
+        if is_needed && !is_right {
+            let call = format!("quartet.on_all_shards('{}')", if copied { "copies" } else { "parts" });
+            statements.push(format!(
+                "CREATE TRIGGER {name} {events} ON {path} FOR EACH {each} EXECUTE FUNCTION {call}"
+            ));
+        }
+    }
+    statements
+}
+
+/// Policies that make it an error to use an unsharded table on another shard than 0. They allow direct connections.
+fn policies(table: &Relation, first: &Relation, is_elsewhere: bool) -> Vec<String> {
+    let path = &table.path;
+    let check = format!("quartet.is_direct({})", escape_literal(path));
+    // PostgreSQL applies a restrictive policy only together with a permissive one.
+    let permissive = if first.secured { "quartet_closed" } else { "quartet_open" };
+    let wanted = [
+        (permissive, format!("USING ({check} AND {})", !first.secured)),
+        ("quartet_first_shard", format!("AS RESTRICTIVE USING ({check})")),
+    ];
+    let wanted = if is_elsewhere { &wanted[..] } else { &[] };
+    let unwanted = table.policies.iter().filter(|name| !wanted.iter().any(|(wanted, _)| wanted == name));
+    let mut statements: Vec<String> =
+        unwanted.map(|name| format!("DROP POLICY {} ON {path}", escape_identifier(name))).collect();
+    let missing = wanted.iter().filter(|(name, _)| !table.policies.iter().any(|it| it == name));
+    statements.extend(missing.map(|(name, rule)| format!("CREATE POLICY {name} ON {path} {rule}")));
+    let (secured, forced) = (is_elsewhere || first.secured, is_elsewhere || first.forced);
+    if (table.secured, table.forced) != (secured, forced) && (is_elsewhere || !table.policies.is_empty()) {
+        let (enable, force) =
+            (if secured { "ENABLE" } else { "DISABLE" }, if forced { "FORCE" } else { "NO FORCE" });
+        statements
+            .push(format!("ALTER TABLE {path} {enable} ROW LEVEL SECURITY, {force} ROW LEVEL SECURITY"));
+    }
+    statements
+}
+
+fn timed_defaults(table: &Relation) -> Vec<String> {
+    let defaults = table.columns.iter().filter_map(|column| {
+        let (name, default) =
+            (escape_identifier(&column.name), shared_time(column.timed_default.as_ref()?, None)?);
+        Some(format!("ALTER TABLE ONLY {} ALTER {name} SET DEFAULT {default}", table.path))
+    });
+    defaults.collect()
+}
+
+fn timed_function(function: &Function) -> Option<String> {
+    let definition = function.timed_definition.as_ref().filter(|_| function.owned)?;
+    let (before, after) = definition.rsplit_once(&function.body)?;
+    Some(format!("{before}{}{after}", shared_time(&function.body, None)?))
+}

@@ -1,0 +1,60 @@
+//! Why a statement failed.
+
+use std::io;
+
+use bytes::Bytes;
+
+use crate::wire::{SqlError, field_of};
+
+#[derive(Debug)]
+pub(crate) enum QueryError {
+    /// An error of the router.
+    Router(SqlError),
+    /// An ErrorResponse of PostgreSQL.
+    Postgres(Bytes),
+    /// The connection to the instance was lost. The statement may have taken effect.
+    ConnectionLost(io::Error),
+    /// The connection to the client was lost.
+    Client(io::Error),
+}
+
+impl From<SqlError> for QueryError {
+    fn from(error: SqlError) -> Self {
+        Self::Router(error)
+    }
+}
+
+impl From<io::Error> for QueryError {
+    fn from(error: io::Error) -> Self {
+        Self::ConnectionLost(error)
+    }
+}
+
+impl QueryError {
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Router(error) => error.to_string(),
+            Self::Postgres(body) => field_of(body, b'M'),
+            Self::ConnectionLost(error) | Self::Client(error) => error.to_string(),
+        }
+    }
+
+    /// The SQLSTATE.
+    pub(crate) fn code(&self) -> String {
+        match self {
+            Self::Router(error) => error.code.to_owned(),
+            Self::Postgres(body) => field_of(body, b'C'),
+            Self::ConnectionLost(_) | Self::Client(_) => "08006".to_owned(),
+        }
+    }
+}
+
+pub(crate) fn outcome_unknown(shard: u16, why: &str) -> SqlError {
+    SqlError::new("08007", format!("the outcome on shard {shard} is unknown: {why}"))
+        .hint("The transaction takes effect completely or not at all. Check the data before you repeat it.")
+}
+
+pub(crate) fn transaction_lost(why: &str) -> SqlError {
+    SqlError::new("40001", format!("the transaction has lost a shard: {why}"))
+        .hint("Nothing was committed. Run the transaction again.")
+}

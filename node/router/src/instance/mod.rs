@@ -1,0 +1,253 @@
+//! A connection to one PostgreSQL instance.
+//!
+//! No wait is without end: it ends when the instance loses its role, and passes on a client's request to cancel.
+
+mod error;
+mod login;
+
+use std::collections::HashSet;
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
+pub(crate) use login::{Credentials, keep_alive};
+use postgres_protocol::message::frontend;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::{sleep, timeout};
+
+use crate::sessions::Interrupts;
+use crate::shards::{Role, Target, Topology};
+use crate::wire::{Frame, Frames, Reader, field_of};
+
+/// How often a wait checks the topology, and repeats a request to cancel.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+const NOTICES_LIMIT: usize = 1 << 20;
+
+pub(crate) struct Instance {
+    pub(crate) target: Target,
+    pub(crate) topology: Topology,
+    frames: Frames<OwnedReadHalf>,
+    writer: OwnedWriteHalf,
+    /// The ID and the secret of the server process.
+    pub(crate) process: (u32, u32),
+    /// Settings that PostgreSQL has reported.
+    pub(crate) parameters: Vec<(String, String)>,
+    /// Notices of [`Self::rows`], as messages for a client.
+    pub(crate) notices: BytesMut,
+    /// Numbers of the statements that are prepared on this connection.
+    pub(crate) prepared: HashSet<u64>,
+    /// Version of the session's settings that this connection has.
+    pub(crate) settings: u64,
+    pub(crate) interrupts: Interrupts,
+    canceled: Option<Instant>,
+    /// Requests that are sent together with the next one.
+    queued: BytesMut,
+    /// Responses that have not ended. All but the last are skipped.
+    unread: usize,
+    /// The error of the response that is being read.
+    failure: Option<QueryError>,
+    in_transaction: bool,
+    broken: bool,
+}
+
+impl Instance {
+    /// Sends a request that ends with Sync or is a Query. Unread responses to earlier ones are skipped.
+    pub(crate) async fn send(&mut self, request: &[u8]) -> io::Result<()> {
+        self.unread += 1;
+        if self.queued.is_empty() {
+            return self.write(request).await;
+        }
+        let mut queued = self.queued.split();
+        queued.extend_from_slice(request);
+        self.write(&queued).await
+    }
+
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        // It stays set if the future is dropped after a part was written.
+        if std::mem::replace(&mut self.broken, true) {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, "the connection was closed"));
+        }
+        tokio::select! {
+            biased;
+            written = self.writer.write_all(bytes) => written?,
+            lost = self.topology.until_lost(&self.target, WATCH_INTERVAL) => return Err(lost),
+        }
+        self.broken = false;
+        Ok(())
+    }
+
+    /// Runs a statement before the next request, without waiting for it. If it fails, its transaction has failed.
+    pub(crate) fn queue(&mut self, sql: &str) -> io::Result<()> {
+        frontend::query(sql, &mut self.queued)?;
+        self.unread += 1;
+        Ok(())
+    }
+
+    /// Closes a prepared statement.
+    pub(crate) fn close(&mut self, number: u64) {
+        if self.prepared.remove(&number) {
+            // Fails only for a zero byte in the name.
+            let _ = frontend::close(b'S', &format!("q{number}"), &mut self.queued);
+        }
+    }
+
+    /// Closes the connection. PostgreSQL then rolls back its transaction.
+    pub(crate) async fn abandon(&mut self) {
+        self.broken = true;
+        self.writer.shutdown().await.ok();
+    }
+
+    async fn next(&mut self) -> io::Result<Frame> {
+        let frame = self.receive().await;
+        self.broken |= frame.is_err();
+        frame
+    }
+
+    async fn receive(&mut self) -> io::Result<Frame> {
+        if let Some(frame) = self.frames.buffered()? {
+            return Ok(frame);
+        }
+        let lost = self.topology.until_lost(&self.target, WATCH_INTERVAL);
+        tokio::pin!(lost);
+        loop {
+            let is_canceled = self.interrupts.reason().is_some();
+            // Repeated, because PostgreSQL ignores a request that arrives before the statement.
+            if is_canceled && self.canceled.is_none_or(|last| last.elapsed() >= WATCH_INTERVAL) {
+                timeout(CANCEL_TIMEOUT, cancel(&self.target.address, self.process)).await.ok();
+                self.canceled = Some(Instant::now());
+            }
+            tokio::select! {
+                biased;
+                frame = self.frames.next() => return frame?.ok_or_else(|| {
+                    io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} closed the connection", self.target.address))
+                }),
+                lost = &mut lost => return Err(lost),
+                _ = self.interrupts.raised(), if !is_canceled => {}
+                () = sleep(WATCH_INTERVAL), if is_canceled => {}
+            }
+        }
+    }
+
+    /// Returns the next message of the last response, `None` at its end. An error of PostgreSQL is returned only at the
+    /// end, so that no messages are left for the next response.
+    pub(crate) async fn next_message(&mut self) -> Result<Option<Frame>, QueryError> {
+        loop {
+            let frame = self.next().await?;
+            match frame.tag {
+                b'S' => self.set_parameter(frame.body)?,
+                b'E' if self.failure.is_none() => self.failure = Some(QueryError::Postgres(frame.body)),
+                b'Z' => {
+                    self.in_transaction = frame.body[..] != *b"I";
+                    self.unread = self.unread.saturating_sub(1);
+                    if self.unread == 0 {
+                        return self.failure.take().map_or(Ok(None), Err);
+                    }
+                    // The error of a skipped response is the cause of later ones in its transaction.
+                    self.failure.take_if(|_| frame.body[..] != *b"E");
+                }
+                _ if self.unread > 1 => {}
+                // PostgreSQL only warns if it has stopped waiting for a replica.
+                b'N' if field_of(&frame.body, b'R') == "SyncRepWaitForLSN" => {
+                    self.failure = Some(
+                        outcome_unknown(self.target.shard, "no replica has confirmed the commit").into(),
+                    );
+                }
+                b'E' => {}
+                _ => return Ok(Some(frame)),
+            }
+        }
+    }
+
+    fn set_parameter(&mut self, body: Bytes) -> Result<(), QueryError> {
+        let mut body = Reader::new(body);
+        let (name, value) = (body.text()?, body.text()?);
+        self.parameters.retain(|(known, _)| *known != name);
+        self.parameters.push((name, value));
+        Ok(())
+    }
+
+    /// Whether the connection is still open, as far as this side knows.
+    pub(crate) fn is_open(&mut self) -> bool {
+        !self.broken && self.frames.is_open()
+    }
+
+    /// Whether a transaction may be open.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.in_transaction || self.unread > 0
+    }
+
+    /// Whether no other instance has been the shard's primary so far. Waits if the router's view is out of date.
+    pub(crate) async fn is_still_primary(&self) -> bool {
+        self.target.role == Role::Primary && self.topology.confirm(&self.target).await
+    }
+
+    /// Runs statements without parameters and returns the rows as text, with an empty string for NULL.
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, QueryError> {
+        self.begin_query(sql).await?;
+        Ok(self.rows().await?.0)
+    }
+
+    /// The first column of the last row. Empty if there is none.
+    pub(crate) async fn value(&mut self, sql: &str) -> Result<String, QueryError> {
+        self.query(sql).await.map(last_value)
+    }
+
+    /// Returns the command tag.
+    pub(crate) async fn command(&mut self, sql: &str) -> Result<String, QueryError> {
+        self.begin_query(sql).await?;
+        Ok(self.rows().await?.1)
+    }
+
+    pub(crate) async fn begin_query(&mut self, sql: &str) -> io::Result<()> {
+        let mut out = BytesMut::new();
+        frontend::query(sql, &mut out)?;
+        self.send(&out).await
+    }
+
+    /// The rows of the response and its last command tag.
+    pub(crate) async fn rows(&mut self) -> Result<(Vec<Vec<String>>, String), QueryError> {
+        let text = |value: Option<Bytes>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+        let (mut rows, mut tag) = (Vec::new(), String::new());
+        while let Some(frame) = self.next_message().await? {
+            match frame.tag {
+                b'D' => {
+                    rows.push(Reader::new(frame.body).list(Reader::value)?.into_iter().map(text).collect());
+                }
+                b'C' => tag = Reader::new(frame.body).text()?,
+                b'N' if self.notices.len() < NOTICES_LIMIT => frame.write(&mut self.notices),
+                _ => {}
+            }
+        }
+        Ok((rows, tag))
+    }
+}
+
+/// Runs statements on all instances in parallel, and returns [`Instance::value`] of each.
+pub(crate) async fn value_on_each(
+    instances: &mut [&mut Instance],
+    sql: &str,
+) -> Result<Vec<String>, QueryError> {
+    let values = futures::future::join_all(instances.iter_mut().map(|instance| instance.value(sql))).await;
+    values.into_iter().collect()
+}
+
+pub(crate) async fn on_each(instances: &mut [&mut Instance], sql: &str) -> Result<(), QueryError> {
+    value_on_each(instances, sql).await.map(drop)
+}
+
+fn last_value(mut rows: Vec<Vec<String>>) -> String {
+    rows.pop().and_then(|row| row.into_iter().next()).unwrap_or_default()
+}
+
+async fn cancel(address: &str, (process, secret): (u32, u32)) -> io::Result<u64> {
+    let mut out = BytesMut::new();
+    frontend::cancel_request(process.cast_signed(), secret.cast_signed(), &mut out);
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(&out).await?;
+    // PostgreSQL closes the connection after it has sent the signal.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+}

@@ -1,0 +1,95 @@
+//! The connection to a client.
+
+use std::collections::HashMap;
+use std::io;
+
+use bytes::BytesMut;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+use crate::instance::{QueryError, keep_alive};
+use crate::wire::{Frames, put, put_complete, put_text};
+
+/// Output is sent when it exceeds this size. The session then waits until the client has read it.
+pub(super) const FLUSH_BYTES: usize = 64 << 10;
+
+pub(super) struct Client {
+    pub(super) frames: Frames<OwnedReadHalf>,
+    writer: OwnedWriteHalf,
+    pub(super) out: BytesMut,
+    /// Number of flushes. Output that was flushed cannot be withdrawn.
+    flushed: u64,
+    /// The result is returned in parts, so nothing may be flushed before it is complete.
+    pub(super) in_parts: bool,
+    /// Settings that were reported to the client.
+    reported: HashMap<String, String>,
+}
+
+/// A position in the output.
+#[derive(Clone, Copy)]
+pub(super) struct Mark {
+    flushed: u64,
+    length: usize,
+}
+
+impl Client {
+    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
+        keep_alive(&stream)?;
+        let (reader, writer) = stream.into_split();
+        let (frames, out) = (Frames::new(reader), BytesMut::new());
+        Ok(Self { frames, writer, out, flushed: 0, in_parts: false, reported: HashMap::new() })
+    }
+
+    pub(super) async fn flush(&mut self) -> Result<(), QueryError> {
+        self.writer.write_all(&self.out).await.map_err(QueryError::Client)?;
+        self.out.clear();
+        self.flushed += 1;
+        Ok(())
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        Mark { flushed: self.flushed, length: self.out.len() }
+    }
+
+    /// Takes back the output since the mark. False if a part of it was sent.
+    pub(super) fn withdraw(&mut self, mark: Mark) -> bool {
+        if self.flushed == mark.flushed {
+            self.out.truncate(mark.length);
+        }
+        self.flushed == mark.flushed
+    }
+
+    /// Sends the remaining output and closes the connection.
+    pub(super) async fn close(mut self) -> io::Result<()> {
+        self.writer.write_all(&self.out).await?;
+        self.writer.shutdown().await
+    }
+
+    pub(super) fn complete(&mut self, tag: &str) {
+        put_complete(&mut self.out, tag);
+    }
+
+    pub(super) fn warn(&mut self, code: &str, message: &str) {
+        put(&mut self.out, b'N', |out| {
+            for field in ["SWARNING", "VWARNING", &format!("C{code}"), &format!("M{message}"), ""] {
+                put_text(out, field);
+            }
+        });
+    }
+
+    /// Sends the settings that have changed.
+    pub(super) fn report(&mut self, parameters: &[(String, String)]) {
+        for (name, value) in parameters {
+            // This one describes an instance, not the whole database.
+            let value = if name == "in_hot_standby" { "off" } else { value };
+            if self.reported.get(name).is_none_or(|known| known != value) {
+                put(&mut self.out, b'S', |out| {
+                    put_text(out, name);
+                    put_text(out, value);
+                });
+                self.reported.insert(name.clone(), value.to_owned());
+            }
+        }
+    }
+}

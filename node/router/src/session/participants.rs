@@ -1,0 +1,210 @@
+//! Brings shards into a transaction, so that all have its savepoints, settings, snapshot and time.
+
+use postgres_protocol::escape::escape_literal;
+
+use super::Session;
+use super::connections::{Access, Connection};
+use super::transaction::{Kind, Repeated};
+use crate::commit::gate::Gate;
+use crate::instance::{QueryError, on_each, transaction_lost};
+
+const ISOLATION: &str = "SHOW transaction_isolation";
+
+pub(super) struct Participant {
+    pub(super) connection: Connection,
+    /// It has run a statement, not only settings.
+    pub(super) is_used: bool,
+    /// `quartet.now` is set there.
+    pub(super) has_time: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Isolation {
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    fn of(name: &str) -> Self {
+        match name {
+            "serializable" => Self::Serializable,
+            "repeatable read" => Self::RepeatableRead,
+            _ => Self::ReadCommitted,
+        }
+    }
+}
+
+/// What a statement needs from its transaction.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    /// LOCK does not, so that a snapshot can be taken after it.
+    pub(super) snapshot: bool,
+    pub(super) time: bool,
+}
+
+impl Session {
+    /// Returns a connection to each shard, inside the transaction if there is one.
+    pub(super) async fn enter(
+        &mut self,
+        shards: &[u16],
+        access: Access,
+        needs: Needs,
+    ) -> Result<Vec<Connection>, QueryError> {
+        let mut connections = Vec::new();
+        for shard in shards {
+            connections.push(match self.transaction {
+                Some(_) => self.join(*shard).await?,
+                None => self.connection(*shard, access).await?,
+            });
+        }
+        let Some(transaction) = &mut self.transaction else { return Ok(connections) };
+        for participant in &mut transaction.participants {
+            participant.is_used |= connections.contains(&participant.connection);
+        }
+        if let Some(first) = connections.first() {
+            transaction.clock.get_or_insert((*first, None));
+        }
+        let is_alone = transaction.is_single_statement() && shards.len() == 1;
+        if needs.snapshot && !is_alone {
+            self.take_snapshot().await?;
+        }
+        if needs.time {
+            self.share_time(&connections).await?;
+        }
+        Ok(connections)
+    }
+
+    /// The first participant. One joins if there is none.
+    pub(super) async fn any_participant(&mut self) -> Result<Connection, QueryError> {
+        let first = self.transaction.as_ref().and_then(|it| it.participants.first());
+        self.join(first.map_or(self.any_shard(), |participant| participant.connection.shard)).await
+    }
+
+    async fn join(&mut self, shard: u16) -> Result<Connection, QueryError> {
+        self.handle.interrupts.check()?;
+        let Some(transaction) = &self.transaction else { return self.connection(shard, Access::Write).await };
+        if let Some(known) = transaction.participants.iter().find(|it| it.connection.shard == shard) {
+            let (connection, is_read) = (known.connection, matches!(transaction.kind, Kind::Read(_)));
+            if !is_read && !self.connections.get(connection)?.is_still_primary().await {
+                return Err(transaction_lost(&format!("shard {shard} has lost its primary")).into());
+            }
+            return Ok(connection);
+        }
+        if transaction.has_snapshot {
+            return Err(transaction_lost(&format!(
+                "shard {shard} had no primary when the snapshot was taken"
+            ))
+            .into());
+        }
+        let access = if let Kind::Read(access) = transaction.kind { access } else { Access::Write };
+        let connection = self.connection(shard, access).await?;
+        let Some(transaction) = &mut self.transaction else { return Ok(connection) };
+        transaction.participants.push(Participant { connection, is_used: false, has_time: false });
+        let instance = self.connections.get(connection)?;
+        if let Kind::Read(_) = transaction.kind {
+            instance.queue(&transaction.begin)?;
+            return Ok(connection);
+        }
+        // A statement may end with a comment.
+        let steps = transaction.steps.iter().map(|step| &step.sql[..]);
+        let sql: Vec<&str> = [&transaction.begin[..]].into_iter().chain(steps).chain([ISOLATION]).collect();
+        match instance.value(&sql.join("\n;")).await {
+            Ok(isolation) => transaction.isolation = Isolation::of(&isolation),
+            Err(error) => {
+                // It may lack savepoints, so the transaction cannot continue there.
+                transaction.participants.pop();
+                instance.abandon().await;
+                return Err(error);
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Runs a statement that has changed the transaction on one shard on the others, too, and on those that join later.
+    pub(super) async fn repeat(&mut self, sql: &str, done: Connection) -> Result<(), QueryError> {
+        self.on_participants(sql, Some(done)).await?;
+        let Some(transaction) = &mut self.transaction else { return Ok(()) };
+        if transaction.steps.last().is_none_or(|last| last.sql != sql) {
+            transaction.steps.push(Repeated { sql: sql.to_owned(), savepoint: None });
+        }
+        // It may have been RESET ALL or SET TRANSACTION.
+        transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
+        if transaction.clock.is_none() {
+            transaction.isolation = Isolation::of(&self.connections.get(done)?.value(ISOLATION).await?);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn on_participants(
+        &mut self,
+        sql: &str,
+        except: Option<Connection>,
+    ) -> Result<(), QueryError> {
+        let participants = self.transaction.iter().flat_map(|it| &it.participants).map(|it| it.connection);
+        let connections: Vec<_> = participants.filter(|connection| Some(*connection) != except).collect();
+        on_each(&mut self.connections.several(&connections), sql).await
+    }
+
+    /// For REPEATABLE READ and SERIALIZABLE: takes the snapshot on all shards at once, because any may be used later.
+    async fn take_snapshot(&mut self) -> Result<(), QueryError> {
+        let (router, shards) = (self.router.clone(), self.router.settings.borrow().shards);
+        let is_due = self
+            .transaction
+            .as_ref()
+            .is_some_and(|it| !it.has_snapshot && it.isolation != Isolation::ReadCommitted);
+        if !is_due || self.direct.is_some() || shards == 1 {
+            return Ok(());
+        }
+        let mut connections = Vec::new();
+        for shard in 0..shards {
+            let has_joined = self
+                .transaction
+                .iter()
+                .flat_map(|it| &it.participants)
+                .any(|it| it.connection.shard == shard);
+            if has_joined || router.shards.topology.primary(shard).is_some() {
+                connections.push(self.join(shard).await?);
+            }
+        }
+        let mut instances = self.connections.several(&connections);
+        let targets: Vec<_> = instances.iter().map(|instance| instance.target.clone()).collect();
+        let gate = Gate::close(&router, &self.database, &targets, &self.handle.interrupts).await?;
+        let taken = on_each(&mut instances, "SELECT").await.and(gate.open().await);
+        if let Some(transaction) = &mut self.transaction {
+            transaction.has_snapshot = true;
+            if taken.is_err() {
+                // A savepoint must not bring back snapshots that may not belong together.
+                transaction.steps.clear();
+            }
+        }
+        taken
+    }
+
+    async fn share_time(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+        let Some(transaction) = &mut self.transaction else { return Ok(()) };
+        let Some((clock, time)) = &mut transaction.clock else { return Ok(()) };
+        for participant in &mut transaction.participants {
+            let connection = participant.connection;
+            if connection == *clock || participant.has_time || !connections.contains(&connection) {
+                continue;
+            }
+            if time.is_none() {
+                let now = "SELECT pg_catalog.to_json(pg_catalog.now()) OPERATOR(pg_catalog.#>>) '{}'";
+                *time = Some(escape_literal(&self.connections.get(*clock)?.value(now).await?));
+            }
+            let time = time.as_deref().unwrap_or_default();
+            self.connections.get(connection)?.queue(&format!("SET LOCAL quartet.now = {time}"))?;
+            participant.has_time = true;
+        }
+        Ok(())
+    }
+
+    /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.
+    pub(super) fn has_own_time(&self, connection: Connection) -> bool {
+        self.transaction
+            .as_ref()
+            .and_then(|it| it.clock.as_ref())
+            .is_none_or(|(clock, _)| *clock == connection)
+    }
+}

@@ -1,0 +1,213 @@
+//! Statements of a session, with their plans and PostgreSQL's descriptions of them.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+
+use super::Session;
+use super::connections::{Access, Connection};
+use super::participants::Needs;
+use super::response::{self, is_undefined};
+use crate::catalog::{Catalog, Oids};
+use crate::instance::QueryError;
+use crate::plan::{self, Column, Plan, Statement};
+use crate::shards::Role;
+use crate::wire::{Reader, SqlError, field_of};
+
+pub(super) struct Prepared {
+    pub(super) number: u64,
+    /// Also prepared on the instances, under its number.
+    pub(super) named: bool,
+    /// `None` for an empty statement.
+    pub(super) statement: Option<Statement>,
+    /// As the client has declared them.
+    types: Vec<u32>,
+    description: Mutex<Option<Described>>,
+    plan: Mutex<Option<(Arc<Catalog>, Arc<Plan>)>>,
+}
+
+/// A description, and the catalog and the settings for which it was last confirmed.
+#[derive(Clone)]
+struct Described {
+    description: Arc<Description>,
+    catalog: Arc<Catalog>,
+    settings: u64,
+}
+
+/// With the OIDs of shard 0.
+#[derive(Debug, Default)]
+pub(super) struct Description {
+    pub(super) parameters: Vec<u32>,
+    /// The body of RowDescription. `None` if the statement returns no rows.
+    pub(super) rows: Option<Bytes>,
+    pub(super) columns: Vec<Column>,
+}
+
+impl Prepared {
+    fn described(&self) -> Option<Described> {
+        self.description.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The types of the parameters. They are fixed by the first description.
+    pub(super) fn types(&self) -> Vec<u32> {
+        self.described().map_or_else(|| self.types.clone(), |it| it.description.parameters.clone())
+    }
+
+    pub(super) fn is_described(&self) -> bool {
+        self.described().is_some()
+    }
+}
+
+impl Session {
+    /// Parses a text. For a syntax error, PostgreSQL gives the message, because it knows the position.
+    pub(super) async fn read(&mut self, text: &str) -> Result<Vec<Statement>, QueryError> {
+        let error = match plan::read(text) {
+            Err(error) if error.code == "42601" => error,
+            read => return Ok(read?),
+        };
+        let connection = match self.transaction.as_ref().and_then(|it| it.participants.first()) {
+            Some(first) => first.connection,
+            None => self.connection(self.any_shard(), Access::Read).await?,
+        };
+        match self.ask_at(connection, text, &[], &Catalog::default()).await {
+            Err(QueryError::Postgres(body)) if !field_of(&body, b'P').is_empty() => {
+                Err(QueryError::Postgres(body))
+            }
+            _ => Err(error.into()),
+        }
+    }
+
+    pub(super) fn prepare(
+        &mut self,
+        statement: Option<Statement>,
+        types: Vec<u32>,
+        named: bool,
+    ) -> Arc<Prepared> {
+        self.counter += 1;
+        let (description, plan) = (Mutex::default(), Mutex::default());
+        Arc::new(Prepared { number: self.counter, named, statement, types, description, plan })
+    }
+
+    pub(super) fn close_statement(&mut self, name: &str) -> bool {
+        let Some(prepared) = self.statements.remove(name) else { return false };
+        self.connections.all().for_each(|instance| instance.close(prepared.number));
+        true
+    }
+
+    /// The catalog as the session sees it. Direct access to a shard needs none.
+    pub(super) async fn catalog(&self) -> Result<Arc<Catalog>, QueryError> {
+        if self.direct.is_some() {
+            static EMPTY: std::sync::LazyLock<Arc<Catalog>> = std::sync::LazyLock::new(Arc::default);
+            return Ok(EMPTY.clone());
+        }
+        match self.transaction.as_ref().and_then(|transaction| transaction.catalog.clone()) {
+            Some(own) => Ok(own),
+            None => self.router.catalog(&self.database).await,
+        }
+    }
+
+    pub(super) async fn oids(
+        &self,
+        catalog: &Catalog,
+        connection: Connection,
+    ) -> Result<Arc<Oids>, QueryError> {
+        self.router.oids(&self.database, catalog, connection.shard).await
+    }
+
+    /// Returns the cached plan if the catalog has not changed.
+    pub(super) async fn plan(
+        &mut self,
+        prepared: &Prepared,
+        statement: &Statement,
+    ) -> Result<(Arc<Catalog>, Arc<Plan>), QueryError> {
+        let mut catalog = self.catalog().await?;
+        let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(known) = known.filter(|(known, _)| Arc::ptr_eq(known, &catalog)) {
+            return Ok(known);
+        }
+        let is_shared =
+            self.direct.is_none() && self.transaction.as_ref().is_none_or(|it| it.catalog.is_none());
+        if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
+            catalog = self.router.reload(&self.database).await?;
+        }
+        let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
+        *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
+        Ok(planned)
+    }
+
+    /// The statement's parameters and columns. As in PostgreSQL, it is an error if the columns have changed.
+    pub(super) async fn describe(&mut self, prepared: &Prepared) -> Result<Arc<Description>, QueryError> {
+        let Some(statement) = prepared.statement.as_ref().filter(|statement| statement.returns_result())
+        else {
+            return Ok(Arc::new(Description { parameters: prepared.types(), ..Description::default() }));
+        };
+        let (catalog, settings, known) = (self.catalog().await?, self.state.changes, prepared.described());
+        if let Some(known) =
+            known.as_ref().filter(|it| Arc::ptr_eq(&it.catalog, &catalog) && it.settings == settings)
+        {
+            return Ok(known.description.clone());
+        }
+        let description = Arc::new(self.ask(&statement.text, &prepared.types(), &catalog).await?);
+        if known.is_some_and(|known| known.description.columns != description.columns) {
+            let error = SqlError::new("0A000", "cached plan must not change result type");
+            return Err(SqlError { routine: "RevalidateCachedQuery", ..error }.into());
+        }
+        let described = Described { description: description.clone(), catalog, settings };
+        *prepared.description.lock().unwrap_or_else(PoisonError::into_inner) = Some(described);
+        Ok(description)
+    }
+
+    /// Asks a shard that the transaction already uses, so that it does not spread to another one.
+    async fn ask(&mut self, sql: &str, types: &[u32], catalog: &Catalog) -> Result<Description, QueryError> {
+        if let Some(first) = self.transaction.as_ref().and_then(|it| it.participants.first()) {
+            let needs = Needs { snapshot: true, time: false };
+            let connections = self.enter(&[first.connection.shard], Access::Write, needs).await?;
+            return self.ask_at(connections[0], sql, types, catalog).await;
+        }
+        let mut access = if self.transaction.is_some() { Access::Write } else { Access::Read };
+        let mut tries = 0;
+        loop {
+            let connection = self.connection(self.any_shard(), access).await?;
+            match self.ask_at(connection, sql, types, catalog).await {
+                // Replicas receive new tables with a delay.
+                Err(error) if connection.role == Role::Replica && is_undefined(&error) => {
+                    access = Access::Write;
+                }
+                Err(QueryError::ConnectionLost(_)) if tries < 2 => tries += 1,
+                described => return described,
+            }
+        }
+    }
+
+    async fn ask_at(
+        &mut self,
+        connection: Connection,
+        sql: &str,
+        types: &[u32],
+        catalog: &Catalog,
+    ) -> Result<Description, QueryError> {
+        let (oids, mut request) = (self.oids(catalog, connection).await?, BytesMut::new());
+        frontend::parse("", sql, types.iter().map(|oid| oids.to_shard(*oid)), &mut request)?;
+        frontend::describe(b'S', "", &mut request)?;
+        frontend::sync(&mut request);
+        let instance = self.connections.get(connection)?;
+        instance.send(&request).await?;
+        let mut description = Description::default();
+        while let Some(frame) = instance.next_message().await? {
+            match frame.tag {
+                b't' => {
+                    description.parameters =
+                        Reader::new(frame.body).list(|it| Ok(oids.to_client(it.u32()?)))?;
+                }
+                b'T' => {
+                    let (body, _) = oids.columns(frame.body)?;
+                    description.columns = response::columns(&body)?;
+                    description.rows = Some(body);
+                }
+                _ => {}
+            }
+        }
+        Ok(description)
+    }
+}

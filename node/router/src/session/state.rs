@@ -1,0 +1,255 @@
+//! The state of a session that must be the same on all its connections: settings, and whether it holds advisory locks.
+//!
+//! It is read back from PostgreSQL after everything that may have changed it, and then applied to other connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use postgres_protocol::escape::escape_literal;
+
+use super::Session;
+use super::connections::{Access, Connection};
+use super::execute::Execution;
+use crate::catalog::Catalog;
+use crate::instance::{Instance, QueryError};
+use crate::plan::{Effects, Statement, is_custom_setting};
+use crate::wire::SqlError;
+
+/// Always read, because some statements change them without naming them.
+const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_float_digits bytea_output row_security \
+    default_transaction_isolation default_transaction_read_only default_transaction_deferrable statement_timeout \
+    lock_timeout";
+
+const NAMES_MAX: usize = 1000;
+
+const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
+    WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
+
+type Values = BTreeMap<String, String>;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// As they were last read outside of a transaction.
+    values: Values,
+    /// Increases when the values change.
+    version: u64,
+    /// Increases whenever a setting may have changed, also inside a transaction.
+    pub(super) changes: u64,
+    /// It holds advisory locks that last until the end of the session.
+    pub(super) holds_locks: bool,
+}
+
+/// What must be read back when a transaction ends.
+#[derive(Default)]
+pub(super) struct Touched {
+    names: BTreeSet<String>,
+    /// Where settings were changed, the last change last.
+    connections: Vec<Connection>,
+    locks: bool,
+}
+
+impl Touched {
+    fn add(&mut self, connection: Connection, names: impl IntoIterator<Item = String>) {
+        let names = names.into_iter().map(|name| name.to_lowercase());
+        self.names.extend(
+            names.filter(|name| name != "seed" && !name.starts_with("quartet.") && !name.contains('\0')),
+        );
+        self.connections.retain(|it| *it != connection);
+        self.connections.push(connection);
+    }
+}
+
+impl State {
+    /// Outside of a transaction: gives a connection the session's settings.
+    pub(super) async fn apply(&self, instance: &mut Instance) -> Result<(), QueryError> {
+        if instance.settings != self.version && !self.values.is_empty() {
+            instance.query(&set_sql(&self.values, false)).await?;
+        }
+        instance.settings = self.version;
+        Ok(())
+    }
+
+    async fn read(&self, instance: &mut Instance, names: &BTreeSet<String>) -> Result<Values, QueryError> {
+        let names = USUAL.split_whitespace().chain(self.values.keys().chain(names).map(String::as_str));
+        let names: BTreeSet<String> = names.map(escape_literal).collect();
+        let sql = format!(
+            "SELECT * FROM pg_catalog.unnest(ARRAY[{}]) AS name, pg_catalog.current_setting(name, true) AS value \
+             WHERE value IS NOT NULL",
+            Vec::from_iter(names).join(", ")
+        );
+        let rows = instance.query(&sql).await?;
+        let values: Values =
+            rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok()).map(Into::into).collect();
+        if values.len() > NAMES_MAX {
+            return Err(
+                SqlError::new("53400", format!("a session can change at most {NAMES_MAX} settings")).into()
+            );
+        }
+        Ok(values)
+    }
+}
+
+/// The role is last, because it decides what may be set.
+fn set_sql(values: &Values, local: bool) -> String {
+    let (role, others): (Vec<_>, Vec<_>) = values.iter().partition(|(name, _)| *name == "role");
+    let rows = others
+        .iter()
+        .chain(&role)
+        .map(|(name, value)| format!("({}, {})", escape_literal(name), escape_literal(value)));
+    format!(
+        "SELECT pg_catalog.set_config(name, value, {local}) FROM (VALUES {}) AS wanted (name, value) \
+         WHERE pg_catalog.current_setting(name, true) IS DISTINCT FROM value",
+        rows.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// Rejects settings that change how statements are parsed, because the router's parser supports only the defaults.
+pub(super) fn check_parameters(parameters: &[(String, String)]) -> Result<(), SqlError> {
+    for (name, value) in parameters {
+        let hint = match (&name[..], &value[..]) {
+            ("client_encoding", "UTF8" | "UNICODE" | "SQL_ASCII") => continue,
+            ("client_encoding", _) => "Use UTF8.",
+            ("standard_conforming_strings", "off") => "Write backslashes with E'…'.",
+            _ => continue,
+        };
+        return Err(SqlError::unsupported(
+            format!("{name} = {value} is not supported by ShardedDatabase"),
+            hint,
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn locks_lost() -> SqlError {
+    SqlError::fatal("57P01", "terminating connection because its advisory locks were lost with a primary")
+        .hint("Connect again and take the locks again.")
+}
+
+impl Session {
+    /// Runs SET, RESET or SET CONSTRAINTS.
+    pub(super) async fn set(
+        &mut self,
+        statement: &Statement,
+        name: Option<&String>,
+    ) -> Result<String, QueryError> {
+        self.state.changes += 1;
+        let connection = match &self.transaction {
+            None => self.connection(self.any_shard(), Access::Read).await?,
+            Some(_) => self.any_participant().await?,
+        };
+        let instance = self.connections.get(connection)?;
+        instance.notices.clear();
+        let tag = instance.command(&statement.text).await;
+        self.client.out.extend_from_slice(&instance.notices);
+        let tag = tag?;
+        if let Err(error) = check_parameters(&instance.parameters) {
+            if self.transaction.is_none() {
+                instance.query("SET client_encoding = 'UTF8'; SET standard_conforming_strings = on").await?;
+            }
+            return Err(error.into());
+        }
+        self.client.report(&instance.parameters);
+        let mut own = Touched::default();
+        self.transaction.as_mut().map_or(&mut own, |it| &mut it.touched).add(connection, name.cloned());
+        if self.transaction.is_some() {
+            self.repeat(&statement.text, connection).await?;
+        } else {
+            self.read_back(own).await?;
+        }
+        Ok(tag)
+    }
+
+    /// Before a statement whose code may change the session: notes where to look afterwards, also if it fails.
+    pub(super) fn touch(
+        &mut self,
+        connections: &[Connection],
+        execution: Execution<'_>,
+        catalog: &Catalog,
+        effects: Effects,
+    ) {
+        let Some(transaction) = &mut self.transaction else { return };
+        if effects.has_any(Effects::SESSION_LOCK) {
+            (transaction.touched.locks, self.state.holds_locks) = (true, true);
+        }
+        if !effects.has_any(Effects::SETTING | Effects::DYNAMIC) {
+            return;
+        }
+        self.state.changes += 1;
+        let Execution { statement, bind, .. } = execution;
+        let parameters = (1..).zip(&bind.values).filter_map(|(number, value)| {
+            let text = std::str::from_utf8(value.as_ref()?).ok()?;
+            (is_custom_setting(text) || statement.scan.setting_parameters.contains(&number))
+                .then(|| text.to_owned())
+        });
+        let names: Vec<String> =
+            parameters.chain(statement.scan.settings.union(&catalog.settings).cloned()).collect();
+        for connection in connections {
+            transaction.touched.add(*connection, names.clone());
+        }
+    }
+
+    /// After such a statement: gives the transaction's other shards the settings of this one.
+    pub(super) async fn share_settings(&mut self, connection: Connection) -> Result<(), QueryError> {
+        let Some(transaction) =
+            self.transaction.as_ref().filter(|it| it.touched.connections.contains(&connection))
+        else {
+            return Ok(());
+        };
+        let instance = self.connections.get(connection)?;
+        check_parameters(&instance.parameters)?;
+        self.client.report(&instance.parameters);
+        if transaction.is_single_statement() {
+            return Ok(());
+        }
+        let values = self.state.read(instance, &transaction.touched.names).await?;
+        self.repeat(&set_sql(&values, true), connection).await
+    }
+
+    /// Outside of a transaction: finds out what is left of the changes.
+    pub(super) async fn read_back(&mut self, touched: Touched) -> Result<(), QueryError> {
+        if touched.locks {
+            let home = Connection::primary(self.home());
+            self.state.holds_locks = self.connections.get(home)?.value(HOLDS_LOCKS).await? == "t";
+        }
+        if touched.connections.is_empty() {
+            return Ok(());
+        }
+        let mut values = self.state.values.clone();
+        for connection in &touched.connections {
+            let instance = self.connections.get(*connection)?;
+            for (name, value) in self.state.read(instance, &touched.names).await? {
+                let is_change =
+                    self.state.values.get(&name).map_or(!value.is_empty(), |known| *known != value);
+                if (is_change || !values.contains_key(&name)) && !name.starts_with("transaction_") {
+                    values.insert(name, value);
+                }
+            }
+            self.client.report(&instance.parameters);
+        }
+        self.state.changes += 1;
+        if values != self.state.values {
+            (self.state.values, self.state.version) = (values, self.state.version + 1);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn discard_all(&mut self) -> Result<String, QueryError> {
+        if self.transaction.is_some() {
+            return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block").into());
+        }
+        for instance in self.connections.all() {
+            instance.prepared.clear();
+            if !instance.topology.has_role(&instance.target) || instance.query("DISCARD ALL").await.is_err() {
+                instance.abandon().await;
+            }
+        }
+        self.statements.clear();
+        self.portals.clear();
+        // Custom settings stay defined, with an empty value.
+        let names = std::mem::take(&mut self.state.values).into_keys();
+        self.state.holds_locks = false;
+        let mut touched = Touched::default();
+        touched.add(self.connection(self.any_shard(), Access::Read).await?, names);
+        self.read_back(touched).await?;
+        Ok("DISCARD ALL".into())
+    }
+}

@@ -1,0 +1,150 @@
+//! Tests of what the shards enforce, also in databases from before there were guards.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::fixture::{Cluster, Server, shared};
+use crate::sessions::{TABLE, ids, refused, run, test};
+
+const PROBLEM: &str = "(SELECT coalesce(string_agg(setconfig::text, ''), '') FROM pg_db_role_setting)";
+
+/// The shard of a key in format version 1.
+fn released_shard(key: &str) -> usize {
+    usize::from(xxh3_64(key.trim().as_bytes()) >= 1 << 63)
+}
+
+#[test]
+fn rows_of_format_version_1_stay_where_they_are_and_shards_check_new_ones() {
+    shared().block_on(async {
+        let mut runner = TestRunner::deterministic();
+        let lengths = (0..=260).chain([511, 512, 1023, 1024, 1025, 2049]);
+        let mut key = |length| {
+            let (key, padding) = (format!("[a-z]{{{length}}}"), "[ \t\u{a0}\u{3000}é]{0,1}");
+            let strategy = proptest::string::string_regex(&format!("{padding}{key}{padding}")).unwrap();
+            strategy.prop_map(String::from).new_tree(&mut runner).unwrap().current()
+        };
+        let keys: Vec<String> = lengths.map(&mut key).collect();
+        let shards = vec![Server::start(), Server::start()];
+        let direct = [shards[0].client("postgres").await, shards[1].client("postgres").await];
+        for client in &direct {
+            run(client, "CREATE TABLE people (name text)").await;
+        }
+        let insert = "INSERT INTO people VALUES ($1)";
+        for key in &keys {
+            direct[released_shard(key)].execute(insert, &[key]).await.unwrap();
+        }
+        let cluster = Cluster::over(shards, |_| {}).await;
+        let client = cluster.client().await;
+        for shard in &cluster.shards {
+            shard
+                .until("EXISTS (SELECT FROM pg_constraint WHERE conname = 'quartet_shard' AND convalidated)")
+                .await;
+        }
+        for key in &keys {
+            assert!(
+                !client.query("SELECT FROM people WHERE name = $1", &[key]).await.unwrap().is_empty(),
+                "{key:?}"
+            );
+            assert!(direct[1 - released_shard(key)].execute(insert, &[key]).await.is_err(), "{key:?}");
+        }
+    });
+}
+
+#[test]
+fn misplaced_rows_from_before_are_found_and_reported_until_they_are_gone() {
+    shared().block_on(async {
+        let shards = vec![Server::start(), Server::start()];
+        for (shard, rows) in shards.iter().zip(["(1), (7)", "(8)"]) {
+            run(&shard.client("postgres").await, &format!("{TABLE}; INSERT INTO data VALUES {rows}")).await;
+        }
+        let cluster = Cluster::over(shards, |_| {}).await;
+        cluster.shards[0].until(&format!("{PROBLEM} LIKE '%data%has rows on other shards%'")).await;
+        let client = cluster.client().await;
+        // Every router has the new catalog after a definition.
+        run(&client, "COMMENT ON TABLE data IS ''").await;
+        assert_eq!(client.execute("DELETE FROM data WHERE id = 7", &[]).await.unwrap(), 1);
+        cluster.shards[0].until(&format!("{PROBLEM} = ''")).await;
+    });
+}
+
+#[test]
+fn a_table_that_has_rows_when_it_is_listed_stays_whole_until_it_is_empty() {
+    shared().block_on(async {
+        let mut rules = Vec::new();
+        let cluster = Cluster::with(|settings| rules = std::mem::take(&mut settings.tables)).await;
+        let client = cluster.client().await;
+        run(&client, &format!("{TABLE}; INSERT INTO data VALUES (1), (9)")).await;
+        cluster.settings.send_modify(|settings| Arc::make_mut(settings).tables = rules);
+        cluster.shards[0].until(&format!("{PROBLEM} LIKE '%data%had rows when it was listed%'")).await;
+        run(&client, "ALTER TABLE data ADD note text; INSERT INTO data VALUES (8)").await;
+        assert_eq!(refused(&client, "INSERT INTO data VALUES (9)").await, "23505");
+        assert_eq!(client.query("SELECT FROM data WHERE id = 9", &[]).await.unwrap().len(), 1);
+        run(&client, "TRUNCATE data").await;
+        cluster.shards[0].until(&format!("{PROBLEM} = ''")).await;
+        run(&client, "COMMENT ON TABLE data IS ''").await;
+        run(&client, "INSERT INTO data VALUES (1), (9)").await;
+        assert_eq!(ids(&cluster.shards[1].client("postgres").await).await, [9]);
+    });
+}
+
+#[test]
+fn code_in_the_server_cannot_change_or_see_only_one_shard() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        let tables = "CREATE TABLE countries (code text); CREATE TABLE log (id bigint); CREATE TABLE orders (customer int)";
+        run(&client, &format!("{tables}; CREATE SEQUENCE s; INSERT INTO data VALUES (1), (9)")).await;
+        run(
+            &client,
+            "CREATE FUNCTION run(what text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE what; END'",
+        )
+        .await;
+        for what in [
+            "DELETE FROM data",
+            "SELECT count(*) FROM data",
+            "TRUNCATE data",
+            "INSERT INTO countries VALUES (''x'')",
+            "DROP TABLE log",
+            "CREATE TABLE more ()",
+        ] {
+            assert_eq!(refused(&client, &format!("SELECT run('{what}')")).await, "0A000", "{what}");
+        }
+        run(&client, "SELECT run('INSERT INTO log VALUES (1)')").await;
+        let trigger = |table: &str, body: &str| {
+            format!(
+                "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$; \
+                 CREATE TRIGGER f BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION f(); INSERT INTO {table} VALUES (8)"
+            )
+        };
+        for (table, body) in [
+            ("data", "NEW.id := 2"),
+            ("data", "INSERT INTO log VALUES (NEW.id)"),
+            ("data", "PERFORM FROM log"),
+            ("data", "UPDATE countries SET code = 'x'; INSERT INTO countries VALUES ('x')"),
+            ("data", "UPDATE data SET value = 'x' WHERE id = 1"),
+            ("data", "DELETE FROM orders WHERE customer = NEW.id"),
+            ("data", "NEW.value := nextval('s')"),
+            ("countries", "NEW.code := clock_timestamp()"),
+            ("log", "NEW.id := (SELECT count(*) FROM data)"),
+        ] {
+            assert_eq!(refused(&client, &trigger(table, body)).await, "0A000", "{body}");
+        }
+        run(&client, &trigger("data", "PERFORM FROM data WHERE id = NEW.id")).await;
+        assert_eq!(ids(&client).await, [1, 8, 9]);
+    });
+}
+
+#[test]
+fn other_routers_follow_a_change_of_definitions() {
+    test(async |cluster| {
+        let (client, other) = (cluster.client().await, cluster.other_client().await);
+        run(&client, "INSERT INTO data VALUES (1, 'a'), (9, 'b')").await;
+        let all = other.prepare("SELECT * FROM data").await.unwrap();
+        run(&client, "ALTER TABLE data RENAME TO earlier; CREATE TABLE data (id bigint, note text)").await;
+        assert_eq!(other.query("SELECT id FROM earlier", &[]).await.unwrap().len(), 2);
+        assert_eq!(crate::sessions::code(&other.query(&all, &[]).await.unwrap_err()), "0A000");
+    });
+}
