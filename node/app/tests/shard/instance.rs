@@ -17,6 +17,8 @@ pub(crate) struct Instance {
     shard: usize,
     ordinal: usize,
     pub(crate) port: u16,
+    /// The port that it tells the others. A test can put a relay there.
+    pub(crate) advertised: u16,
     http: u16,
     admin: u16,
     process: Option<Process>,
@@ -25,7 +27,7 @@ pub(crate) struct Instance {
 impl Instance {
     pub(crate) fn new(folder: &Path, shard: usize, ordinal: usize) -> Self {
         let [port, http, admin] = free_ports(3)[..] else { panic!("no free ports") };
-        Self { folder: folder.to_owned(), shard, ordinal, port, http, admin, process: None }
+        Self { folder: folder.to_owned(), shard, ordinal, port, advertised: port, http, admin, process: None }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
@@ -42,7 +44,7 @@ impl Instance {
         let local = |port: u16| format!("127.0.0.1:{port}");
         let child = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
             .args(["postgres", "--shard", &self.shard.to_string(), "--id", &self.ordinal.to_string()])
-            .args(["--address", &local(self.port), "--listen", &local(self.port)])
+            .args(["--address", &local(self.advertised), "--listen", &local(self.port)])
             .args(["--http", &local(self.http), "--admin", &local(self.admin), "--drain-timeout", "10s"])
             .arg("--data")
             .arg(self.data())

@@ -3,6 +3,7 @@
 //! Needs Debian's package `postgresql`.
 
 mod cluster;
+mod commits;
 mod elections;
 mod instance;
 mod operation;
