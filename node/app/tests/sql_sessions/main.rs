@@ -1,0 +1,206 @@
+//! Generated SQL sessions get the same answers from the router, over 1, 2 and 3 shards, as from one PostgreSQL.
+//!
+//! | variable | default | |
+//! |---|---|---|
+//! | `QUARTET_SQL_SEED` | 0 | another number gives other sessions |
+//! | `QUARTET_SQL_SECONDS` | | runs this long, instead of a fixed number of sessions |
+//! | `QUARTET_SQL_SHARDS` | `1,2,3` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
+//! | `QUARTET_SQL_KEEP_GOING` | | if set, prints one example of each kind of difference instead of ending at the first |
+//! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
+//! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test ends where its setting does not hold"
+)]
+
+mod case;
+mod client;
+mod compare;
+mod grammar;
+mod pool;
+mod request;
+mod servers;
+mod session;
+mod tables;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
+
+use case::{Case, Shrinking};
+use servers::{Oracle, Product};
+use session::{Bench, Difference, Run};
+
+/// For each number of shards.
+const SESSIONS: usize = 25;
+/// A router that refuses everything never gives a wrong answer.
+const REFUSED_PERCENT_MAX: usize = 15;
+/// Neither does one that gets only invalid statements.
+const FAILED_PERCENT_MAX: usize = 30;
+
+#[test]
+fn generated_sessions_get_the_answers_of_one_postgresql() {
+    let (options, oracle, totals) = (Options::read(), Oracle::start(), Mutex::default());
+    std::thread::scope(|scope| {
+        for shards in &options.shards {
+            scope.spawn(|| explore(*shards, &options, &oracle, &totals));
+        }
+    });
+    let totals: Totals = totals.into_inner().unwrap();
+    totals.print();
+    assert!(totals.kinds.is_empty(), "{} kinds of difference with seed {}", totals.kinds.len(), options.seed);
+    for (shards, count) in &totals.counts {
+        let is_below = |part: usize, percent: usize| part * 100 <= count.statements * percent;
+        assert!(is_below(count.refused, REFUSED_PERCENT_MAX), "too many refusals with {shards} shards");
+        assert!(is_below(count.failed, FAILED_PERCENT_MAX), "too many errors with {shards} shards");
+    }
+}
+
+struct Options {
+    seed: u64,
+    duration: Option<Duration>,
+    shards: Vec<usize>,
+    keep_going: bool,
+    shrink_time: Duration,
+    only: String,
+}
+
+impl Options {
+    fn read() -> Self {
+        let text = |name: &str| std::env::var(format!("QUARTET_SQL_{name}")).ok();
+        let number = |name: &str| {
+            text(name)
+                .map(|text| text.parse().unwrap_or_else(|_| panic!("QUARTET_SQL_{name} must be a number")))
+        };
+        let shards = text("SHARDS").unwrap_or("1,2,3".into());
+        Self {
+            seed: number("SEED").unwrap_or(0),
+            duration: number("SECONDS").map(Duration::from_secs),
+            shards: shards
+                .split(',')
+                .map(|one| one.parse().expect("QUARTET_SQL_SHARDS must be like 2,3"))
+                .collect(),
+            keep_going: text("KEEP_GOING").is_some(),
+            shrink_time: Duration::from_secs(number("SHRINK_SECONDS").unwrap_or(20)),
+            only: text("ONLY").unwrap_or_default(),
+        }
+    }
+}
+
+fn explore(shards: usize, options: &Options, oracle: &Oracle, totals: &Mutex<Totals>) {
+    let product = (shards > 0).then(|| Product::start(shards));
+    let mut bench = Bench::new(product.as_ref(), oracle);
+    let rng_seed = RngSeed::Fixed(options.seed.wrapping_mul(100).wrapping_add(shards as u64));
+    let mut runner = TestRunner::new(Config { rng_seed, failure_persistence: None, ..Config::default() });
+    let (cases, mut spent) = (case::cases(), Duration::ZERO);
+    for number in 0.. {
+        let has_failed = !totals.lock().unwrap().kinds.is_empty();
+        let is_over = options.duration.map_or(number >= SESSIONS, |duration| spent >= duration);
+        if is_over || (has_failed && !options.keep_going) {
+            return;
+        }
+        let (case, began) = (cases.new_tree(&mut runner).unwrap().current(), Instant::now());
+        let run = bench.run(&case.session(), true);
+        spent += began.elapsed();
+        totals.lock().unwrap().count(shards, &run);
+        for found in run.differences {
+            if found.kind == compare::NOT_FLUSHED {
+                // It is proven now. Waiting as long again would only cost time.
+                bench.flush_patience = Duration::from_millis(300);
+            }
+            if found.kind.contains(&options.only) && totals.lock().unwrap().is_new(&found.kind, shards) {
+                let Difference { kind, script, answers, .. } =
+                    shrink(&mut bench, &case, found, options.shrink_time);
+                println!(
+                    "### {kind}\n\nSeed {}, session {number}.\n\n```sql\n{script}{answers}```\n",
+                    options.seed
+                );
+                if !options.keep_going {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// The smallest session found in time that has the same kind of difference.
+fn shrink(bench: &mut Bench, case: &Case, found: Difference, time: Duration) -> Difference {
+    if time.is_zero() {
+        return found;
+    }
+    let tree = Shrinking::new(case.clone().until(found.step));
+    let max_shrink_time = time.as_millis().try_into().unwrap();
+    let config =
+        Config { max_shrink_time, max_shrink_iters: 10_000, failure_persistence: None, ..Config::default() };
+    let state = RefCell::new((bench, found));
+    // The result repeats what `state` holds.
+    let _ = TestRunner::new(config).run_one(tree, |case| {
+        let (bench, smallest) = &mut *state.borrow_mut();
+        let run = bench.run(&case.session(), smallest.step.is_none());
+        let Some(same) = run.differences.into_iter().find(|one| one.kind == smallest.kind) else {
+            return Ok(());
+        };
+        *smallest = same;
+        Err(TestCaseError::fail("differs"))
+    });
+    state.into_inner().1
+}
+
+#[derive(Default)]
+struct Totals {
+    /// By number of shards.
+    counts: BTreeMap<usize, Count>,
+    refusals: BTreeMap<String, usize>,
+    /// How often each kind of difference was seen, by number of shards.
+    kinds: BTreeMap<String, BTreeMap<usize, usize>>,
+}
+
+#[derive(Debug, Default)]
+struct Count {
+    sessions: usize,
+    statements: usize,
+    refused: usize,
+    failed: usize,
+}
+
+impl Totals {
+    fn count(&mut self, shards: usize, run: &Run) {
+        let count = self.counts.entry(shards).or_default();
+        count.sessions += 1;
+        count.statements += run.statements;
+        count.refused += run.refusals.len();
+        count.failed += run.failed;
+        for refusal in &run.refusals {
+            *self.refusals.entry(refusal.clone()).or_default() += 1;
+        }
+    }
+
+    fn is_new(&mut self, kind: &str, shards: usize) -> bool {
+        let is_new = !self.kinds.contains_key(kind);
+        *self.kinds.entry(kind.into()).or_default().entry(shards).or_default() += 1;
+        is_new
+    }
+
+    fn print(&self) {
+        println!("| refused | message |\n|---|---|");
+        for (times, message) in
+            compare::sorted(self.refusals.iter().map(|(a, b)| (b, a)).collect()).iter().rev()
+        {
+            println!("| {times} | {message} |");
+        }
+        println!("\n| difference | times, by number of shards |\n|---|---|");
+        for (kind, times) in &self.kinds {
+            println!("| {kind} | {times:?} |");
+        }
+        println!("\n| shards | sessions | statements | refused | failed |\n|---|---|---|---|---|");
+        for (shards, Count { sessions, statements, refused, failed }) in &self.counts {
+            println!("| {shards} | {sessions} | {statements} | {refused} | {failed} |");
+        }
+    }
+}
