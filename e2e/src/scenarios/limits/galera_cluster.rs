@@ -18,7 +18,7 @@ const TABLES: [&str; 2] = ["kept", "dropped"];
 const ROW_BYTES: usize = 64 << 10;
 const BATCH: usize = 16;
 /// About half of the volume.
-const DATA_BYTES_MIN: usize = 500 << 20;
+const DATA_BYTES_MIN: usize = 450 << 20;
 /// `ER_OPTION_PREVENTS_STATEMENT`.
 const READ_ONLY: u16 = 1290;
 /// `ER_DUP_ENTRY`.

@@ -15,8 +15,8 @@ use quartet_replica::disk::{Disk, MemoryDisk};
 use member::{Member, PARTITIONS};
 
 const VOLUME_BYTES: u64 = 32 << 20;
-/// The current and the next segment of the log, and small snapshots.
-const EMPTY_BYTES_MAX: u64 = 3 << 20;
+/// The current and the next segment of the log, and snapshots that are too small to be worth writing again.
+const EMPTY_BYTES_MAX: u64 = (2 << 20) + PARTITIONS as u64 * (520 << 10);
 
 /// A member, and the messages that it has acknowledged, by partition and ID.
 struct Backlog {
@@ -141,7 +141,8 @@ proptest! {
         let mut backlog = Backlog::on(2 * VOLUME_BYTES);
         backlog.fill(&fill);
         backlog.member.restart(seed);
-        backlog.member.disk.set_capacity(backlog.used_bytes() + (5 << 20));
+        // The reserve, below which locks are refused too, and a segment that the start may begin.
+        backlog.member.disk.set_capacity(backlog.used_bytes() + (11 << 19));
         backlog.member.restart(seed);
         prop_assert!(!backlog.publish(0, 1 << 10));
         prop_assert!(backlog.member.lock(0));
