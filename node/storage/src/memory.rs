@@ -16,6 +16,8 @@ const FILE_BYTES: u64 = 700;
 const NAME_COPIES: u64 = 4;
 /// A block of a deleted file that a member has not removed yet.
 const DELETED_BYTES: u64 = 64;
+/// What the process needs with even a few transfers. A small member leaves the records less than half.
+const PROCESS_BYTES: u64 = 96 << 20;
 /// More memory than this allows no more transfers, and less no fewer.
 const SCALED_BYTES: (u64, u64) = (32 << 20, 2 << 30);
 const CHUNK: u64 = CHUNK_BYTES as u64;
@@ -37,7 +39,7 @@ impl Memory {
     pub(crate) fn new(total_bytes: u64) -> Self {
         let scaled = total_bytes.clamp(SCALED_BYTES.0, SCALED_BYTES.1);
         Self {
-            records_bytes: total_bytes / 2,
+            records_bytes: total_bytes.saturating_sub(PROCESS_BYTES).clamp(total_bytes / 8, total_bytes / 2),
             small_downloads: Share::new("small downloads", scaled / 32),
             large_downloads: Share::new("large downloads", scaled / 8),
             small_uploads: Share::new("small uploads", scaled / 16),

@@ -47,7 +47,7 @@ async fn slow_clients_delay_no_other_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_refused_before_their_records_outgrow_the_memory() {
     let mut cluster = Cluster::stopped(1);
-    cluster.memory_bytes = 128 << 10;
+    cluster.memory_bytes = 512 << 10;
     let mut cluster = cluster.started().await;
     let fill = async |client: StorageClient, name: &str| {
         let mut keys = Vec::new();
