@@ -84,7 +84,7 @@ impl Tally {
             ("hung syncs", 100 * coverage.hangs, 5),
             ("torn writes", 100 * coverage.torn, 5),
             ("full disks", 100 * coverage.full, 5),
-            ("stored files", coverage.files, 2),
+            ("stored files", coverage.files, 1),
             ("failovers", 100 * coverage.failovers, 5),
             ("acknowledged operations", coverage.acknowledged, 50),
         ]

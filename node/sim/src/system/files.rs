@@ -3,6 +3,7 @@
 //! A stored file is found until it is deleted, and never after that. In the end, the volumes have all copies of these
 //! files and nothing else.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -30,6 +31,8 @@ pub(super) struct Files {
     copies: u32,
     volumes: Volumes,
     known: BTreeMap<Key, Known>,
+    /// By client: a file whose copies are written, and when it is registered.
+    uploads: BTreeMap<u32, (Micros, Asked)>,
     /// By client: when its request was sent, and what it is.
     asked: BTreeMap<u32, (Micros, Asked)>,
 }
@@ -73,7 +76,14 @@ impl Files {
             ..Volume::default()
         };
         let volumes = Volumes((1..=members).map(volume).collect());
-        Self { members, copies, volumes, known: BTreeMap::new(), asked: BTreeMap::new() }
+        Self {
+            members,
+            copies,
+            volumes,
+            known: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            asked: BTreeMap::new(),
+        }
     }
 
     fn member_request(&mut self, node: u32, step: &mut Step<'_>) -> Option<Asked> {
@@ -106,18 +116,27 @@ impl Files {
         })
     }
 
-    fn user_request(&mut self, step: &mut Step<'_>) -> Asked {
+    fn user_request(&mut self, user: u32, step: &mut Step<'_>) -> Option<Asked> {
+        if let Entry::Occupied(upload) = self.uploads.entry(user) {
+            return (upload.get().0 <= step.now).then(|| upload.remove().1);
+        }
         let recent: Vec<&Key> = self.known.keys().rev().take(12).collect();
         let key = step.rng.pick(&recent).map(|key| (*key).clone());
-        match (step.rng.below(10), key) {
-            (0..=2, _) if step.has_faults() => self.upload(step),
+        Some(match (step.rng.below(10), key) {
+            (0..=2, _) if step.has_faults() => {
+                // A volume may be lost while a slow copy is awaited.
+                let due = if step.fault(200) { step.later(2_000_000) } else { step.now };
+                let register = self.upload(step);
+                self.uploads.insert(user, (due, register));
+                return self.user_request(user, step);
+            }
             (3..=5, Some(key)) if step.has_faults() => {
                 self.known.entry(key.clone()).or_default().delete_sent = true;
                 Asked::Command(command::Kind::Delete(key))
             }
             (..=8, Some(key)) => Asked::Query(query::Kind::Get(key)),
             _ => Asked::Query(list_all()),
-        }
+        })
     }
 
     /// Also asks with too few copies, which the naming service must refuse.
@@ -201,8 +220,11 @@ impl System for Files {
     }
 
     fn next(&mut self, client: u32, step: &mut Step<'_>) -> Option<Call> {
-        let asked =
-            if client < self.members { self.member_request(client, step)? } else { self.user_request(step) };
+        let asked = if client < self.members {
+            self.member_request(client, step)?
+        } else {
+            self.user_request(client, step)?
+        };
         let call = match &asked {
             Asked::Command(kind) => {
                 Call::Command(Command { kind: Some(kind.clone()) }.encode_to_vec().into())
