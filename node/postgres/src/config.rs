@@ -33,6 +33,7 @@ pub struct Config<'a> {
     pub own: Id,
     /// `HOST:PORT` of the primary, if this instance is a standby.
     pub upstream: Option<&'a str>,
+    pub upstream_is_full: bool,
     pub apply_delay_ms: u64,
     /// One of them must acknowledge each write.
     pub standbys: &'a [Id],
@@ -50,7 +51,8 @@ impl Config<'_> {
         set("max_connections", "300");
         set("cluster_name", self.name);
         set("shared_buffers", "128MB");
-        set("hot_standby_feedback", "on");
+        // On a full primary, `VACUUM` must free deleted rows at once.
+        set("hot_standby_feedback", if self.upstream_is_full { "off" } else { "on" });
         // Sessions of a router that has vanished end, and release their locks.
         set("tcp_keepalives_idle", "5s");
         set("tcp_keepalives_interval", "5s");
@@ -87,6 +89,7 @@ impl Config<'_> {
         set("max_slot_wal_keep_size", &megabytes(if tight { sizes.wal } else { sizes.slots }));
         if tight {
             set("autovacuum_naptime", "5s");
+            set("autovacuum_vacuum_cost_delay", "0");
             set("autovacuum_vacuum_scale_factor", "0.02");
         }
         if self.pressure == Pressure::Exhausted {
@@ -178,6 +181,7 @@ mod tests {
             parameters,
             own: Id { ordinal: 1, incarnation: 0xab },
             upstream: Some("store-shard-0-0.store:5432"),
+            upstream_is_full: false,
             apply_delay_ms: 5000,
             standbys,
         }

@@ -273,6 +273,7 @@ impl Manager {
             parameters: &inputs.settings.parameters,
             own: self.id,
             upstream: primary.map(|primary| primary.address.as_str()),
+            upstream_is_full: primary.is_some_and(|primary| primary.full),
             // A delayed standby connects to a new primary only after it has replayed all its WAL.
             apply_delay_ms: if primary.is_some_and(|primary| primary.streaming) {
                 inputs.settings.apply_delay_ms

@@ -282,6 +282,7 @@ impl Shard {
             streaming,
             connected: streaming || primary.term == self.term && primary.catching_up.contains(&id),
             awaits: self.sync && self.standbys.iter().any(|set| set.members.contains(&id)),
+            full: primary.full,
         }
     }
 

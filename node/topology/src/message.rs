@@ -162,6 +162,7 @@ pub struct StandbySet {
     pub members: Vec<Id>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of a message")]
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Upstream {
     #[prost(message, required, tag = "1")]
@@ -180,6 +181,9 @@ pub struct Upstream {
     /// Writes of the primary may wait for the requesting instance.
     #[prost(bool, tag = "6")]
     pub awaits: bool,
+    /// The primary has no room for more data.
+    #[prost(bool, tag = "7")]
+    pub full: bool,
 }
 
 /// A human accepts the loss of writes that other instances may have, and makes this one the primary.
