@@ -2,9 +2,11 @@
 //!
 //! Needs Debian's package `postgresql`.
 
+mod bank;
 mod cluster;
 mod commits;
 mod elections;
+mod faults;
 mod instance;
 mod operation;
 mod router;

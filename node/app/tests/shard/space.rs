@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use super::cluster::{Cluster, Layout};
 use super::elections::switch_over;
@@ -81,6 +82,32 @@ fn insert(first: i64, count: i64) -> String {
     format!(
         "INSERT INTO data SELECT {first} + n, repeat('x', 1000) FROM generate_series(0, {count} - 1) AS n"
     )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete() {
+    let Some(mut small) = Small::start(2).await else { return };
+    let (session, mut rows) = (small.cluster.session().await, 0);
+    let refusal = loop {
+        match session.batch_execute(&insert(rows, 500)).await {
+            Ok(()) => rows += 500,
+            Err(error) => break error,
+        }
+    };
+    println!("{} MB of rows were accepted", rows / 1000);
+    assert_eq!(refusal.code(), Some(&SqlState::DISK_FULL), "{refusal:?}");
+    assert!(rows > 150_000, "{rows}");
+    for instance in &small.cluster.shards[0] {
+        assert!(!std::fs::read_to_string(instance.log()).unwrap().contains("No space left"));
+    }
+    small.restart().await;
+    assert_eq!(small.count().await, rows);
+    // The oldest rows, which leaves the files as large as they are.
+    small.run(&format!("DELETE FROM data WHERE id < {}", rows / 2)).await;
+    small.run("VACUUM data").await;
+    small.is(false).await;
+    small.run(&insert(rows, 50_000)).await;
+    assert_eq!(small.count().await, rows / 2 + 50_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
