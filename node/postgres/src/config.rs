@@ -81,13 +81,15 @@ impl Config<'_> {
         set("max_prepared_transactions", "200");
         let (sizes, tight) = (Sizes::of(self.volume_bytes), self.pressure >= Pressure::Tight);
         let megabytes = |bytes: u64| format!("{}MB", bytes / MIB);
+        let wal = if self.pressure >= Pressure::Critical { sizes.wal / 2 } else { sizes.wal };
         set("min_wal_size", "32MB");
-        set("max_wal_size", &megabytes(sizes.wal));
+        set("max_wal_size", &megabytes(wal));
         // For the time in which a slot is missing.
-        set("wal_keep_size", &megabytes(sizes.wal / 2));
+        set("wal_keep_size", &megabytes(wal / 2));
         // Copying a standby again is better than refusing writes for its sake.
-        set("max_slot_wal_keep_size", &megabytes(if tight { sizes.wal } else { sizes.slots }));
+        set("max_slot_wal_keep_size", &megabytes(if tight { wal } else { sizes.slots }));
         if tight {
+            set("wal_compression", "on");
             set("autovacuum_naptime", "5s");
             set("autovacuum_vacuum_cost_delay", "0");
             set("autovacuum_vacuum_scale_factor", "0.02");

@@ -36,8 +36,10 @@ impl Sizes {
 pub enum Pressure {
     #[default]
     None,
-    /// WAL is not kept for instances that are away, and deleted rows are vacuumed soon.
+    /// WAL is compressed, little of it is kept for instances that are away, and deleted rows are vacuumed soon.
     Tight,
+    /// The reserve is in use. Even reads write WAL, so as little of it as possible is kept.
+    Critical,
     /// The next segments of WAL may not fit.
     Exhausted,
 }
@@ -61,8 +63,10 @@ impl Space {
         let sizes = self.sizes();
         if self.total == 0 || self.room() >= 2 * sizes.headroom {
             Pressure::None
-        } else if self.free >= sizes.floor {
+        } else if self.room() >= sizes.floor {
             Pressure::Tight
+        } else if self.free >= sizes.floor {
+            Pressure::Critical
         } else {
             Pressure::Exhausted
         }
@@ -77,7 +81,7 @@ impl Space {
         let needed = if was_full { headroom + 32 * MIB } else { headroom };
         match self.pressure() {
             Pressure::None => false,
-            Pressure::Tight => self.room() + reusable < needed,
+            Pressure::Tight | Pressure::Critical => self.room() + reusable < needed,
             Pressure::Exhausted => true,
         }
     }
