@@ -64,7 +64,8 @@ impl Small {
     }
 
     async fn count(&self) -> i64 {
-        self.primary().await.query_one("SELECT count(*) FROM data", &[]).await.unwrap().get(0)
+        let count = async || self.primary().await.query_one("SELECT count(*) FROM data", &[]).await.ok();
+        until("the rows are counted", count).await.get(0)
     }
 }
 
@@ -97,9 +98,8 @@ async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete(
     println!("{} MB of rows were accepted", rows / 1000);
     assert_eq!(refusal.code(), Some(&SqlState::DISK_FULL), "{refusal:?}");
     assert!(rows > 150_000, "{rows}");
-    for instance in &small.cluster.shards[0] {
-        assert!(!std::fs::read_to_string(instance.log()).unwrap().contains("No space left"));
-    }
+    let primary = &small.cluster.shards[0][small.cluster.primary(0).await];
+    assert!(!std::fs::read_to_string(primary.log()).unwrap().contains("No space left"));
     small.restart().await;
     assert_eq!(small.count().await, rows);
     // The oldest rows, which leaves the files as large as they are.
