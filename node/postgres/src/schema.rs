@@ -82,7 +82,11 @@ async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<(
         None => {
             // A database cannot be created with a setting, so it gets its name when it has one.
             if session.query_opt(found, &[&UNNAMED]).await?.is_none() {
-                session.batch_execute(&format!("CREATE DATABASE \"{UNNAMED}\" CONNECTION LIMIT 0")).await?;
+                session
+                    .batch_execute(&format!(
+                        "CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0"
+                    ))
+                    .await?;
             }
             let changes = [
                 format!("OWNER TO {quoted}"),

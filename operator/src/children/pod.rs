@@ -281,6 +281,25 @@ pub fn changed_metadata(
     })
 }
 
+/// Annotates running pods with a hash of the files that they mount. A change of a pod makes the kubelet refresh them at
+/// once, so all pods get a new password at nearly the same time. Pods whose labels must be restored are left out.
+pub fn refresh_mounts(set: &Set, members: &Members, mounted: &str) -> Vec<Child> {
+    let labels = set.labels();
+    let has_labels = |live: &&Pod| {
+        labels
+            .iter()
+            .all(|(key, value)| live.metadata.labels.as_ref().and_then(|it| it.get(key)) == Some(value))
+    };
+    let annotated = members.pods.values().filter(has_labels).filter_map(|live| {
+        let annotations = [(names::MOUNTED_HASH.to_owned(), mounted.to_owned())].into();
+        Some(Child::existing(
+            changed_metadata(labels.clone(), annotations, live)?,
+            live.metadata.uid.clone()?,
+        ))
+    });
+    annotated.collect()
+}
+
 /// Restores labels that somebody has removed from pods. The operator, the Services and the StatefulSet find pods by
 /// them.
 pub fn restore_labels(set: &Set, members: &Members) -> impl Iterator<Item = Child> {

@@ -8,7 +8,10 @@ use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{Observed, Shard, instances, recorded, routers, secrets, settings, shard, validate::Valid};
 use crate::{
-    children::pod::restore_labels,
+    children::{
+        hash,
+        pod::{refresh_mounts, restore_labels},
+    },
     members::{
         hibernate,
         pods::explain,
@@ -152,14 +155,18 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
 /// Adds all children, and the deletion of those that the spec no longer needs.
 fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
+    let (settings, passwords) =
+        (settings::config_map(valid), secrets::passwords(valid, seen, &inputs.secret));
+    let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);
     plan.apply.extend([
-        Child::new(settings::config_map(valid)),
-        Child::new(secrets::passwords(valid, seen, &inputs.secret)),
+        Child::new(settings),
+        Child::new(passwords),
         Child::new(routers::clients_service(valid)),
         Child::new(routers::network_policy(valid)),
     ]);
     plan.apply.extend(secrets::of_users(valid, seen, &inputs.secret).into_iter().map(Child::new));
     raft::children(view, plan);
+    plan.apply.extend(refresh_mounts(&valid.routers.set, &seen.routers.members, &mounted));
     for (number, shard) in numbered(seen) {
         let (set, members) = (super::shard(&valid.parent, number), &shard.members);
         plan.apply.extend([
@@ -172,7 +179,7 @@ fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut P
             volumes::retained(members, view.recorded.cluster.is_some(), view.recorded.created_at.as_ref());
         let template = instances::template(valid, &set, number);
         template.apply(plan, members, pods_wanted(valid, shard), &kept);
-        plan.apply.extend(restore_labels(&set, members));
+        plan.apply.extend(restore_labels(&set, members).chain(refresh_mounts(&set, members, &mounted)));
     }
     plan.delete.extend(left_over(valid, seen));
 }

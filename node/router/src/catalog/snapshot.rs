@@ -172,7 +172,8 @@ impl Snapshot {
         let rule = settings.tables.iter().find(|rule| bare(&rule.table) == relation.name)?;
         let method = match (&rule.range, &rule.list) {
             (Some(ranges), _) => Method::Range(ranges.clone()),
-            (_, Some(lists)) => Method::List(lists.clone()),
+            (_, Some(lists)) if self.hash == Some(Hash::Md5) => Method::List(lists.clone()),
+            (_, Some(lists)) => Method::TrimmedList(lists.clone()),
             (None, None) => Method::Hash(self.hash.unwrap_or(Hash::Xxh3)),
         };
         let sharding = |key| Sharding { column: rule.column.clone(), key, method, shards: settings.shards };

@@ -9,7 +9,7 @@ use tokio::sync::SemaphorePermit;
 use crate::instance::{QueryError, on_each, transaction_lost};
 use crate::server::Router;
 use crate::sessions::Interrupts;
-use crate::shards::{Admin, Target};
+use crate::shards::{Admin, Role, Target};
 
 /// Readers of one router that hold the gate at the same time. Each needs a connection to each of its shards.
 pub(crate) const READERS: usize = 4;
@@ -25,13 +25,17 @@ pub(crate) struct Gate<'a> {
 }
 
 impl<'a> Gate<'a> {
-    /// `targets`: primaries, in the order of their shards.
+    /// `targets` must be in the order of their shards. Replicas have no gate, and one primary needs none.
     pub(crate) async fn close(
         router: &'a Router,
         database: &str,
         targets: &[Target],
         interrupts: &Interrupts,
     ) -> Result<Self, QueryError> {
+        let targets: Vec<&Target> = targets.iter().filter(|target| target.role == Role::Primary).collect();
+        if targets.len() < 2 {
+            return Ok(Self { admins: Vec::new(), _turn: None });
+        }
         let turn = tokio::select! {
             turn = router.gate_turns.acquire() => turn.ok(),
             error = interrupts.raised() => return Err(error.into()),

@@ -59,7 +59,11 @@ pub(crate) async fn align(
 ) -> Result<(), QueryError> {
     let mut admins = Vec::new();
     for shard in 0..settings.shards {
-        admins.push(shards.admin(database, shard).await?);
+        match shards.admin(database, shard).await {
+            // It does not exist there yet.
+            Err(error) if error.code() == "3D000" => return Err(new_database::not_ready().into()),
+            admin => admins.push(admin?),
+        }
     }
     let mut instances: Vec<&mut Instance> = admins.iter_mut().map(|admin| &mut **admin).collect();
     // Shard 0 is last, because routers look there.

@@ -16,14 +16,18 @@ use std::sync::Arc;
 
 pub(crate) use align::{Effort, align};
 use quartet_client::sharding::Settings;
-pub(crate) use statements::CONSTRAINT;
-use statements::Wanted;
+use statements::{CONSTRAINT, Wanted};
 
 use crate::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
 use crate::catalog::{Catalog, Oids, Placements};
 use crate::instance::{Instance, QueryError, value_on_each};
 use crate::plan::Placement;
-use crate::wire::SqlError;
+use crate::wire::{SqlError, field_of};
+
+/// Whether a shard has rejected a row that does not belong there.
+pub(crate) fn is_violation(error: &QueryError) -> bool {
+    matches!(error, QueryError::Postgres(body) if field_of(body, b'n') == CONSTRAINT)
+}
 
 /// The placements that statements are routed by.
 pub(crate) fn in_effect(snapshot: &Snapshot, settings: &Settings) -> Placements {

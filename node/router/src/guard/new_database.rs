@@ -40,10 +40,14 @@ pub(super) fn is_new(snapshots: &[Arc<Snapshot>]) -> Result<bool, SqlError> {
     let states: Vec<_> =
         snapshots.iter().filter_map(|snapshot| snapshot.settings.get(NEW_DATABASE)).collect();
     if states.iter().any(|state| *state != NEW_DATABASE_READY) {
-        return Err(SqlError::new("57P03", "the database is being created")
-            .hint("Try again. If its initSql has failed, the status of the ShardedDatabase says why."));
+        return Err(not_ready());
     }
     Ok(states.len() == snapshots.len())
+}
+
+pub(super) fn not_ready() -> SqlError {
+    SqlError::new("57P03", "the database is being created")
+        .hint("Try again. If its initSql has failed, the status of the ShardedDatabase says why.")
 }
 
 /// initSql has run on every shard. Keeps the rows that it made on shard 0, and moves them to where they belong.

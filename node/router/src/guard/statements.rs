@@ -9,7 +9,7 @@ use crate::catalog::{Placements, relatives};
 use crate::plan::{Placement, shared_time};
 
 /// The name of the constraint that every distributed table has.
-pub(crate) const CONSTRAINT: &str = "quartet_shard";
+pub(super) const CONSTRAINT: &str = "quartet_shard";
 
 pub(super) struct Wanted<'a> {
     /// Shard 0.

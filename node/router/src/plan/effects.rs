@@ -9,7 +9,7 @@ pub(crate) struct Effects(u8);
 impl Effects {
     /// Uses a sharded table, of which it sees only one shard.
     pub(crate) const SHARDED: Self = Self(1);
-    /// Uses a sequence. Only those of shard 0 count.
+    /// Uses a sequence or a large object. Only those of shard 0 count.
     pub(crate) const SEQUENCE: Self = Self(2);
     /// Uses an advisory lock. Only those of shard 0 count.
     pub(crate) const LOCK: Self = Self(4);
@@ -24,6 +24,9 @@ impl Effects {
     pub(crate) fn of_builtin(name: &str) -> Self {
         match name {
             "nextval" | "currval" | "lastval" | "setval" => Self::SEQUENCE,
+            "lo_create" | "lo_creat" | "lo_from_bytea" | "lo_get" | "lo_put" | "lo_open" | "lo_unlink" => {
+                Self::SEQUENCE
+            }
             "set_config" => Self::SETTING,
             "query_to_xml" | "table_to_xml" | "schema_to_xml" | "database_to_xml" | "ts_stat" => {
                 Self::DYNAMIC

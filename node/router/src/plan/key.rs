@@ -116,11 +116,11 @@ pub(crate) enum Keys {
 
 impl Keys {
     /// The shards to use, in order. At least one.
-    pub(crate) fn shards(&self, schema: &Schema, parameters: Parameters<'_>) -> Result<Vec<u16>, SqlError> {
+    pub(crate) fn shards(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<u16> {
         let Self::References(references) = self else {
-            return Ok(BTreeSet::from_iter(self.rows(schema, parameters)?).into_iter().collect());
+            return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
         };
-        let every = || Ok((0..schema.shards).collect());
+        let every = || (0..schema.shards).collect();
         let mut shards = BTreeSet::new();
         for TableReference { table, keys } in references {
             let (Some(sharding), Some(keys)) = (schema.trusted_sharding(*table), keys) else {
@@ -135,23 +135,33 @@ impl Keys {
             }
         }
         // No row can match, so any shard returns the right result.
-        Ok(if shards.is_empty() { vec![0] } else { shards.into_iter().collect() })
+        if shards.is_empty() { vec![0] } else { shards.into_iter().collect() }
     }
 
-    /// The shard of each row.
-    pub(crate) fn rows(&self, schema: &Schema, parameters: Parameters<'_>) -> Result<Vec<u16>, SqlError> {
-        let Self::Rows { table, keys } = self else { return Ok(Vec::new()) };
+    /// The shard of each row. It is 0 for a key that is invalid or has no shard: PostgreSQL then rejects the value, or
+    /// the table's constraint the row.
+    pub(crate) fn rows(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<u16> {
+        self.places(schema, parameters).into_iter().map(|place| place.unwrap_or(0)).collect()
+    }
+
+    /// The error for the first row whose key has no shard.
+    pub(crate) fn without_shard(&self, schema: &Schema, parameters: Parameters<'_>) -> Option<SqlError> {
+        self.places(schema, parameters).into_iter().find_map(Result::err)
+    }
+
+    fn places(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<Result<u16, SqlError>> {
+        let Self::Rows { table, keys } = self else { return Vec::new() };
         let table = &schema.tables[*table];
-        let Some(sharding) = &table.placement.sharding else { return Ok(Vec::new()) };
-        let shard_of_row = |key| match parameters.value(key).cast(sharding.key) {
+        let Some(sharding) = &table.placement.sharding else { return Vec::new() };
+        let place = |key| match parameters.value(key).cast(sharding.key) {
             Value::Text(text) => sharding.shard_of(&text).ok_or_else(|| {
                 let (column, name) = (&sharding.column, &table.name);
                 let why = format!("no shard is configured for {column} = {text} in table \"{name}\"");
-                SqlError::new("23514", why).hint("Add the value to the table's sharding.")
+                SqlError::new("23514", why)
+                    .hint("The table's rule in spec.sharding has no place for this value.")
             }),
-            // PostgreSQL rejects an invalid value, and the table's constraint a value of another shard.
             Value::Null | Value::Unknown => Ok(0),
         };
-        keys.iter().map(shard_of_row).collect()
+        keys.iter().map(place).collect()
     }
 }

@@ -90,8 +90,8 @@ fn check_calls(called: Effects) -> Result<(), SqlError> {
     for (effect, what, hint) in [
         (
             Effects::SEQUENCE,
-            "a sequence",
-            "Get the number with SELECT nextval(…) first, then use it as a value.",
+            "a sequence or a large object",
+            "Only shard 0 has them. Call the function in a statement of its own, and use its result as a value.",
         ),
         (Effects::LOCK, "an advisory lock", "Take the lock in a statement of its own."),
         (

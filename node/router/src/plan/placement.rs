@@ -28,7 +28,10 @@ pub(crate) struct Sharding {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Method {
     Range(Vec<Range>),
+    /// Ignores trailing spaces.
     List(Vec<List>),
+    /// For databases from format version 1: ignores all white space around a key.
+    TrimmedList(Vec<List>),
     Hash(Hash),
 }
 
@@ -97,16 +100,15 @@ impl Sharding {
                 };
                 return ranges.iter().find(within).map(|range| range.shard);
             }
-            Method::List(lists) => {
-                let has = |list: &&List| self.listed(list).any(|listed| listed == text.trim());
+            Method::List(lists) | Method::TrimmedList(lists) => {
+                let has = |list: &&List| self.listed(list).any(|listed| listed == self.trim(text));
                 return lists.iter().find(has).map(|list| list.shard);
             }
-            Method::Hash(Hash::Xxh3) => xxhash_rust::xxh3::xxh3_64(text.trim().as_bytes()),
+            Method::Hash(Hash::Xxh3) => xxhash_rust::xxh3::xxh3_64(self.trim(text).as_bytes()),
             Method::Hash(Hash::Md5) => {
                 let digest = match self.key {
                     KeyType::Integer => Md5::digest(text.parse::<i64>().ok()?.to_be_bytes()),
-                    // char(n) ignores trailing spaces, and varchar(n) may cut them.
-                    KeyType::Text => Md5::digest(text.trim_end_matches(' ')),
+                    KeyType::Text => Md5::digest(self.trim(text)),
                     KeyType::Uuid => Md5::digest(text.parse::<uuid::Uuid>().ok()?.as_bytes()),
                 };
                 u64::from_be_bytes(*digest.first_chunk()?)
@@ -115,11 +117,19 @@ impl Sharding {
         u16::try_from((u128::from(hash) * u128::from(self.shards)) >> 64).ok()
     }
 
-    fn listed<'a>(&self, list: &'a List) -> impl Iterator<Item = String> + use<'a> {
-        let key = self.key;
+    /// Trailing spaces never count, because `char(n)` ignores them and `varchar(n)` may cut them.
+    fn trims_all(&self) -> bool {
+        !matches!(self.method, Method::List(_) | Method::Hash(Hash::Md5))
+    }
+
+    fn trim<'a>(&self, text: &'a str) -> &'a str {
+        if self.trims_all() { text.trim() } else { text.trim_end_matches(' ') }
+    }
+
+    fn listed(&self, list: &List) -> impl Iterator<Item = String> {
         list.values.iter().filter_map(move |value| match value {
             Value::Integer(number) => Some(number.to_string()),
-            Value::Text(text) => key.normalize(text.trim()),
+            Value::Text(text) => self.key.normalize(self.trim(text)),
         })
     }
 
@@ -127,7 +137,8 @@ impl Sharding {
     pub(crate) fn condition(&self, shard: u16) -> String {
         let column = escape_identifier(&self.column);
         let text = match self.key {
-            KeyType::Text => format!("pg_catalog.btrim({column}::text, {WHITESPACE})"),
+            KeyType::Text if self.trims_all() => format!("pg_catalog.btrim({column}::text, {WHITESPACE})"),
+            KeyType::Text => format!("pg_catalog.rtrim({column}::text)"),
             KeyType::Integer | KeyType::Uuid => format!("{column}::text"),
         };
         let first = |shard: u16| (u128::from(shard) << 64).div_ceil(self.shards.into());
@@ -141,20 +152,20 @@ impl Sharding {
                 let own = ranges.iter().filter(|range| range.shard == shard);
                 own.map(|range| between(&number, range.from, range.to)).collect()
             }
-            Method::List(lists) => {
+            Method::List(lists) | Method::TrimmedList(lists) => {
                 let values = lists.iter().flat_map(|list| self.listed(list));
                 let own = values.filter(|value| self.shard_of(value) == Some(shard));
                 let own: Vec<String> = own.map(|value| escape_literal(&value)).collect();
                 Vec::from_iter((!own.is_empty()).then(|| format!("{text} IN ({})", own.join(", "))))
             }
             Method::Hash(Hash::Xxh3) => {
-                let (from, to) = (from.to_string(), to.unwrap_or(1 << 64));
+                let to = to.unwrap_or(1 << 64);
                 vec![format!("pg_catalog.numrange({from}, {to}) @> quartet.xxh3({text})")]
             }
             Method::Hash(Hash::Md5) => {
                 let bytes = match self.key {
                     KeyType::Integer => format!("pg_catalog.int8send({column}::int8)"),
-                    KeyType::Text => format!("pg_catalog.rtrim({column}::text)"),
+                    KeyType::Text => text,
                     KeyType::Uuid => format!("pg_catalog.uuid_send({column})"),
                 };
                 let hex = |bound: u128| format!("'{bound:016x}'");

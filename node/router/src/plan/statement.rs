@@ -183,6 +183,9 @@ impl Statement {
             _ => return Ok(()),
         };
         let table = table.as_ref().and_then(|table| schema.table(&table.relname));
+        if table.is_some() {
+            super::check_calls(schema.called(&self.scan))?;
+        }
         let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
         let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));
         if matches!(self.node, NodeEnum::IndexStmt(_)) {

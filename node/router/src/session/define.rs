@@ -29,7 +29,9 @@ impl Session {
         let settings = self.router.settings.borrow().clone();
         let mut before = self.catalog().await?;
         let shards = self.direct.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
-        self.check_space(statement, &shards)?;
+        if statement.adds_data() {
+            self.check_space(&shards)?;
+        }
         statement.check_definition(&before.schema)?;
         // PostgreSQL rejects LOCK outside of a transaction.
         if command == Command::Maintenance || (command == Command::Lock && self.transaction.is_none()) {
@@ -51,7 +53,9 @@ impl Session {
         }
         let mut tag = String::new();
         for connection in &connections {
-            self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
+            if self.direct.is_none() {
+                self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
+            }
             tag = self.command_at(*connection, statement, time && !self.has_own_time(*connection)).await?;
         }
         let mut instances = self.connections.several(&connections);

@@ -8,6 +8,7 @@ use super::response::{Describe, Request, is_undefined, relay, without_position};
 use super::transaction::{Kind, Transaction};
 use crate::catalog::Catalog;
 use crate::commit::{confirmed, is_sync};
+use crate::guard;
 use crate::instance::QueryError;
 use crate::plan::{self, Action, Effects, Parameters, Plan, Route, Statement, Strategy, shared_time};
 use crate::shards::Role;
@@ -104,7 +105,7 @@ impl Session {
     }
 
     pub(super) fn check_not_failed(&self, prepared: &Prepared) -> Result<(), SqlError> {
-        let ends = prepared.statement.as_ref().is_none_or(Statement::ends_failure);
+        let ends = prepared.statement.as_ref().is_some_and(Statement::ends_failure);
         if ends || !self.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
             return Ok(());
         }
@@ -137,24 +138,30 @@ impl Session {
             types.clone_from(&self.describe(prepared).await?.parameters);
         }
         let parameters = Parameters { bind, types: &types };
-        let shards = keys.shards(schema, parameters)?;
-        if let [shard] = shards[..] {
-            return self.on_one_shard(planned, shard).await;
-        }
-        match plan::several(schema, statement, colocated)? {
-            Strategy::Rows => Box::pin(self.gather(planned, None, &shards)).await,
-            Strategy::Merged(merge) => Box::pin(self.gather(planned, Some(&merge), &shards)).await,
-            split @ Strategy::Split(_) => {
-                Box::pin(self.modify(planned, &split, &keys.rows(schema, parameters)?)).await
-            }
-            other => Box::pin(self.modify(planned, &other, &shards)).await,
-        }
+        let shards = keys.shards(schema, parameters);
+        let done = match shards[..] {
+            [shard] => self.on_one_shard(planned, shard).await,
+            _ => match plan::several(schema, statement, colocated)? {
+                Strategy::Rows => Box::pin(self.gather(planned, None, &shards)).await,
+                Strategy::Merged(merge) => Box::pin(self.gather(planned, Some(&merge), &shards)).await,
+                split @ Strategy::Split(_) => {
+                    Box::pin(self.modify(planned, &split, &keys.rows(schema, parameters))).await
+                }
+                other => Box::pin(self.modify(planned, &other, &shards)).await,
+            },
+        };
+        done.map_err(|error| {
+            let cause = guard::is_violation(&error).then(|| keys.without_shard(schema, parameters));
+            cause.flatten().map_or(error, Into::into)
+        })
     }
 
     /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
     async fn on_one_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String, QueryError> {
         let Planned { execution, catalog, plan } = planned;
-        self.check_space(execution.statement, &[shard])?;
+        if execution.statement.adds_data() {
+            self.check_space(&[shard])?;
+        }
         let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
         let mut needs = planned.needs();
         needs.snapshot = execution.statement.action != Action::FirstShard;
@@ -235,12 +242,12 @@ impl Session {
         self.connections.get(connection)?.value(&sql).await.map(Some)
     }
 
-    /// Rejects a statement that adds data to a shard whose volume is nearly full.
-    pub(super) fn check_space(&self, statement: &Statement, shards: &[u16]) -> Result<(), SqlError> {
+    /// For a statement that adds data: fails if the volume of one of the shards is nearly full.
+    pub(super) fn check_space(&self, shards: &[u16]) -> Result<(), SqlError> {
         let topology = &self.router.shards.topology;
         let is_full =
             |shard: &&u16| topology.shard(**shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
-        match shards.iter().filter(|_| statement.adds_data()).find(is_full) {
+        match shards.iter().find(is_full) {
             None => Ok(()),
             Some(shard) => Err(SqlError::new("53100", format!("the volume of shard {shard} is nearly full"))
                 .hint("Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.")),

@@ -149,7 +149,9 @@ impl Session {
         // With what is before it, so that positions in errors are right.
         let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
         let prepared = self.prepare(statement, types, !name.is_empty());
-        self.check_not_failed(&prepared)?;
+        if prepared.statement.is_some() {
+            self.check_not_failed(&prepared)?;
+        }
         if let Some(Statement { action: Action::Refused(error), .. }) = &prepared.statement {
             return Err(error.clone().into());
         }

@@ -95,21 +95,13 @@ impl Session {
             request.parse(self.connections.get(*connection)?, &oids).await?;
         }
         let mut instances = self.connections.several(connections);
-        let primaries =
-            instances.iter().map(|it| it.target.clone()).filter(|target| target.role == Role::Primary);
-        let mut targets: Vec<_> = primaries.collect();
-        if targets.len() < 2 || self.transaction.as_ref().is_some_and(|it| it.has_snapshot) {
-            targets.clear();
-        }
-        let gate = match targets[..] {
-            [] => None,
-            _ => Some(Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?),
-        };
+        let has_snapshot = self.transaction.as_ref().is_some_and(|it| it.has_snapshot);
+        let targets: Vec<_> =
+            instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
+        let gate = Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?;
         let bound =
             futures::future::join_all(instances.iter_mut().map(|instance| request.bind(instance))).await;
-        if let Some(gate) = gate {
-            gate.open().await?;
-        }
+        gate.open().await?;
         bound.into_iter().collect::<Result<(), _>>()?;
         for instance in instances {
             Request::execute(instance).await?;
@@ -125,6 +117,10 @@ impl Session {
     ) -> Result<String, QueryError> {
         let Execution { statement, bind, .. } = planned.execution;
         let sql = self.with_shared_time(statement)(statement.text.clone());
+        for connection in &connections[1..] {
+            // Its rows wait unread for as long as those of the shards before it take.
+            self.connections.get(*connection)?.queue("SET LOCAL tcp_user_timeout = 0")?;
+        }
         self.start(
             planned,
             Request { number: None, sql: &sql, types: &description.parameters, bind },

@@ -177,12 +177,21 @@ impl Session {
         if self.state.holds_locks && self.connections.is_lost(home) {
             return Err(state::locks_lost().into());
         }
-        let interrupt = self.handle.interrupts.take();
+        let (interrupt, is_misplaced) = (self.handle.interrupts.take(), guard::is_violation(&error));
         let error = match error {
             QueryError::Postgres(_) if interrupt == Some(Interrupt::Deadlock) && error.code() == "57014" => {
                 Interrupt::Deadlock.error().into()
             }
-            QueryError::Postgres(body) if field_of(&body, b'n') == guard::CONSTRAINT => {
+            // A manager cancels statements that would fill its volume.
+            QueryError::Postgres(body)
+                if interrupt.is_none() && field_of(&body, b'M').ends_with("user request") =>
+            {
+                let shards = 0..self.router.settings.borrow().shards;
+                self.check_space(&shards.collect::<Vec<_>>())
+                    .err()
+                    .map_or(QueryError::Postgres(body), Into::into)
+            }
+            QueryError::Postgres(body) if is_misplaced => {
                 let why = format!(
                     "a row of \"{}\" would be on another shard than its key says",
                     field_of(&body, b't')

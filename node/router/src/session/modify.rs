@@ -27,7 +27,9 @@ impl Session {
     ) -> Result<String, QueryError> {
         let Planned { execution, catalog, plan } = planned;
         let Execution { statement, bind, .. } = execution;
-        self.check_space(statement, shards)?;
+        if statement.adds_data() {
+            self.check_space(shards)?;
+        }
         let description = self.describe_to_client(execution).await?;
         let mut parts: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
         for (row, shard) in shards.iter().enumerate() {

@@ -102,7 +102,8 @@ impl Session {
         let Some(transaction) = &mut self.transaction else { return Ok(connection) };
         transaction.participants.push(Participant { connection, is_used: false, has_time: false });
         let instance = self.connections.get(connection)?;
-        if let Kind::Read(_) = transaction.kind {
+        let is_read = matches!(transaction.kind, Kind::Read(_));
+        if is_read && self.state.read_committed_at == Some(self.state.changes) {
             instance.queue(&transaction.begin)?;
             return Ok(connection);
         }
@@ -117,6 +118,9 @@ impl Session {
                 instance.abandon().await;
                 return Err(error);
             }
+        }
+        if is_read && transaction.isolation == Isolation::ReadCommitted {
+            self.state.read_committed_at = Some(self.state.changes);
         }
         Ok(connection)
     }
@@ -156,6 +160,7 @@ impl Session {
         if !is_due || self.direct.is_some() || shards == 1 {
             return Ok(());
         }
+        let may_spread = self.transaction.as_ref().is_some_and(|it| !it.is_single_statement());
         let mut connections = Vec::new();
         for shard in 0..shards {
             let has_joined = self
@@ -163,7 +168,7 @@ impl Session {
                 .iter()
                 .flat_map(|it| &it.participants)
                 .any(|it| it.connection.shard == shard);
-            if has_joined || router.shards.topology.primary(shard).is_some() {
+            if has_joined || (may_spread && router.shards.topology.primary(shard).is_some()) {
                 connections.push(self.join(shard).await?);
             }
         }

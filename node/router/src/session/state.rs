@@ -34,6 +34,8 @@ pub(super) struct State {
     version: u64,
     /// Increases whenever a setting may have changed, also inside a transaction.
     pub(super) changes: u64,
+    /// The value of `changes` when the default isolation level was last found to be READ COMMITTED.
+    pub(super) read_committed_at: Option<u64>,
     /// It holds advisory locks that last until the end of the session.
     pub(super) holds_locks: bool,
 }
@@ -48,6 +50,10 @@ pub(super) struct Touched {
 }
 
 impl Touched {
+    pub(super) fn is_empty(&self) -> bool {
+        self.connections.is_empty()
+    }
+
     fn add(&mut self, connection: Connection, names: impl IntoIterator<Item = String>) {
         let names = names.into_iter().map(|name| name.to_lowercase());
         self.names.extend(

@@ -86,13 +86,10 @@ impl Session {
             return;
         }
         self.handle.activity().began_us = jiff::Timestamp::now().as_microsecond();
-        // A read takes its snapshots when it holds the gate, not when it is parsed.
-        let begin =
-            if matches!(kind, Kind::Read(_)) { "BEGIN ISOLATION LEVEL READ COMMITTED" } else { "BEGIN" };
         self.transaction = Some(Transaction {
             kind,
             failed: false,
-            begin: begin.into(),
+            begin: "BEGIN".into(),
             participants: Vec::new(),
             steps: Vec::new(),
             isolation: Isolation::ReadCommitted,
@@ -264,7 +261,13 @@ impl Session {
     /// Ends the transaction on the shards where it is still open.
     async fn end(&mut self, sql: &str) {
         let Some(transaction) = self.transaction.take() else { return };
-        let instances = self.connections.several(&transaction.connections(|_| true));
+        let mut instances = self.connections.several(&transaction.connections(|_| true));
+        if instances.len() > 1 && !transaction.touched.is_empty() {
+            // Its settings may have ended differently, for example on a shard that was prepared.
+            for instance in &mut instances {
+                instance.settings = 0;
+            }
+        }
         let ends = instances.into_iter().filter(|instance| instance.is_busy()).map(async |instance| {
             // PostgreSQL rolls back the transaction of a closed connection.
             if !instance.topology.has_role(&instance.target) || instance.query(sql).await.is_err() {
