@@ -22,7 +22,7 @@ pub(super) struct Volume {
     pub(super) wipes: u8,
     pub(super) blocks: BTreeMap<Key, Block>,
     pub(super) down_until: Micros,
-    /// Whether other members know its address.
+    /// Whether other members know its incarnation. It refuses their copies until then.
     pub(super) has_joined: bool,
     /// Work that it has done and not reported yet.
     pub(super) progress: Option<Progress>,
@@ -47,7 +47,7 @@ impl Volumes {
         let spare: Vec<Key> = keys.filter(|key| !wanted(key) || has_other(key)).cloned().collect();
         let volume = &mut self.0[node];
         if step.fault(10) && spare.len() == volume.blocks.len() {
-            *volume = Volume { wipes: volume.wipes + 1, has_joined: volume.has_joined, ..Volume::default() };
+            *volume = Volume { wipes: volume.wipes + 1, ..Volume::default() };
         } else if let Some(key) = step.rng.pick(&spare).filter(|_| step.fault(40)) {
             volume.blocks.insert(key.clone(), Block::Damaged);
         }
