@@ -34,7 +34,7 @@ fn sample(delay: &str) -> Value {
 }
 
 /// Like the sample: rows are written through the router and read from replicas after the delay. Then a primary's pod is
-/// killed, replicas are added and removed, and the resource is deleted and recreated.
+/// killed, replicas are added and removed, a table is listed late, and the resource is deleted and recreated.
 pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "store", sample("2s")).await?;
     let mut client = cluster.client("store").await?;
@@ -66,10 +66,25 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     cluster.ready(RECOVERY_DEADLINE).await.context("with one replica")?;
     all_rows(&mut client, 10).await?;
 
+    late_rule(&cluster, &mut client).await?;
+
     cluster.delete(DELETION_DEADLINE).await?;
     let again = Cluster::create_within(&stage, "store", sample("0s"), RECOVERY_DEADLINE).await;
     let cluster = again.context("recreated on its volumes")?;
     all_rows(&mut cluster.client("store").await?, 10).await.context("after the resource was recreated")
+}
+
+/// A table that has rows when it is listed is refused in the status, until it is empty.
+async fn late_rule(cluster: &Cluster, client: &mut Client) -> Result<()> {
+    client.rows("CREATE TABLE late (id int); INSERT INTO late SELECT generate_series(1, 20)").await?;
+    let rules = [sample("0s")["sharding"][0].take(), json!({"table": "late", "column": "id", "hash": {}})];
+    cluster.change(json!({"sharding": rules})).await?;
+    cluster.condition("Ready", "False", "SchemaRefused", RECOVERY_DEADLINE).await?;
+    for id in 1..=20 {
+        let deleted = client.rows(&format!("DELETE FROM late WHERE id = {id} RETURNING id")).await?;
+        ensure!(deleted.len() == 1, "row {id} was not found by its key");
+    }
+    cluster.ready(RECOVERY_DEADLINE).await.context("after the table was emptied").map(drop)
 }
 
 /// Waits, because replicas apply writes after the delay.

@@ -1,4 +1,4 @@
-//! Passwords, and replicas that are silent or read from.
+//! Passwords, replicas that are silent or read from, and routers that stop.
 
 use std::time::Instant;
 
@@ -63,4 +63,22 @@ async fn a_replica_keeps_the_rows_that_it_reads_and_blocks_no_writes_when_silent
     insert.await.unwrap().unwrap();
     println!("a silent replica blocked a write for {:.1?}", silent.elapsed());
     assert!(!cluster.overview(0).await.unwrap().synced, "the replica may not take over");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_router_accepts_clients_until_its_service_can_have_dropped_it() {
+    let cluster =
+        Cluster::start(Layout { routers: 3, shards: vec![1], mode: Mode::Async, ..Layout::default() }).await;
+    let router = &cluster.routers[0];
+    let open = cluster.session().await;
+    open.batch_execute("BEGIN; INSERT INTO data VALUES (1)").await.unwrap();
+    router.signal("TERM");
+    let is_ready = async || {
+        reqwest::get(format!("http://{}/readyz", router.http)).await.is_ok_and(|it| it.status().is_success())
+    };
+    until("the router is not ready", async || (!is_ready().await).then_some(())).await;
+    assert!(connect(&[router.port]).await.is_some());
+    until("the router accepts no clients", async || connect(&[router.port]).await.is_none().then_some(()))
+        .await;
+    open.batch_execute("COMMIT").await.unwrap();
 }
