@@ -33,6 +33,8 @@ pub const BLOCKS_PORT: u16 = 8102;
 const COPIES: u16 = 3;
 /// Default request. Enough for about as many files as a volume of the default size has inodes.
 const MEMORY: &str = "512Mi";
+/// What a member without a limit may use. Enough for the largest number of files.
+const UNLIMITED_MEMORY: &str = "2Gi";
 
 /// The kind, for the generic driver.
 #[derive(Clone, Copy, Debug)]
@@ -142,10 +144,11 @@ impl Kind for StorageClusters {
     }
 }
 
-/// What a member may use: its limit. Without a limit, its request, but at least the default.
+/// What a member may use: its limit. Without a limit, its request, but at least [`UNLIMITED_MEMORY`].
 fn memory_bytes(resources: &Resources) -> u128 {
     let of = |amounts: &Option<ResourceAmounts>| quantity::milli(&amounts.as_ref()?.memory.as_ref()?.0);
-    of(&resources.limits).or(of(&resources.requests).max(quantity::milli(MEMORY))).unwrap_or(0) / 1000
+    of(&resources.limits).or(of(&resources.requests).max(quantity::milli(UNLIMITED_MEMORY))).unwrap_or(0)
+        / 1000
 }
 
 /// What the status holds of the members.

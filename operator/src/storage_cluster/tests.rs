@@ -44,9 +44,9 @@ fn members_get_the_settings_of_the_spec() {
 #[test]
 fn members_stay_within_their_memory_limit_or_request() {
     for (resources, mebibytes) in [
-        ("{}", 512_u64),
-        (r#"{"requests": {"memory": "64Mi"}}"#, 512),
-        (r#"{"requests": {"memory": "2Gi"}}"#, 2048),
+        ("{}", 2048_u64),
+        (r#"{"requests": {"memory": "64Mi"}}"#, 2048),
+        (r#"{"requests": {"memory": "3Gi"}}"#, 3072),
         (r#"{"requests": {"memory": "64Mi"}, "limits": {"memory": "128MiB"}}"#, 128),
     ] {
         let desired =
