@@ -9,6 +9,7 @@ use clap::Args;
 use quartet_router::inputs::Sources;
 use quartet_supervise::files;
 use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -71,15 +72,17 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let listen = async |address: SocketAddr| {
         TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
     };
+    // Its own threads, so that busy clients do not delay the leases. It lasts until the process ends.
+    let runtime = Box::leak(Box::new(Runtime::new().context("cannot start threads")?)).handle();
     let mut clients = JoinSet::new();
     if let Some(base) = router.shard_base {
         for shard in 0..shards {
             let port = base.checked_add(shard).context("--shard-base leaves no room for all shards")?;
             let listener = listen(SocketAddr::new(router.postgres.ip(), port)).await?;
-            clients.spawn(proxy.clone().serve_shard(shard, listener, late_stops.clone(), drain));
+            clients.spawn_on(proxy.clone().serve_shard(shard, listener, late_stops.clone(), drain), runtime);
         }
     }
-    clients.spawn(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain));
+    clients.spawn_on(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain), runtime);
     tracing::info!(postgres = %router.postgres, http = %router.http, votes, "serving");
     if let Some(member) = member {
         // Without other members, the primaries keep their leases only while this one runs.

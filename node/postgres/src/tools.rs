@@ -54,8 +54,11 @@ impl Programs {
         self.folder.join(program)
     }
 
-    /// Runs the program as the user that owns the data.
+    /// Runs the program as the user that owns the data, and without variables of a shell such as `PGPASSWORD`.
     pub(crate) fn set_user(&self, command: &mut Command) {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PG")) {
+            command.env_remove(name);
+        }
         if let Some((user, group)) = self.user {
             command.uid(user).gid(group);
         }

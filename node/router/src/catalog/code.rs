@@ -1,9 +1,9 @@
-//! Finds the effects of stored code. Functions are searched for names, so the result errs on the safe side. Pure.
+//! Finds the effects of stored code. Calls are found by their names, so the result errs on the safe side. Pure.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::snapshot::{Part, Snapshot, Use};
-use crate::plan::{Effects, RelationEffects, is_custom_setting, tokens};
+use crate::plan::{Body, Effects, RelationEffects, is_custom_setting, tokens};
 
 #[derive(Debug, Default)]
 pub(super) struct Code {
@@ -20,9 +20,10 @@ impl Code {
         let mut bodies = Vec::new();
         for function in &snapshot.functions {
             let words = words(&function.body);
-            let own = code.read_body(&words);
+            let own = code.read_body(&words) | unnamed_settings(&function.body);
             *code.functions.entry(function.name.clone()).or_default() |= own;
-            bodies.push((&function.name, BTreeSet::from_iter(words)));
+            let relations: BTreeSet<String> = Body::read(&function.body, None).relations().cloned().collect();
+            bodies.push((&function.name, BTreeSet::from_iter(words), relations));
         }
         // Repeated, because functions and views use each other.
         loop {
@@ -37,9 +38,11 @@ impl Code {
                 changed |=
                     before.is_none_or(|before| (before.read, before.write) != (found.read, found.write));
             }
-            let named = code.by_word(sharded);
-            for (name, words) in &bodies {
-                let found: Effects = words.iter().filter_map(|word| named.get(word).copied()).collect();
+            let named = code.by_word();
+            for (name, words, relations) in &bodies {
+                let called = words.iter().filter_map(|word| named.get(word).copied());
+                let found: Effects =
+                    called.chain(relations.iter().map(|it| code.of_relation(it, sharded))).collect();
                 let known = code.functions.entry((*name).clone()).or_default();
                 changed |= *known | found != *known;
                 *known |= found;
@@ -55,18 +58,19 @@ impl Code {
             return Effects::of_builtin(&used.name)
                 | self.functions.get(&used.name).copied().unwrap_or_default();
         }
-        let read = self.relations.get(&used.name).map(|it| it.read).unwrap_or_default();
-        if sharded.contains(&used.name[..]) { read | Effects::SHARDED } else { read }
+        self.of_relation(&used.name, sharded)
     }
 
-    /// The effects of mentioning each name.
-    fn by_word(&self, sharded: &BTreeSet<&str>) -> HashMap<String, Effects> {
-        let functions = self.functions.iter().map(|(name, effects)| (&name[..], *effects));
-        let relations = self.relations.iter().map(|(name, effects)| (&name[..], effects.read));
-        let tables = sharded.iter().map(|name| (*name, Effects::SHARDED));
+    fn of_relation(&self, name: &str, sharded: &BTreeSet<&str>) -> Effects {
+        let read = self.relations.get(name).map(|it| it.read).unwrap_or_default();
+        if sharded.contains(name) { read | Effects::SHARDED } else { read }
+    }
+
+    /// The effects of the functions, by the first word of their names.
+    fn by_word(&self) -> HashMap<String, Effects> {
         let mut named: HashMap<String, Effects> = HashMap::new();
-        for (name, effects) in functions.chain(relations).chain(tables) {
-            *named.entry(words(name).into_iter().next().unwrap_or_default()).or_default() |= effects;
+        for (name, effects) in &self.functions {
+            *named.entry(words(name).into_iter().next().unwrap_or_default()).or_default() |= *effects;
         }
         named
     }
@@ -97,6 +101,23 @@ impl Code {
     }
 }
 
+/// Looks for `set_config` with anything but a constant as the name.
+fn unnamed_settings(body: &str) -> Effects {
+    let is_constant = |call: &str| {
+        let argument = call.trim_start().strip_prefix('(')?.trim_start().strip_prefix('\'')?;
+        let rest = argument.split_once('\'')?.1.trim_start();
+        Some(rest.trim_start_matches("::text").starts_with(','))
+    };
+    let is_call = |rest: &&str| rest.trim_start().starts_with('(');
+    let body = body.to_lowercase();
+    let mut calls = body.split("set_config").skip(1).filter(is_call);
+    if calls.all(|call| is_constant(call) == Some(true)) {
+        Effects::default()
+    } else {
+        Effects::UNNAMED_SETTING
+    }
+}
+
 /// The first name, which may contain dots.
 fn next_name(words: &[String]) -> Option<String> {
     let mut words = words.iter().skip_while(|word| matches!(&word[..], "local" | "session"));
@@ -107,7 +128,7 @@ fn next_name(words: &[String]) -> Option<String> {
     Some(name)
 }
 
-/// The names in lower case, also those in strings, and separators and comparison signs. Comments are left out.
+/// The names in lower case, also those in strings, and the signs `.`, `,` and `;`. Comments are left out.
 pub(super) fn words(body: &str) -> Vec<String> {
     let mut plain = body.to_owned();
     for token in tokens(body).iter().rev() {
@@ -123,7 +144,7 @@ pub(super) fn words(body: &str) -> Vec<String> {
         let word = part.trim_end_matches(is_sign);
         let sign = &part[word.len()..];
         words.extend((!word.is_empty()).then(|| word.to_owned()));
-        words.extend(matches!(sign, "." | "," | ";" | "=" | "<" | ">" | "!").then(|| sign.to_owned()));
+        words.extend(matches!(sign, "." | "," | ";").then(|| sign.to_owned()));
     }
     words
 }

@@ -1,9 +1,13 @@
 -- A description of the database as JSON, in the format of `snapshot.rs`.
 --
--- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only defaults
+-- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
 -- that must be rewritten are printed.
 CREATE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+  -- A node tree that reads the shard's own time.
+  clock CONSTANT text := format(':funcid (%s|%s) |SQLVALUEFUNCTION :op [0-8] ', 'now'::regproc::oid,
+    'transaction_timestamp'::regproc::oid);
 BEGIN RETURN (
 WITH schemas AS (
   SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('quartet', 'information_schema')
@@ -11,6 +15,9 @@ WITH schemas AS (
   SELECT * FROM pg_class WHERE oid >= 16384 AND relnamespace IN (TABLE schemas) AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
 ), types AS (
   SELECT * FROM pg_type WHERE oid >= 16384 AND typnamespace IN (TABLE schemas)
+), functions AS (
+  SELECT * FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (TABLE schemas)
+    AND prolang IN (SELECT oid FROM pg_language WHERE lanname IN ('sql', 'plpgsql'))
 ), trees (relation, part, tree) AS (
   SELECT adrelid, 'default', adbin::text FROM pg_attrdef
   UNION ALL SELECT attrelid, 'default', typdefaultbin::text FROM types JOIN pg_attribute ON atttypid = types.oid
@@ -47,16 +54,13 @@ SELECT json_build_object(
     'columns', ARRAY(SELECT json_build_object(
         'number', attnum, 'name', attname, 'oid', atttypid::int8, 'modifier', atttypmod,
         'identity', attidentity <> '', 'generated', attgenerated <> '',
-        'deterministic', attcollation = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation),
-        'timed_default', CASE WHEN atthasdef THEN (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef
-          WHERE adrelid = attrelid AND adnum = attnum AND adbin::text ~ (':funcid (' || 'now'::regproc::oid || '|'
-            || 'transaction_timestamp'::regproc::oid || ') |SQLVALUEFUNCTION :op [0-8] ')) END)
+        'deterministic', attcollation = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation))
       FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
     'guard', (SELECT json_build_object('comment', obj_description(oid, 'pg_constraint'), 'column', conkey[1],
         'validated', convalidated)
       FROM pg_constraint WHERE conrelid = r.oid AND conname = 'quartet_shard' AND conislocal),
     'triggers', ARRAY(SELECT json_build_object('name', tgname, 'enabled', tgenabled <> 'D',
-        'once', tgtype & 1 = 0 AND tgtype & 28 <> 0 AND tgoldtable IS NULL AND tgnewtable IS NULL)
+        'once', tgtype & 1 = 0 AND tgtype & 28 <> 0)
       FROM pg_trigger WHERE tgrelid = r.oid AND NOT tgisinternal ORDER BY tgname),
     'policies', ARRAY(SELECT polname FROM pg_policy WHERE polrelid = r.oid AND polname ~ '^quartet_' ORDER BY polname),
     'unique', ARRAY(SELECT json_build_object('name', indexrelid::regclass::text, 'columns', ARRAY(
@@ -68,17 +72,28 @@ SELECT json_build_object(
       FROM pg_constraint WHERE conrelid = r.oid AND contype = 'f' AND conparentid = 0 ORDER BY conname),
     'uses', coalesce(uses.list, '[]')) ORDER BY r.oid), '[]')
     FROM relations AS r LEFT JOIN uses ON uses.relation = r.oid),
-  'functions', (SELECT coalesce(json_agg(json_build_object(
-    'name', proname, 'body', body, 'owned', pg_has_role(proowner, 'USAGE'), 'result', prorettype::int8,
-    'timed_definition', CASE WHEN prosrc ~* '(?<!quartet\."?)\m(now|transaction_timestamp|current_(timestamp|time|date)|localtime(stamp)?)\M'
-      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')
-      THEN pg_get_functiondef(p.oid) END) ORDER BY p.oid), '[]')
-    FROM pg_proc AS p, concat(prosrc, (SELECT string_agg(coalesce(
-        (SELECT relname FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
-        (SELECT proname FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid)), ' ')
-      FROM regexp_matches(prosqlbody::text, ':(funcid|opfuncid|aggfnoid|relid) (\d+)', 'g') AS matched)) AS body
-    WHERE p.oid >= 16384 AND pronamespace IN (TABLE schemas)
-      AND prolang IN (SELECT oid FROM pg_language WHERE lanname IN ('sql', 'plpgsql'))),
+  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, E'\n;', (
+      SELECT string_agg(coalesce(
+        (SELECT format('TABLE %I;', relname) FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
+        (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid)), ' ')
+      FROM regexp_matches(concat(prosqlbody, proargdefaults), ':(funcid|opfuncid|aggfnoid|relid) (\d+)', 'g') AS matched))) ORDER BY p.oid), '[]')
+    FROM functions AS p),
+  'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
+    SELECT r.oid::regclass::text AS path, '' AS body,
+           format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, adrelid)) AS sql
+      FROM relations AS r JOIN pg_attrdef ON adrelid = r.oid JOIN pg_attribute ON attrelid = r.oid AND attnum = adnum
+      WHERE adbin::text ~ clock AND relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')
+    UNION ALL SELECT r.oid::regclass::text, '', concat(format('ALTER POLICY %I ON %s', polname, r.oid::regclass),
+           ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')')
+      FROM relations AS r JOIN pg_policy ON polrelid = r.oid
+      WHERE concat(polqual, polwithcheck) ~ clock AND pg_has_role(relowner, 'USAGE')
+    UNION ALL SELECT '', '', format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, pg_get_expr(typdefaultbin, 0))
+      FROM types WHERE typdefaultbin::text ~ clock AND pg_has_role(typowner, 'USAGE')
+    UNION ALL SELECT '', prosrc, pg_get_functiondef(p.oid) FROM functions AS p
+      WHERE (concat(prosqlbody, proargdefaults) ~ clock
+        OR prosrc ~* '(?<!quartet\."?)\m(now|transaction_timestamp|current_(timestamp|time|date)|localtime(stamp)?)\M')
+      AND pg_has_role(proowner, 'USAGE')
+      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')) AS timed),
   'types', (SELECT coalesce(json_agg(json_build_object(
     'oid', oid::int8, 'path', oid::regtype::text, 'category', typcategory) ORDER BY oid), '[]') FROM types),
   'arrays', (SELECT json_object_agg(oid, typarray::int8 ORDER BY oid) FROM pg_type

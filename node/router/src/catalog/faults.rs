@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Placements;
 use super::code::{Code, words};
 use super::snapshot::{ForeignKey, Part, Relation, Snapshot, Use};
-use crate::plan::{Effects, Sharding};
+use crate::plan::{Body, Effects, Schema, Sharding};
 
 /// DDL that causes one is rejected. A database from before the check may have some.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub(crate) struct Fault {
 pub(super) struct Survey<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) placements: &'a Placements,
+    /// Has only the distributed tables.
+    pub(super) tables: &'a Schema,
     pub(super) code: &'a Code,
     pub(super) sharded: &'a BTreeSet<&'a str>,
 }
@@ -89,6 +91,9 @@ impl Survey<'_> {
                 false,
             ));
         }
+        if placement.is_some() && effects.has_any(Effects::DYNAMIC) {
+            return Some((format!("{part} builds statements in {name}, which may need other shards"), false));
+        }
         if used.part == Part::Default && used.volatile && placement.is_some_and(|it| it.sharding.is_none()) {
             return Some((format!("a default calls {name}(), whose value differs between shards"), true));
         }
@@ -106,24 +111,18 @@ impl Survey<'_> {
 
     /// Whether a trigger function restricts every sharded table that it reads to the key of its own row.
     fn stays_on_shard(&self, table: &Relation, function: &str) -> bool {
-        let bodies = self.snapshot.functions.iter().filter(|it| it.name == function);
-        let words: Vec<String> = bodies.flat_map(|it| words(&it.body)).collect();
-        let is_sharded_code = |word: &String| {
-            word != function && self.code.functions.get(word).is_some_and(|it| it.has_any(Effects::SHARDED))
-        };
-        let restricts = |statement: &[String], other: &Relation| {
-            let reads = reads_of(statement, &other.name.to_lowercase());
-            reads == 0
-                || self.sharding(table.oid).zip(self.sharding(other.oid)).is_some_and(|(own, other)| {
-                    let (column, key) = (other.column.to_lowercase(), own.column.to_lowercase());
-                    own.is_colocated_with(other) && equalities(statement, &column, &key) >= reads
-                })
-        };
-        let mut others =
-            self.snapshot.relations.iter().filter(|other| self.sharded.contains(&other.name[..]));
-        !words.iter().any(is_sharded_code)
-            && others
-                .all(|other| words.split(|word| word == ";").all(|statement| restricts(statement, other)))
+        let own = self.sharding(table.oid);
+        self.snapshot.functions.iter().filter(|it| it.name == function).all(|it| {
+            let body = Body::read(&it.body, own.map(|own| &own.column[..]));
+            let is_sharded = |effects: Effects| effects.has_any(Effects::SHARDED);
+            let calls = words(&it.body).into_iter().filter(|word| word != function);
+            !calls.filter_map(|word| self.code.functions.get(&word).copied()).any(is_sharded)
+                && !body
+                    .relations()
+                    .filter_map(|name| self.code.relations.get(name))
+                    .any(|it| is_sharded(it.read))
+                && body.stays_on_shard(self.tables, own)
+        })
     }
 
     /// Whether the referenced row is always on the shard of the referencing row.
@@ -138,36 +137,4 @@ impl Survey<'_> {
             }),
         }
     }
-}
-
-/// How often a statement reads a table. Inserts are not counted: the table's constraint checks them.
-fn reads_of(statement: &[String], table: &str) -> usize {
-    let is_read = |at: usize| {
-        let mut before = &statement[..at];
-        if let [rest @ .., _, dot] = before
-            && dot == "."
-        {
-            before = rest;
-        }
-        match before.last().map(String::as_str) {
-            Some("from" | "join" | "update" | "using" | "only" | "table" | "truncate") => true,
-            Some(",") => before.iter().any(|word| word == "from" || word == "using"),
-            Some("into") => before.iter().any(|word| word == "merge"),
-            _ => false,
-        }
-    };
-    (0..statement.len()).filter(|at| statement[*at] == table && is_read(*at)).count()
-}
-
-/// How often a statement has `column = NEW.key`, also with OLD or the other way around.
-fn equalities(statement: &[String], column: &str, key: &str) -> usize {
-    let words: Vec<&str> = statement.iter().map(String::as_str).collect();
-    let is_one = |at: usize| match (&words[..at], &words[at + 1..]) {
-        ([.., left], ["new" | "old", ".", right, ..]) => (*left, *right) == (column, key),
-        ([.., "new" | "old", ".", left], [_, ".", right, ..] | [right, ..]) => {
-            (*left, *right) == (key, column)
-        }
-        _ => false,
-    };
-    (0..words.len()).filter(|at| words[*at] == "=" && is_one(*at)).count()
 }

@@ -45,10 +45,18 @@ impl Catalog {
         let spread = snapshot.relations.iter().filter(|it| is_sharded(it) || relatives.contains(&it.oid));
         let sharded: BTreeSet<&str> = spread.map(|relation| &relation.name[..]).collect();
         let code = Code::new(&snapshot, &sharded);
-        let survey = Survey { snapshot: &snapshot, placements: &placements, code: &code, sharded: &sharded };
         let mut namesakes: HashMap<&str, usize> = HashMap::new();
         snapshot.relations.iter().for_each(|relation| *namesakes.entry(&relation.name).or_default() += 1);
         let (mut schema, mut faults) = (Schema { shards, ..Schema::default() }, Vec::new());
+        let distributed = placements.iter().filter_map(|(oid, it)| Some(table(snapshot.relation(*oid)?, it)));
+        let tables = Schema { shards, tables: distributed.collect(), ..Schema::default() };
+        let survey = Survey {
+            snapshot: &snapshot,
+            placements: &placements,
+            tables: &tables,
+            code: &code,
+            sharded: &sharded,
+        };
         for relation in &snapshot.relations {
             let (name, placement) = (&relation.name, placements.get(&relation.oid));
             let reads_sharded = code.relations.get(name).is_some_and(|it| it.read.has_any(Effects::SHARDED));
@@ -69,7 +77,6 @@ impl Catalog {
                 schema.blocked.extend(fault.blocks.then(|| (name.clone(), fault.why.clone())));
                 faults.push(fault);
             }
-            schema.tables.extend(placement.map(|placement| table(relation, placement)));
         }
         let Code { functions, relations, settings } = code;
         let timed = reads_time(&snapshot);
@@ -77,7 +84,7 @@ impl Catalog {
         Self {
             snapshot,
             placements,
-            schema: Schema { relations, functions, ..schema },
+            schema: Schema { tables: tables.tables, relations, functions, ..schema },
             faults,
             settings,
             timed,
@@ -97,7 +104,6 @@ fn table(relation: &Relation, placement: &Placement) -> Table {
         name: relation.name.clone(),
         columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
         placement: placement.clone(),
-        has_triggers: triggers.clone().next().is_some(),
         statement_trigger: triggers.find(|trigger| trigger.once).map(|trigger| trigger.name.clone()),
     }
 }
@@ -118,12 +124,12 @@ pub(crate) fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSe
     }
 }
 
+/// Errs on the safe side: names in `uses` have no schema.
 fn reads_time(snapshot: &Snapshot) -> bool {
-    let is_clock = |name: &str| name == "now" || name.contains("time") || name == "current_date";
-    let in_relation = |relation: &Relation| {
-        relation.uses.iter().any(|used| used.function && is_clock(&used.name))
-            || relation.columns.iter().any(|column| column.timed_default.is_some())
-    };
-    snapshot.relations.iter().any(in_relation)
-        || snapshot.functions.iter().any(|it| it.timed_definition.is_some() || it.body.contains("quartet."))
+    let is_clock =
+        |name: &str| name.contains("now") || name.contains("time") || name.contains("current_date");
+    let mut used = snapshot.relations.iter().flat_map(|relation| &relation.uses);
+    !snapshot.timed.is_empty()
+        || used.any(|used| used.function && is_clock(&used.name))
+        || snapshot.functions.iter().any(|function| is_clock(&function.body))
 }

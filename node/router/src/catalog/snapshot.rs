@@ -22,6 +22,7 @@ pub(crate) struct Snapshot {
     pub(crate) settings: HashMap<String, String>,
     pub(crate) relations: Vec<Relation>,
     pub(crate) functions: Vec<Function>,
+    pub(crate) timed: Vec<Timed>,
     pub(crate) types: Vec<Type>,
     /// OIDs of types and their array types.
     pub(crate) arrays: HashMap<u32, u32>,
@@ -65,8 +66,6 @@ pub(crate) struct Column {
     pub(crate) generated: bool,
     /// Its collation compares bytes for equality.
     pub(crate) deterministic: bool,
-    /// Its default, if that reads the shard's own clock.
-    pub(crate) timed_default: Option<String>,
 }
 
 /// The constraint `quartet_shard`. Its comment is the table's [`Placement`].
@@ -81,7 +80,7 @@ pub(crate) struct Guard {
 pub(crate) struct Trigger {
     pub(crate) name: String,
     pub(crate) enabled: bool,
-    /// Fires once per statement, without seeing the changed rows.
+    /// Fires once per statement.
     pub(crate) once: bool,
 }
 
@@ -123,9 +122,17 @@ pub(crate) enum Part {
 pub(crate) struct Function {
     pub(crate) name: String,
     pub(crate) body: String,
-    pub(crate) owned: bool,
-    /// Its CREATE statement, if it may read the shard's own clock.
-    pub(crate) timed_definition: Option<String>,
+}
+
+/// A default, policy or function that may read the shard's own clock.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Timed {
+    /// Of its table. Empty if it has none.
+    pub(crate) path: String,
+    /// The statement that defines it again.
+    pub(crate) sql: String,
+    /// The part of `sql` that is a quoted function body.
+    pub(crate) body: String,
 }
 
 #[derive(Debug, Deserialize)]

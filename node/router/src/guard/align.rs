@@ -206,8 +206,12 @@ impl Alignment<'_, '_> {
             decision.placements.insert(table.oid, listed);
         }
         let catalog = self.drop_faulty(first, &mut decision, optional);
-        for fault in catalog.faults.iter().filter(|fault| fault.blocks) {
-            decision.problems.insert(fault.relation, format!("cannot be written: {}", fault.why));
+        // Foreign keys and partial relations cause errors, but no wrong results.
+        let is_partial =
+            |oid| first.relation(oid).is_some_and(|it| catalog.schema.partial.contains(&it.name));
+        for fault in catalog.faults.iter().filter(|it| it.other.is_none() && !is_partial(it.relation)) {
+            let result = if fault.blocks { "cannot be written" } else { "may give wrong results" };
+            decision.problems.insert(fault.relation, format!("{result}: {}", fault.why));
         }
         for (oid, placement) in decision.placements.iter().filter(|(_, placement)| placement.misplaced) {
             let why = match placement.sharding {

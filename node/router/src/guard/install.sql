@@ -2,6 +2,8 @@
 --
 -- Routers set `quartet.session` when they connect: `routed` for the whole database, `direct` for a single shard.
 -- They set `quartet.scope` while a statement runs on all shards: `definition` for DDL, `copies` for a reference table.
+--
+-- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
 
 CREATE SCHEMA quartet;
 
@@ -56,13 +58,24 @@ CREATE FUNCTION quartet."localtime"(digits int DEFAULT 6) RETURNS time STABLE PA
   RETURN pg_catalog.time(quartet.now()::time, least(digits, 6));
 CREATE FUNCTION quartet."current_date"() RETURNS date STABLE PARALLEL SAFE RETURN quartet.now()::date;
 
+-- Called by the constraint of a sharded table for a row of another shard.
+CREATE FUNCTION quartet.misplaced() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  IF current_setting('quartet.session', true) = 'routed' THEN
+    RAISE assert_failure USING SCHEMA = 'quartet', CONSTRAINT = 'quartet_shard',
+      MESSAGE = 'a row would be on another shard than its key says',
+      HINT = 'Give the key as a constant or parameter of its column''s type, and do not change it later.';
+  END IF;
+  RETURN false;
+END $$;
+
 -- The policy of an unsharded table on the other shards. It is declared immutable so that the planner calls it, and the
 -- statement fails although the table is empty.
 CREATE FUNCTION quartet.is_direct(name regclass) RETURNS boolean LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
 BEGIN
   IF current_setting('quartet.session', true) = 'routed'
      AND current_setting('quartet.scope', true) IS DISTINCT FROM 'definition' THEN
-    RAISE feature_not_supported USING
+    RAISE assert_failure USING SCHEMA = 'quartet',
       MESSAGE = 'a trigger, policy or function uses the table ' || name::text || ' on a shard that does not have its rows',
       HINT = 'The table is only on shard 0. Add it to spec.sharding, or to spec.referenceTables if it is only read here.';
   END IF;
@@ -76,7 +89,7 @@ DECLARE
 BEGIN
   IF (session = 'routed' OR session = 'direct' AND TG_ARGV[0] = 'copies')
      AND coalesce(current_setting('quartet.scope', true), '') = '' THEN
-    RAISE feature_not_supported USING
+    RAISE assert_failure USING SCHEMA = 'quartet',
       MESSAGE = format('this %s would change the table %s on only one shard', TG_OP, TG_RELID::regclass),
       HINT = 'Send it to the router as a statement of its own, not from a function, trigger or view.';
   END IF;
@@ -100,7 +113,7 @@ BEGIN
     PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp';
   END IF;
   IF FOUND THEN
-    RAISE feature_not_supported USING
+    RAISE assert_failure USING SCHEMA = 'quartet',
       MESSAGE = format('%s in a function would run on only one shard', TG_TAG),
       HINT = 'Send it to the router as a statement of its own.';
   END IF;

@@ -29,6 +29,18 @@ pub(crate) fn is_violation(error: &QueryError) -> bool {
     matches!(error, QueryError::Postgres(body) if field_of(body, b'n') == CONSTRAINT)
 }
 
+/// Gives the error of a guard the SQLSTATE of a statement that is not supported.
+pub(crate) fn as_refusal(error: QueryError) -> QueryError {
+    match error {
+        QueryError::Postgres(body)
+            if field_of(&body, b'C') == "P0004" && field_of(&body, b's') == "quartet" =>
+        {
+            SqlError::unsupported(field_of(&body, b'M'), field_of(&body, b'H')).into()
+        }
+        other => other,
+    }
+}
+
 /// The placements that statements are routed by.
 pub(crate) fn in_effect(snapshot: &Snapshot, settings: &Settings) -> Placements {
     let mut placements = snapshot.stored();

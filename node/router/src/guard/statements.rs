@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
-use crate::catalog::snapshot::{Function, Relation, Snapshot};
+use crate::catalog::snapshot::{Relation, Snapshot, Timed};
 use crate::catalog::{Placements, relatives};
 use crate::plan::{Placement, shared_time};
 
@@ -20,20 +20,23 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// By the table's OID on shard 0. Statements about functions have the key 0. Empty if nothing is missing.
+    /// By the table's OID on shard 0. Statements about no table have the key 0. Empty if nothing is missing.
     pub(super) fn statements(&self, shard: u16, own: &Snapshot) -> BTreeMap<u32, Vec<String>> {
         let by_path: HashMap<&str, &Relation> = own.relations.iter().map(|it| (&it.path[..], it)).collect();
         let relatives = relatives(self.first, self.placements);
-        let mut all = BTreeMap::from([(0, own.functions.iter().filter_map(timed_function).collect())]);
-        for first in self.first.relations.iter().filter(|it| it.table && it.owned) {
+        let mut all: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        for timed in &own.timed {
+            let table = self.first.relations.iter().find(|relation| relation.path == timed.path);
+            all.entry(table.map_or(0, |table| table.oid)).or_default().extend(with_shared_time(timed));
+        }
+        for first in
+            self.first.relations.iter().filter(|it| it.table && it.owned && !relatives.contains(&it.oid))
+        {
             let Some(table) = by_path.get(&first.path[..]) else { continue };
-            let mut statements = timed_defaults(table);
-            if !relatives.contains(&first.oid) {
-                let placement = self.placements.get(&first.oid);
-                statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
-                statements.extend(policies(table, first, placement.is_none() && shard > 0));
-            }
-            all.insert(first.oid, statements);
+            let (placement, statements) =
+                (self.placements.get(&first.oid), all.entry(first.oid).or_default());
+            statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
+            statements.extend(policies(table, first, placement.is_none() && shard > 0));
         }
         all.retain(|_, statements| !statements.is_empty());
         all
@@ -49,10 +52,13 @@ fn guard(table: &Relation, wanted: Option<&Placement>, shard: u16, unchecked: bo
     }
     if let Some(wanted) = wanted {
         if is_other {
-            let condition = wanted.sharding.as_ref().map_or("(true)".into(), |it| it.condition(shard));
+            let condition = wanted
+                .sharding
+                .as_ref()
+                .map_or("true".into(), |it| format!("{} OR quartet.misplaced()", it.condition(shard)));
             let later = if unchecked && wanted.sharding.is_some() { " NOT VALID" } else { "" };
             statements
-                .push(format!("ALTER TABLE {path} ADD CONSTRAINT {CONSTRAINT} CHECK {condition}{later}"));
+                .push(format!("ALTER TABLE {path} ADD CONSTRAINT {CONSTRAINT} CHECK ({condition}){later}"));
         }
         if stored.as_ref() != Some(wanted) {
             // Plain data can always be serialized.
@@ -106,17 +112,10 @@ fn policies(table: &Relation, first: &Relation, is_elsewhere: bool) -> Vec<Strin
     statements
 }
 
-fn timed_defaults(table: &Relation) -> Vec<String> {
-    let defaults = table.columns.iter().filter_map(|column| {
-        let (name, default) =
-            (escape_identifier(&column.name), shared_time(column.timed_default.as_ref()?, None)?);
-        Some(format!("ALTER TABLE ONLY {} ALTER {name} SET DEFAULT {default}", table.path))
-    });
-    defaults.collect()
-}
-
-fn timed_function(function: &Function) -> Option<String> {
-    let definition = function.timed_definition.as_ref().filter(|_| function.owned)?;
-    let (before, after) = definition.rsplit_once(&function.body)?;
-    Some(format!("{before}{}{after}", shared_time(&function.body, None)?))
+/// `None` if nothing in it reads the clock.
+fn with_shared_time(timed: &Timed) -> Option<String> {
+    let shared = |sql: &str| shared_time(sql, None).unwrap_or_else(|| sql.to_owned());
+    let (before, after) = timed.sql.rsplit_once(&timed.body)?;
+    let sql = shared(&format!("{before}{}{after}", shared(&timed.body)));
+    (sql != timed.sql).then_some(sql)
 }

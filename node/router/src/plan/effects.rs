@@ -19,6 +19,8 @@ impl Effects {
     pub(crate) const SETTING: Self = Self(16);
     /// Runs a statement that it builds at run time.
     pub(crate) const DYNAMIC: Self = Self(32);
+    /// Changes a setting whose name it computes.
+    pub(crate) const UNNAMED_SETTING: Self = Self(64);
 
     /// The effects of one of PostgreSQL's own functions.
     pub(crate) fn of_builtin(name: &str) -> Self {

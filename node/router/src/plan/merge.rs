@@ -265,6 +265,10 @@ impl Aggregated {
         }
         let sorted = select.sort_clause.iter().chain(select.having_clause.as_deref());
         select.target_list.iter().chain(sorted).try_for_each(|node| read.collect(node))?;
+        if read.groups.is_empty() && read.calls.is_empty() {
+            // Only HAVING makes it one group.
+            return Err(multi_shard_error("HAVING without an aggregate or GROUP BY"));
+        }
         Ok(read)
     }
 

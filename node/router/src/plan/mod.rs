@@ -3,6 +3,7 @@
 //! Only known relations, functions and clauses run on multiple shards, so that no result is wrong.
 
 mod aggregate;
+mod body;
 mod clock;
 mod depth;
 mod effects;
@@ -19,6 +20,7 @@ mod statement;
 use pg_query::protobuf::{RangeVar, SelectStmt};
 use pg_query::{Node, NodeEnum};
 
+pub(crate) use body::Body;
 pub(crate) use clock::shared_time;
 pub(crate) use effects::Effects;
 use expression::{check, multi_shard_error};
@@ -61,9 +63,7 @@ pub(crate) enum Strategy {
     /// UPDATE or DELETE. The row counts are added.
     Modify,
     /// A change of a reference table: all shards must make the same change.
-    Identical {
-        has_triggers: bool,
-    },
+    Identical,
     /// INSERT that sends each row to its shard.
     Split(Box<Insert>),
 }
@@ -123,7 +123,7 @@ fn route(
     }
     if sharded == 0 {
         return match target {
-            Some(Location::Reference) => plan_reference_change(schema, statement, scan).map(Route::AllShards),
+            Some(Location::Reference) => plan_reference_change(statement, scan).map(Route::AllShards),
             _ => Ok(Route::FirstShard),
         };
     }
@@ -275,7 +275,7 @@ fn check_change(statement: &NodeEnum) -> Result<(), SqlError> {
 }
 
 /// A change of a reference table, which must have the same result on all shards.
-fn plan_reference_change(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> Result<Strategy, SqlError> {
+fn plan_reference_change(statement: &NodeEnum, scan: &Scan) -> Result<Strategy, SqlError> {
     if let Some(random) = scan.functions.iter().find(|name| matches!(&name[..], "random" | "gen_random_uuid"))
     {
         let hint = "Generate the value in the application.";
@@ -290,6 +290,5 @@ fn plan_reference_change(schema: &Schema, statement: &NodeEnum, scan: &Scan) -> 
     } else {
         check_change(statement)?;
     }
-    let table = changed(statement).and_then(|table| schema.table(&table.relname));
-    Ok(Strategy::Identical { has_triggers: table.is_some_and(|table| table.has_triggers) })
+    Ok(Strategy::Identical)
 }

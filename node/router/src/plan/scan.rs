@@ -44,6 +44,7 @@ impl Scan {
         scan.relations.retain(|(schema, name)| !schema.is_empty() || !queries.contains(name));
         // Such as `set_config(name, …) FROM pg_settings WHERE name = 'bytea_output'`. The session reads those back.
         scan.computes_setting &= !scan.relations.iter().any(|(_, name)| name == "pg_settings");
+        scan.computes_setting |= scan.adds_to.contains("pg_settings");
         Self { queries, ..scan }
     }
 

@@ -31,7 +31,6 @@ pub(crate) struct Table {
     /// In table order.
     pub(crate) columns: Vec<String>,
     pub(crate) placement: Placement,
-    pub(crate) has_triggers: bool,
     /// A trigger that must fire once per statement, and would fire once per shard.
     pub(crate) statement_trigger: Option<String>,
 }
@@ -128,9 +127,10 @@ impl Schema {
             let why = format!("function {name}() uses a sharded table, but would see only one shard");
             return refused(why, "Run the statements of the function separately.");
         }
-        if scan.computes_setting && self.shards > 1 {
-            let why = "set_config() needs a constant or a parameter as the name of the setting".to_owned();
-            return refused(why, "Call it once for each setting.");
+        let is_computed = scan.computes_setting || self.effects(scan).has_any(Effects::UNNAMED_SETTING);
+        if is_computed && self.shards > 1 {
+            let why = "a setting whose name is computed cannot be passed on to the other shards".to_owned();
+            return refused(why, "Use SET, or set_config() with a constant as the name.");
         }
         Ok(())
     }

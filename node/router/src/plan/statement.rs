@@ -35,6 +35,7 @@ pub(crate) enum Action {
     /// Changes the session or the transaction. With the name of the setting, if it is about one.
     Set(Option<String>),
     DiscardAll,
+    CloseAll,
     /// One prepared statement, or all of them.
     Deallocate(Option<String>),
     /// Runs on shard 0.
@@ -232,6 +233,9 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
         NodeEnum::DiscardStmt(_) | NodeEnum::VariableShowStmt(_) | NodeEnum::NotifyStmt(_) => {
             Action::FirstShard
         }
+        // Connection pools send these two.
+        NodeEnum::ClosePortalStmt(close) if close.portalname.is_empty() => Action::CloseAll,
+        NodeEnum::UnlistenStmt(_) => Action::FirstShard,
         NodeEnum::DeallocateStmt(one) => Action::Deallocate((!one.isall).then(|| one.name.clone())),
         NodeEnum::TruncateStmt(_) => Action::AllShards(Command::Truncate),
         NodeEnum::LockStmt(_) => Action::AllShards(Command::Lock),

@@ -68,6 +68,10 @@ impl Session {
             Action::Transaction(step) => return self.step(step, statement).await,
             Action::Set(name) => self.set(statement, name.as_ref()).await?,
             Action::DiscardAll => self.discard_all().await?,
+            Action::CloseAll => {
+                self.portals.clear();
+                "CLOSE CURSOR ALL".into()
+            }
             Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
             Action::Deallocate(Some(name)) => {
                 return Err(

@@ -177,7 +177,7 @@ impl Session {
         if self.state.holds_locks && self.connections.is_lost(home) {
             return Err(state::locks_lost().into());
         }
-        let (interrupt, is_misplaced) = (self.handle.interrupts.take(), guard::is_violation(&error));
+        let interrupt = self.handle.interrupts.take();
         let error = match error {
             QueryError::Postgres(_) if interrupt == Some(Interrupt::Deadlock) && error.code() == "57014" => {
                 Interrupt::Deadlock.error().into()
@@ -191,15 +191,7 @@ impl Session {
                     .err()
                     .map_or(QueryError::Postgres(body), Into::into)
             }
-            QueryError::Postgres(body) if is_misplaced => {
-                let why = format!(
-                    "a row of \"{}\" would be on another shard than its key says",
-                    field_of(&body, b't')
-                );
-                let hint = "Give the key as a constant or parameter of its column's type, and do not change it later.";
-                SqlError::unsupported(why, hint).into()
-            }
-            other => other,
+            other => guard::as_refusal(other),
         };
         match error {
             QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),

@@ -39,8 +39,7 @@ impl Session {
         let connections =
             self.enter(&parts.keys().copied().collect::<Vec<_>>(), Access::Write, planned.needs()).await?;
         self.touch(&connections, execution, catalog, plan.effects);
-        let (timed, is_copied) =
-            (self.with_shared_time(statement), matches!(strategy, Strategy::Identical { .. }));
+        let (timed, is_copied) = (self.with_shared_time(statement), matches!(strategy, Strategy::Identical));
         let (mut space_left, mut responses, mut digests) = (BUFFER_LIMIT, Vec::new(), Vec::new());
         // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
         for (connection, rows) in connections.iter().zip(parts.values()) {
@@ -68,7 +67,7 @@ impl Session {
             responses.extend((!is_copied || responses.is_empty()).then_some(response));
         }
         if digests.iter().any(|digest| *digest != digests[0]) {
-            return Err(copies_differ(matches!(strategy, Strategy::Identical { has_triggers: true })).into());
+            return Err(copies_differ(digests.iter().all(|(tag, _)| *tag == digests[0].0)).into());
         }
         if let Some(last) = connections.last().filter(|_| plan.effects.changes_session()) {
             self.share_settings(*last).await?;
@@ -94,10 +93,14 @@ impl Session {
     }
 }
 
-fn copies_differ(has_triggers: bool) -> SqlError {
+/// Another number of rows comes from a concurrent transaction, other values from the statement itself.
+fn copies_differ(same_count: bool) -> SqlError {
     let why = "the statement would change this reference table differently on different shards";
-    if has_triggers {
-        return SqlError::unsupported(why, "Its triggers must compute the same values on each shard.");
+    if same_count {
+        return SqlError::unsupported(
+            why,
+            "The statement and its triggers must compute the same values on each shard. Use now() for the time.",
+        );
     }
     SqlError::new("40001", why)
         .hint("Another transaction may have changed the table at the same time. Try again.")

@@ -113,6 +113,11 @@ fn code_in_the_server_cannot_change_or_see_only_one_shard() {
             assert_eq!(refused(&client, &format!("SELECT run('{what}')")).await, "0A000", "{what}");
         }
         run(&client, "SELECT run('INSERT INTO log VALUES (1)')").await;
+        run(
+            &client,
+            "CREATE FUNCTION twice(data int) RETURNS int LANGUAGE sql AS 'SELECT 2 * data'; SELECT twice(1)",
+        )
+        .await;
         let trigger = |table: &str, body: &str| {
             format!(
                 "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$; \
@@ -123,8 +128,18 @@ fn code_in_the_server_cannot_change_or_see_only_one_shard() {
             ("data", "NEW.id := 2"),
             ("data", "INSERT INTO log VALUES (NEW.id)"),
             ("data", "PERFORM FROM log"),
+            ("data", "BEGIN INSERT INTO log VALUES (1); EXCEPTION WHEN OTHERS THEN NULL; END"),
+            (
+                "data",
+                "BEGIN INSERT INTO orders VALUES (1), (2), (3), (4); EXCEPTION WHEN OTHERS THEN NULL; END",
+            ),
+            ("data", "EXECUTE 'DELETE FROM ord' || 'ers'"),
             ("data", "UPDATE countries SET code = 'x'; INSERT INTO countries VALUES ('x')"),
             ("data", "UPDATE data SET value = 'x' WHERE id = 1"),
+            ("data", "DELETE FROM data WHERE id = NEW.id OR id = 1"),
+            ("data", "NEW.value := count(*) FROM data"),
+            ("data", "UPDATE data SET value = (SELECT count(*) FROM data) WHERE id = NEW.id"),
+            ("data", "PERFORM set_config('app.' || NEW.id, 'x', false)"),
             ("data", "DELETE FROM orders WHERE customer = NEW.id"),
             ("data", "NEW.value := nextval('s')"),
             ("countries", "NEW.code := clock_timestamp()"),
@@ -132,7 +147,7 @@ fn code_in_the_server_cannot_change_or_see_only_one_shard() {
         ] {
             assert_eq!(refused(&client, &trigger(table, body)).await, "0A000", "{body}");
         }
-        run(&client, &trigger("data", "PERFORM FROM data WHERE id = NEW.id")).await;
+        run(&client, &trigger("data", "IF NEW.id IS DISTINCT FROM 0 THEN SELECT max(value) INTO NEW.value FROM data WHERE id = NEW.id; END IF")).await;
         assert_eq!(ids(&client).await, [1, 8, 9]);
     });
 }
@@ -146,5 +161,29 @@ fn other_routers_follow_a_change_of_definitions() {
         run(&client, "ALTER TABLE data RENAME TO earlier; CREATE TABLE data (id bigint, note text)").await;
         assert_eq!(other.query("SELECT id FROM earlier", &[]).await.unwrap().len(), 2);
         assert_eq!(crate::sessions::code(&other.query(&all, &[]).await.unwrap_err()), "0A000");
+    });
+}
+
+#[test]
+fn stored_definitions_use_the_time_of_the_transaction() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        let definitions = "CREATE DOMAIN stamp AS timestamptz DEFAULT now();
+            CREATE FUNCTION standard() RETURNS timestamptz STABLE RETURN CURRENT_TIMESTAMP;
+            CREATE FUNCTION quoted(at timestamptz DEFAULT now()) RETURNS timestamptz LANGUAGE sql AS 'SELECT least(at, now())';
+            ALTER TABLE data ADD a stamp, ADD b timestamptz DEFAULT standard(), ADD c timestamptz DEFAULT quoted(),
+                ADD d timestamptz DEFAULT now(), ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+            CREATE POLICY recent ON data USING (d = now())";
+        run(&client, definitions).await;
+        for (first, second) in [(1, 9), (8, 2)] {
+            run(
+                &client,
+                &format!("BEGIN; INSERT INTO data VALUES ({first}); INSERT INTO data VALUES ({second})"),
+            )
+            .await;
+            let same = "SELECT id FROM data WHERE a = now() AND b = now() AND c = now()";
+            assert_eq!(client.query(same, &[]).await.unwrap().len(), 2);
+            run(&client, "COMMIT").await;
+        }
     });
 }

@@ -358,3 +358,8 @@
 = ALTER TABLE countries ADD COLUMN made timestamptz DEFAULT now()
 = SELECT count(*) FROM (SELECT DISTINCT made FROM countries) AS times
 = SELECT count(*) FROM data
+= CLOSE ALL
+= UNLISTEN *
+! SELECT 1 FROM data HAVING true
+! UPDATE countries SET made = 'now'
+! UPDATE pg_settings SET setting = 'UTC' WHERE name = 'TimeZone'

@@ -55,14 +55,19 @@ impl Database {
         // Two ports for the topology, and two for each instance: PostgreSQL and its manager.
         let instances = spec.shards * spec.instances();
         let ports = peers(&data, 2 + 2 * instances)?;
-        let access = topology(&data, &ports, started).await?;
+        let (users, user) = watch::channel(());
+        let access = topology(&data, &ports, started, users).await?;
         started.shown.push(Shown::database(&spec, address, &access));
         let (inputs, access) = (watch::Sender::new(spec.inputs(&access)), watch::Sender::new(access));
         for number in 0..instances {
             let options = self.instance(&data, &ports, number, spec.instances())?;
             let (inputs, stops) = (inputs.subscribe(), started.stops.clone());
             let run = quartet_postgres::run(options, inputs, Supervisor::System, stops);
-            started.serve(async move { Ok(run.await?) });
+            let user = user.clone();
+            started.serve(async move {
+                let _user = user;
+                Ok(run.await?)
+            });
         }
         let view = quartet_topology::follow(access.subscribe())?;
         let passwords = data.join("passwords");
@@ -114,16 +119,29 @@ impl Database {
     }
 }
 
+/// It stops when the receivers of `users` are dropped, because a primary needs its lease to shut down cleanly.
 async fn topology(
     data: &Path,
     ports: &BTreeMap<u16, String>,
     started: &mut Started,
+    users: watch::Sender<()>,
 ) -> anyhow::Result<Access> {
     let file = data.join("token");
     let token = token(&file)?;
     let (peers, http) = (ports.clone().into_iter().take(1).collect(), super::address(ports, 1)?);
     let member = settings(data.join("topology"), "topology", 1, 0, http, peers)?;
-    started.serve_member(quartet_topology::start(member, file).await?);
+    let (member, (stop, stops)) = (quartet_topology::start(member, file).await?, watch::channel(0));
+    started.serve(async move { Ok(member.serve_until(stops).await?) });
+    let mut signals = started.stops.clone();
+    tokio::spawn(async move {
+        users.closed().await;
+        loop {
+            stop.send_replace(*signals.borrow_and_update());
+            if signals.changed().await.is_err() {
+                return;
+            }
+        }
+    });
     Ok(Access { members: vec![http.to_string()], token })
 }
 
