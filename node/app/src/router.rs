@@ -9,7 +9,7 @@ use clap::Args;
 use quartet_router::inputs::Sources;
 use quartet_supervise::files;
 use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -72,8 +72,7 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let listen = async |address: SocketAddr| {
         TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
     };
-    // Its own threads, so that busy clients do not delay the leases. It lasts until the process ends.
-    let runtime = Box::leak(Box::new(Runtime::new().context("cannot start threads")?)).handle();
+    let runtime = client_threads()?;
     let mut clients = JoinSet::new();
     if let Some(base) = router.shard_base {
         for shard in 0..shards {
@@ -95,6 +94,11 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
         probes.stop(Duration::ZERO).await;
     }
     Ok(())
+}
+
+/// Clients get their own threads, so that they cannot delay the leases. These last until the process ends.
+pub(crate) fn client_threads() -> anyhow::Result<&'static Handle> {
+    Ok(Box::leak(Box::new(Runtime::new().context("cannot start threads")?)).handle())
 }
 
 /// Passes the first signal on after [`LEAVE_SERVICE`], and a second one at once.

@@ -3,6 +3,8 @@
 //! Each shard starts its part of a transaction at another time. The functions of the schema `quartet` return the time
 //! that the router has set, or PostgreSQL's own if there is none.
 
+use std::ops::Range;
+
 use pg_query::protobuf::{ScanToken, Token};
 
 /// Replaces `now()`, `CURRENT_TIMESTAMP` and the like. Names of result columns stay the same. With `sent`, an SQL
@@ -10,7 +12,6 @@ use pg_query::protobuf::{ScanToken, Token};
 pub(crate) fn shared_time(sql: &str, sent: Option<&str>) -> Option<String> {
     let mut tokens = super::tokens(sql);
     tokens.retain(|token| !matches!(token.token(), Token::SqlComment | Token::CComment));
-    let span = |token: &ScanToken| token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize;
     let word = |at: usize| {
         tokens.get(at).and_then(|token| sql.get(span(token))).unwrap_or_default().to_ascii_lowercase()
     };
@@ -42,6 +43,23 @@ pub(crate) fn shared_time(sql: &str, sent: Option<&str>) -> Option<String> {
         copied = span(&tokens[last]).end;
     }
     (copied > 0).then(|| shared + sql.get(copied..).unwrap_or_default())
+}
+
+/// Whether PostgreSQL reads this value as the current time, if it expects a time.
+pub(crate) fn is_now_input(value: &[u8]) -> bool {
+    value.trim_ascii().eq_ignore_ascii_case(b"now")
+}
+
+/// The positions of the literal `'now'`.
+pub(crate) fn now_literals(sql: &str) -> Vec<Range<usize>> {
+    let literals = super::tokens(sql).into_iter().filter(|token| token.token() == Token::Sconst);
+    let is_now =
+        |text: &str| is_now_input(text.trim_start_matches(['e', 'E']).trim_matches(['\'', '$']).as_bytes());
+    literals.map(|token| span(&token)).filter(|span| sql.get(span.clone()).is_some_and(is_now)).collect()
+}
+
+fn span(token: &ScanToken) -> Range<usize> {
+    token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use pg_query::protobuf::{RangeVar, SelectStmt};
 use pg_query::{Node, NodeEnum};
 
 pub(crate) use body::Body;
-pub(crate) use clock::shared_time;
+pub(crate) use clock::{is_now_input, now_literals, shared_time};
 pub(crate) use effects::Effects;
 use expression::{check, multi_shard_error};
 pub(crate) use insert::Insert;

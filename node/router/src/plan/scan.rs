@@ -28,6 +28,8 @@ pub(crate) struct Scan {
     pub(crate) adds_to: BTreeSet<String>,
     /// Reads the time of the transaction or statement.
     pub(crate) timed: bool,
+    /// Contains the literal `'now'`.
+    pub(crate) says_now: bool,
     /// Constants that may be names of settings, and numbers of parameters that are.
     pub(crate) settings: BTreeSet<String>,
     pub(crate) setting_parameters: Vec<usize>,
@@ -60,6 +62,8 @@ impl Scan {
                 if let Some(names) = fields.get("funcname") {
                     self.call(function(names), &value["args"][0]);
                 }
+                let literal = fields.get("Sval").and_then(|literal| literal["sval"].as_str());
+                self.says_now |= literal.is_some_and(|text| super::is_now_input(text.as_bytes()));
                 self.timed |= fields.contains_key("SqlvalueFunction");
                 self.settings.extend(text("sval").filter(|text| is_custom_setting(text)));
                 let adding =

@@ -109,8 +109,14 @@ impl Session {
     }
 
     pub(super) fn check_not_failed(&self, prepared: &Prepared) -> Result<(), SqlError> {
-        let ends = prepared.statement.as_ref().is_some_and(Statement::ends_failure);
-        if ends || !self.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
+        match &prepared.statement {
+            Some(statement) if !statement.ends_failure() => self.check_transaction(),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_transaction(&self) -> Result<(), SqlError> {
+        if !self.transaction.as_ref().is_some_and(|transaction| transaction.failed) {
             return Ok(());
         }
         Err(SqlError::new(
@@ -120,6 +126,18 @@ impl Session {
     }
 
     async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        let replaced = self.without_now(execution).await?;
+        let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
+            replaced.as_ref().map(|(it, bind)| (&**it, bind))
+        else {
+            return self.route(execution).await;
+        };
+        Box::pin(self.route(Execution { prepared, statement, bind, ..execution }))
+            .await
+            .map_err(without_position)
+    }
+
+    async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let Execution { prepared, statement, bind, .. } = execution;
         let (catalog, plan) = self.plan(prepared, statement).await?;
         let (planned, schema) = (Planned { execution, catalog: &catalog, plan: &plan }, &catalog.schema);

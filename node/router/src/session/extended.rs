@@ -149,9 +149,7 @@ impl Session {
         // With what is before it, so that positions in errors are right.
         let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
         let prepared = self.prepare(statement, types, !name.is_empty());
-        if prepared.statement.is_some() {
-            self.check_not_failed(&prepared)?;
-        }
+        self.check_not_failed(&prepared)?;
         if let Some(Statement { action: Action::Refused(error), .. }) = &prepared.statement {
             return Err(error.clone().into());
         }
@@ -185,6 +183,9 @@ impl Session {
             return Err(SqlError::new("08P01", why));
         }
         self.check_not_failed(&prepared)?;
+        if prepared.statement.is_none() {
+            self.check_transaction()?;
+        }
         if !bind.portal.is_empty() && self.portals.contains_key(&bind.portal) {
             return Err(SqlError::new("42P03", format!("cursor \"{}\" already exists", bind.portal)));
         }

@@ -10,6 +10,7 @@ mod execute;
 mod extended;
 mod gather;
 mod modify;
+mod now;
 mod participants;
 mod prepared;
 mod response;

@@ -99,7 +99,7 @@ fn copies_differ(same_count: bool) -> SqlError {
     if same_count {
         return SqlError::unsupported(
             why,
-            "The statement and its triggers must compute the same values on each shard. Use now() for the time.",
+            "The statement and its triggers must compute the same values on each shard.",
         );
     }
     SqlError::new("40001", why)

@@ -187,22 +187,32 @@ impl Session {
     }
 
     async fn share_time(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
-        let Some(transaction) = &mut self.transaction else { return Ok(()) };
-        let Some((clock, time)) = &mut transaction.clock else { return Ok(()) };
-        for participant in &mut transaction.participants {
-            let connection = participant.connection;
-            if connection == *clock || participant.has_time || !connections.contains(&connection) {
+        for connection in connections {
+            let mut participants = self.transaction.iter().flat_map(|it| &it.participants);
+            if self.has_own_time(*connection)
+                || participants.any(|it| it.connection == *connection && it.has_time)
+            {
                 continue;
             }
-            if time.is_none() {
-                let now = "SELECT pg_catalog.to_json(pg_catalog.now()) OPERATOR(pg_catalog.#>>) '{}'";
-                *time = Some(escape_literal(&self.connections.get(*clock)?.value(now).await?));
+            let time = escape_literal(&self.transaction_time().await?);
+            self.connections.get(*connection)?.queue(&format!("SET LOCAL quartet.now = {time}"))?;
+            for participant in self.transaction.iter_mut().flat_map(|it| &mut it.participants) {
+                participant.has_time |= participant.connection == *connection;
             }
-            let time = time.as_deref().unwrap_or_default();
-            self.connections.get(connection)?.queue(&format!("SET LOCAL quartet.now = {time}"))?;
-            participant.has_time = true;
         }
         Ok(())
+    }
+
+    /// In the format of ISO 8601. Empty before the first statement.
+    pub(super) async fn transaction_time(&mut self) -> Result<String, QueryError> {
+        let Some((clock, time)) = self.transaction.as_mut().and_then(|it| it.clock.as_mut()) else {
+            return Ok(String::new());
+        };
+        let now = "SELECT pg_catalog.to_json(pg_catalog.now()) OPERATOR(pg_catalog.#>>) '{}'";
+        match time {
+            Some(time) => Ok(time.clone()),
+            None => Ok(time.insert(self.connections.get(*clock)?.value(now).await?).clone()),
+        }
     }
 
     /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.

@@ -180,7 +180,7 @@ impl Session {
         }
     }
 
-    async fn ask_at(
+    pub(super) async fn ask_at(
         &mut self,
         connection: Connection,
         sql: &str,

@@ -361,5 +361,9 @@
 = CLOSE ALL
 = UNLISTEN *
 ! SELECT 1 FROM data HAVING true
-! UPDATE countries SET made = 'now'
+= UPDATE countries SET made = 'now'
+= BEGIN
+= UPDATE orders SET placed = now(), note = 'now'
+= SELECT count(*), min(note) FROM orders WHERE placed = 'NOW' AND placed::time = time 'now' AND note = 'now'
+= ROLLBACK
 ! UPDATE pg_settings SET setting = 'UTC' WHERE name = 'TimeZone'

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::console::Shown;
 use super::{DRAIN, POLL, Started, folder, peers, settings, token};
-use crate::router::PRIMARY_WITHIN;
+use crate::router::{PRIMARY_WITHIN, client_threads};
 use spec::{Login, Spec};
 
 /// Creating and copying the databases takes most of this time.
@@ -82,11 +82,11 @@ impl Database {
         };
         let settings = watch::Sender::new(Arc::new(spec.settings()));
         let router = quartet_router::Router::new(options, settings.subscribe(), view.clone());
-        let stops = started.stops.clone();
+        let serving = client_threads()?.spawn(router.serve(listener, started.stops.clone(), DRAIN));
         started.serve(async move {
             // Receivers end when a sender is dropped.
             let _kept = (inputs, access, settings);
-            Ok(router.serve(listener, stops, DRAIN).await?)
+            Ok(serving.await??)
         });
         started.ready.push(ready(view, spec, address).boxed());
         Ok(())

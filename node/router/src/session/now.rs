@@ -1,0 +1,73 @@
+//! Replaces the input `'now'` with the time of the transaction. PostgreSQL would read each shard's own clock for it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Session;
+use super::connections::{Access, Connection};
+use super::execute::Execution;
+use super::participants::Needs;
+use super::prepared::Prepared;
+use super::transaction::Kind;
+use crate::instance::QueryError;
+use crate::plan::{self, is_now_input, now_literals};
+use crate::wire::{Bind, SqlError};
+
+/// `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
+const TIME_TYPES: [u32; 5] = [1082, 1083, 1114, 1184, 1266];
+/// Each literal needs a request to a shard.
+const LITERALS_MAX: usize = 100;
+
+impl Session {
+    /// `None` if the statement can run as it is.
+    pub(super) async fn without_now(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<Option<(Arc<Prepared>, Bind)>, QueryError> {
+        let Execution { prepared, statement, bind, .. } = execution;
+        let says_now =
+            |at: &usize| !bind.is_binary(*at) && bind.values[*at].as_deref().is_some_and(is_now_input);
+        let parameters: Vec<usize> = (0..bind.values.len()).filter(says_now).collect();
+        if (!statement.scan.says_now && parameters.is_empty()) || self.catalog().await?.schema.shards < 2 {
+            return Ok(None);
+        }
+        let literals = now_literals(&statement.text);
+        if literals.len() > LITERALS_MAX {
+            let why = format!("a statement can contain the literal 'now' at most {LITERALS_MAX} times");
+            return Err(SqlError::unsupported(why, "Use now(), or a parameter.").into());
+        }
+        let types = self.describe(prepared).await?.parameters.clone();
+        self.begin(Kind::Statement);
+        let shard = self.any_participant().await?.shard;
+        let connection = self.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
+        let time = self.transaction_time().await?.replace('T', " ");
+        let (mut text, mut bind) = (statement.text.clone(), bind.clone());
+        for literal in literals.into_iter().rev() {
+            if self.is_time(connection, &text, &literal, &types).await? {
+                text.replace_range(literal, &format!("'{time}'"));
+            }
+        }
+        for at in
+            parameters.into_iter().filter(|at| types.get(*at).is_some_and(|oid| TIME_TYPES.contains(oid)))
+        {
+            bind.values[at] = Some(time.clone().into());
+        }
+        Ok(Some((self.prepare(plan::read(&text)?.pop(), types, false), bind)))
+    }
+
+    /// A literal is a time if PostgreSQL rejects another word in its place as one.
+    async fn is_time(
+        &mut self,
+        connection: Connection,
+        text: &str,
+        literal: &Range<usize>,
+        types: &[u32],
+    ) -> Result<bool, QueryError> {
+        let (mut probe, catalog) = (text.to_owned(), self.catalog().await?);
+        probe.replace_range(literal.clone(), "'quartet'");
+        self.connections.get(connection)?.queue("SAVEPOINT quartet")?;
+        let parsed = self.ask_at(connection, &probe, types, &catalog).await;
+        self.connections.get(connection)?.query("ROLLBACK TO quartet; RELEASE quartet").await?;
+        Ok(parsed.is_err_and(|error| error.code() == "22007"))
+    }
+}
