@@ -86,6 +86,8 @@ pub(crate) fn difference(
             Some("messages after an error".into())
         }
         (Some(ours), Some(theirs)) => errors_differ(any_order, ours, theirs),
+        // A portal whose Bind has failed is left empty in PostgreSQL.
+        (Some(ours), None) if ours.code == "25P02" && oracle.0.contains(&Reply::Empty) => None,
         (Some(ours), None) => Some(format!("only the router fails: {}", general(ours))),
         (None, Some(theirs)) => Some(format!("only PostgreSQL fails: {}", general(theirs))),
         (None, None) => results_differ(statement, router, oracle),

@@ -111,6 +111,11 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+            let last: Vec<&str> = log.lines().rev().take(20).collect();
+            println!("{}", last.into_iter().rev().collect::<Vec<_>>().join("\n"));
+        }
         if let Ok(None) = self.process.try_wait() {
             let _ = Command::new("kill").args([self.stop_signal, &self.process.id().to_string()]).status();
             let _ = self.process.wait();
