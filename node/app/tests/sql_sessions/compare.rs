@@ -109,8 +109,8 @@ fn errors_differ(any_order: bool, ours: &Report, theirs: &Report) -> Option<Stri
     let of_a_row = |error: &Report| {
         ["21", "22", "23", "44", "42501", "P0"].iter().any(|class| error.code.starts_with(class))
     };
-    // PostgreSQL converts the constants of all rows before it looks for the index of ON CONFLICT.
-    if any_order && (of_a_row(ours) || ours.code == "42P10") && of_a_row(theirs) {
+    // PostgreSQL converts the constants of all rows before it checks ON CONFLICT and READ ONLY.
+    if any_order && (of_a_row(ours) || matches!(&ours.code[..], "42P10" | "25006")) && of_a_row(theirs) {
         return None;
     }
     // A portal that fails in Bind does not exist afterwards, but the router may report that error in Execute.

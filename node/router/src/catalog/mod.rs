@@ -14,7 +14,7 @@ use code::Code;
 pub(crate) use faults::Fault;
 use faults::Survey;
 pub(crate) use oids::Oids;
-use snapshot::{Relation, Snapshot};
+use snapshot::{Part, Relation, Snapshot};
 
 use crate::plan::{Effects, Placement, Schema, Table};
 
@@ -90,6 +90,13 @@ impl Catalog {
             timed,
             oids,
         }
+    }
+
+    /// Names of the trigger functions of reference tables.
+    pub(crate) fn copied_triggers(&self) -> Vec<String> {
+        let copied = self.placements.iter().filter(|(_, placement)| placement.sharding.is_none());
+        let uses = copied.filter_map(|(oid, _)| self.snapshot.relation(*oid)).flat_map(|table| &table.uses);
+        uses.filter(|used| used.part == Part::Trigger).map(|used| used.name.clone()).collect()
     }
 
     /// OIDs of the sharded tables on shard 0.

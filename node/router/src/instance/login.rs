@@ -61,7 +61,7 @@ impl Instance {
             writer,
             process: (0, 0),
             parameters: Vec::new(),
-            notices: BytesMut::new(),
+            notices: Vec::new(),
             prepared: HashSet::new(),
             settings: 0,
             interrupts: Interrupts::default(),

@@ -25,7 +25,7 @@ use crate::wire::{Frame, Frames, Reader, field_of};
 /// How often a wait checks the topology, and repeats a request to cancel.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
-const NOTICES_LIMIT: usize = 1 << 20;
+const NOTICES_LIMIT: usize = 1000;
 
 pub(crate) struct Instance {
     pub(crate) target: Target,
@@ -36,8 +36,8 @@ pub(crate) struct Instance {
     pub(crate) process: (u32, u32),
     /// Settings that PostgreSQL has reported.
     pub(crate) parameters: Vec<(String, String)>,
-    /// Notices of [`Self::rows`], as messages for a client.
-    pub(crate) notices: BytesMut,
+    /// Notices of [`Self::rows`].
+    pub(crate) notices: Vec<Frame>,
     /// Numbers of the statements that are prepared on this connection.
     pub(crate) prepared: HashSet<u64>,
     /// Version of the session's settings that this connection has.
@@ -218,7 +218,7 @@ impl Instance {
                     rows.push(Reader::new(frame.body).list(Reader::value)?.into_iter().map(text).collect());
                 }
                 b'C' => tag = Reader::new(frame.body).text()?,
-                b'N' if self.notices.len() < NOTICES_LIMIT => frame.write(&mut self.notices),
+                b'N' if self.notices.len() < NOTICES_LIMIT => self.notices.push(frame),
                 _ => {}
             }
         }

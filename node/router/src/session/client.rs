@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::instance::{QueryError, keep_alive};
-use crate::wire::{Frames, put, put_complete, put_text};
+use crate::wire::{Frame, Frames, put, put_complete, put_text};
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;
@@ -64,6 +64,12 @@ impl Client {
     pub(super) async fn close(mut self) -> io::Result<()> {
         self.writer.write_all(&self.out).await?;
         self.writer.shutdown().await
+    }
+
+    pub(super) fn forward(&mut self, frames: &[Frame]) {
+        for frame in frames {
+            frame.write(&mut self.out);
+        }
     }
 
     pub(super) fn complete(&mut self, tag: &str) {

@@ -96,7 +96,7 @@ impl Session {
         instance.notices.clear();
         let tag = instance.command(&sql).await;
         if is_first {
-            self.client.out.extend_from_slice(&instance.notices);
+            self.client.forward(&instance.notices);
         }
         tag.map_err(|error| if sql == statement.text { error } else { without_position(error) })
     }

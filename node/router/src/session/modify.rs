@@ -40,6 +40,9 @@ impl Session {
             self.enter(&parts.keys().copied().collect::<Vec<_>>(), Access::Write, planned.needs()).await?;
         self.touch(&connections, execution, catalog, plan.effects);
         let (timed, is_copied) = (self.with_shared_time(statement), matches!(strategy, Strategy::Identical));
+        if let Some(transaction) = self.transaction.as_mut().filter(|_| is_copied) {
+            transaction.copied_triggers = catalog.copied_triggers();
+        }
         let (mut space_left, mut responses, mut digests) = (BUFFER_LIMIT, Vec::new(), Vec::new());
         // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
         for (connection, rows) in connections.iter().zip(parts.values()) {

@@ -24,6 +24,8 @@ const NAMES_MAX: usize = 1000;
 const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
 
+const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
+
 type Values = BTreeMap<String, String>;
 
 #[derive(Default)]
@@ -145,7 +147,7 @@ impl Session {
         let instance = self.connections.get(connection)?;
         instance.notices.clear();
         let tag = instance.command(&statement.text).await;
-        self.client.out.extend_from_slice(&instance.notices);
+        self.client.forward(&instance.notices);
         let tag = tag?;
         if let Err(error) = check_parameters(&instance.parameters) {
             if self.transaction.is_none() {
@@ -216,25 +218,30 @@ impl Session {
             let home = Connection::primary(self.home());
             self.state.holds_locks = self.connections.get(home)?.value(HOLDS_LOCKS).await? == "t";
         }
-        if touched.connections.is_empty() {
-            return Ok(());
-        }
+        let Some((last, others)) = touched.connections.split_last() else { return Ok(()) };
         let mut values = self.state.values.clone();
         for connection in &touched.connections {
             let instance = self.connections.get(*connection)?;
+            // One shard's default must not replace another shard's change.
+            let defaults =
+                if others.is_empty() { Vec::new() } else { instance.query(DEFAULTS).await?.concat() };
             for (name, value) in self.state.read(instance, &touched.names).await? {
-                let is_change =
-                    self.state.values.get(&name).map_or(!value.is_empty(), |known| *known != value);
+                let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
+                let is_change = self.state.values.get(&name).map_or(!is_default, |known| *known != value);
                 if (is_change || !values.contains_key(&name)) && !name.starts_with("transaction_") {
                     values.insert(name, value);
                 }
             }
-            self.client.report(&instance.parameters);
         }
         self.state.changes += 1;
         if values != self.state.values {
             (self.state.values, self.state.version) = (values, self.state.version + 1);
         }
+        let instance = self.connections.get(*last)?;
+        if !others.is_empty() {
+            self.state.apply(instance).await?;
+        }
+        self.client.report(&instance.parameters);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use crate::catalog::Catalog;
 use crate::commit::Committer;
 use crate::instance::QueryError;
 use crate::plan::{Statement, Step};
-use crate::wire::SqlError;
+use crate::wire::{Frame, SqlError, field_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -42,6 +42,8 @@ pub(super) struct Transaction {
     /// The connection whose `now()` counts, and that time once another shard has needed it.
     pub(super) clock: Option<(Connection, Option<String>)>,
     pub(super) touched: Touched,
+    /// Trigger functions of reference tables, if it has changed one.
+    pub(super) copied_triggers: Vec<String>,
     /// The catalog with uncommitted definitions.
     pub(super) catalog: Option<Arc<Catalog>>,
 }
@@ -96,6 +98,7 @@ impl Session {
             has_snapshot: false,
             clock: None,
             touched: Touched::default(),
+            copied_triggers: Vec::new(),
             catalog: None,
         });
     }
@@ -233,9 +236,18 @@ impl Session {
             let committer = Committer { shards: &self.router.shards, database: &self.database };
             outcome =
                 committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
-            // Of deferred triggers.
-            for instance in &instances {
-                self.client.out.extend_from_slice(&instance.notices);
+            // Of deferred triggers. Those of a reference table fire on every shard.
+            for instance in &mut instances {
+                let is_repeated = |notice: &Frame| {
+                    let caller = field_of(&notice.body, b'W');
+                    transaction
+                        .copied_triggers
+                        .iter()
+                        .any(|function| caller.contains(&format!("{function}()")))
+                };
+                let is_first = instance.target.shard == 0;
+                instance.notices.retain(|notice| is_first || !is_repeated(notice));
+                self.client.forward(&instance.notices);
             }
             for connection in if outcome.is_ok() { used } else { Vec::new() } {
                 self.record_position(connection).await;

@@ -127,6 +127,10 @@ fn settings_apply_to_all_shards_and_one_client() {
         assert_eq!(hour(&client).await, [9]);
         run(&client, "DISCARD ALL").await;
         assert_eq!(hour(&client).await, hour(&other).await);
+        // Changes on two shards in one transaction, in a session that has read no settings back yet.
+        let zone = "SELECT set_config('TimeZone', 'Asia/Tokyo', false) FROM data WHERE id = 9";
+        run(&other, &format!("BEGIN; {zone}; SELECT set_config('app.tenant', 'a', false); COMMIT")).await;
+        assert_eq!(hour(&other).await, [9]);
     });
 }
 
