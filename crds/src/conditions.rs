@@ -124,8 +124,9 @@ words! {
         SchemaPending: "GaleraCluster: databases and users do not match the spec yet."
             => "If this lasts, check that there is a Primary component. If Secrets were restored from a backup, \
                 delete the Secret `NAME-passwords`; the operator creates it again.",
-        SchemaRefused: "The database rejected a statement from the spec."
-            => "The message contains the statement and the error. Correct `initSql`.",
+        SchemaRefused: "The database rejected a statement from the spec. ShardedDatabase: or a table cannot be \
+                distributed as the spec says."
+            => "The message contains the statement or the table, and the cause. Correct `initSql` or the table.",
         AllMembersReady: "The spec is in effect, and all members are ready.",
         Healthy: "No problems detected.",
         MembersUnready: "Members do not answer, are not ready, or lag behind."

@@ -45,7 +45,8 @@ pub(super) struct State {
 /// What must be read back when a transaction ends.
 #[derive(Default)]
 pub(super) struct Touched {
-    names: BTreeSet<String>,
+    /// Each with the connection of the last statement that has named it.
+    names: BTreeMap<String, Connection>,
     /// Where settings were changed, the last change last.
     connections: Vec<Connection>,
     locks: bool,
@@ -58,9 +59,9 @@ impl Touched {
 
     fn add(&mut self, connection: Connection, names: impl IntoIterator<Item = String>) {
         let names = names.into_iter().map(|name| name.to_lowercase());
-        self.names.extend(
-            names.filter(|name| name != "seed" && !name.starts_with("quartet.") && !name.contains('\0')),
-        );
+        let names =
+            names.filter(|name| name != "seed" && !name.starts_with("quartet.") && !name.contains('\0'));
+        self.names.extend(names.map(|name| (name, connection)));
         self.connections.retain(|it| *it != connection);
         self.connections.push(connection);
     }
@@ -76,8 +77,10 @@ impl State {
         Ok(())
     }
 
-    async fn read(&self, instance: &mut Instance, names: &BTreeSet<String>) -> Result<Values, QueryError> {
-        let names = USUAL.split_whitespace().chain(self.values.keys().chain(names).map(String::as_str));
+    async fn read(&self, instance: &mut Instance, touched: &Touched) -> Result<Values, QueryError> {
+        let names = USUAL
+            .split_whitespace()
+            .chain(self.values.keys().chain(touched.names.keys()).map(String::as_str));
         let names: BTreeSet<String> = names.map(escape_literal).collect();
         let sql = format!(
             "SELECT * FROM pg_catalog.unnest(ARRAY[{}]) AS name, pg_catalog.current_setting(name, true) AS value \
@@ -208,7 +211,7 @@ impl Session {
         if transaction.is_single_statement() {
             return Ok(());
         }
-        let values = self.state.read(instance, &transaction.touched.names).await?;
+        let values = self.state.read(instance, &transaction.touched).await?;
         self.repeat(&set_sql(&values, true), connection).await
     }
 
@@ -219,16 +222,22 @@ impl Session {
             self.state.holds_locks = self.connections.get(home)?.value(HOLDS_LOCKS).await? == "t";
         }
         let Some((last, others)) = touched.connections.split_last() else { return Ok(()) };
-        let mut values = self.state.values.clone();
+        let (mut values, mut decided) = (self.state.values.clone(), BTreeSet::new());
         for connection in &touched.connections {
             let instance = self.connections.get(*connection)?;
             // One shard's default must not replace another shard's change.
             let defaults =
                 if others.is_empty() { Vec::new() } else { instance.query(DEFAULTS).await?.concat() };
-            for (name, value) in self.state.read(instance, &touched.names).await? {
+            for (name, value) in self.state.read(instance, &touched).await? {
                 let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
                 let is_change = self.state.values.get(&name).map_or(!is_default, |known| *known != value);
-                if (is_change || !values.contains_key(&name)) && !name.starts_with("transaction_") {
+                if decided.contains(&name) || name.starts_with("transaction_") {
+                    continue;
+                }
+                if is_change && touched.names.get(&name) == Some(connection) {
+                    decided.insert(name.clone());
+                }
+                if is_change || !values.contains_key(&name) {
                     values.insert(name, value);
                 }
             }

@@ -131,6 +131,9 @@ fn settings_apply_to_all_shards_and_one_client() {
         let zone = "SELECT set_config('TimeZone', 'Asia/Tokyo', false) FROM data WHERE id = 9";
         run(&other, &format!("BEGIN; {zone}; SELECT set_config('app.tenant', 'a', false); COMMIT")).await;
         assert_eq!(hour(&other).await, [9]);
+        run(&client, &format!("BEGIN; SET TimeZone = 'Europe/Paris'; {zone}; SET work_mem = '5MB'; COMMIT"))
+            .await;
+        assert_eq!(hour(&client).await, [9]);
     });
 }
 
