@@ -25,8 +25,9 @@ pub(crate) const DURABLE: &str = "SELECT pg_catalog.set_config('synchronous_comm
     CASE WHEN pg_catalog.current_setting('client_min_messages') = 'error' \
     THEN pg_catalog.set_config('client_min_messages', 'warning', true) END";
 
-const HAS_WRITTEN: &str =
-    "SET CONSTRAINTS ALL IMMEDIATE; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
+/// A transaction can be made read-only after its writes. Only a reset, without a value, lets it write its decision.
+const HAS_WRITTEN: &str = "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL transaction_read_only TO DEFAULT; \
+    SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
 
 /// A router that hangs must not keep the transaction undecided and the gate locked.
 const ENTER: &str = "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = 0; \

@@ -367,3 +367,8 @@
 = SELECT count(*), min(note) FROM orders WHERE placed = 'NOW' AND placed::time = time 'now' AND note = 'now'
 = ROLLBACK
 ! UPDATE pg_settings SET setting = 'UTC' WHERE name = 'TimeZone'
+= BEGIN
+= UPDATE data SET value = 'last'
+= SET TRANSACTION READ ONLY
+= COMMIT
+= SELECT DISTINCT value FROM data
