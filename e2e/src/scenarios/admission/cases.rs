@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::Cases;
 
 pub(super) const IMMUTABLE_CLASS: &str = "storage.storageClassName is immutable";
+const NO_DURATION: &str = "must be a duration";
 
 /// The cases of every kind.
 pub(super) fn common() -> Cases {
@@ -19,8 +20,8 @@ pub(super) fn common() -> Cases {
                 peers(json!([{"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}])),
                 "networkPolicy.clients.from: a peer cannot have both an ipBlock and selectors",
             ),
-            // Rejected by the schema without a rule.
-            (json!({"deletionPolicy": "Sometimes"}), "Unsupported value"),
+            (json!({"deletionPolicy": "Sometimes"}), "one of Retain, Delete"),
+            (json!({"imagePullPolicy": "Sometimes"}), "one of Always, IfNotPresent, Never"),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
         ],
         accepted: vec![
@@ -72,6 +73,7 @@ pub(super) fn refused_names() -> Vec<(String, &'static str)> {
 pub(super) fn sync_cluster() -> Cases {
     let mut refused = vec![
         (json!({"queue": {"maxBytes": "1Ki"}}), "queue.maxBytes must be at least 1Mi"),
+        (json!({"lock": {"defaultTtl": "soon"}}), NO_DURATION),
         (json!({"cache": {"maxBytes": "1Ki"}}), "cache.maxBytes must be at least 1Mi"),
     ];
     for partitions in [-8, 0, 65] {
@@ -114,6 +116,7 @@ pub(super) fn storage_cluster() -> Cases {
         refused: vec![
             (json!({"copies": 4}), "copies must not exceed replicas"),
             (json!({"copies": 0}), "copies must be between 1 and 7"),
+            (recovery("interval", "soon"), NO_DURATION),
             (recovery("interval", "0s"), "recovery.interval must be between 1s and 1h"),
             (recovery("healthTimeout", "2m"), "recovery.healthTimeout must be between 100ms and 1m"),
             (recovery("replicationTimeout", "2h"), "recovery.replicationTimeout must be between 1s and 1h"),
@@ -139,6 +142,10 @@ pub(super) fn galera_cluster() -> Cases {
             ),
             (json!({"server": {"gcacheSize": "1Mi"}}), "server.gcacheSize must be at least 16Mi"),
             (json!({"server": {"bufferPoolSize": "1Mi"}}), "server.bufferPoolSize must be at least 32Mi"),
+            (json!({"proxy": {"queueTimeout": "soon"}}), NO_DURATION),
+            (json!({"proxy": {"balance": "random"}}), "one of roundrobin, leastconn"),
+            (json!({"service": {"type": "Open"}}), "one of ClusterIP, NodePort, LoadBalancer"),
+            (json!({"sst": "copy"}), "one of mariabackup, rsync"),
             (json!({"proxy": {"replicas": 0}}), "proxy.replicas must be between 1 and 8"),
             (json!({"proxy": {"stats": {"port": 0}}}), "proxy.stats.port must be between 1 and 65535"),
             (json!({"proxy": {"queueTimeout": "9s"}}), "proxy.queueTimeout must be between 10s and 10m"),
@@ -179,6 +186,9 @@ pub(super) fn sharded_database() -> Cases {
             (json!({"storage": {"size": "256Mi"}}), "storage.size must be at least 512Mi"),
             (json!({"replication": {"applyDelay": "2h"}}), "replication.applyDelay must be at most 1h"),
             (json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}), "replication.mode sync needs"),
+            (json!({"reads": {"maxLag": "soon"}}), NO_DURATION),
+            (json!({"reads": {"from": "any"}}), "one of primary, replica"),
+            (json!({"replication": {"mode": "quorum"}}), "one of async, sync"),
             (json!({"reads": {"maxLag": "0s"}}), "reads.maxLag must be between 1s and 1h"),
             (by(&json!({})), "exactly one of range, list and hash"),
             (by(&json!({"range": [{"shard": 0, "from": 6, "to": 6}]})), "from must be less than to"),
