@@ -15,10 +15,13 @@ use crate::objects;
 use crate::wait::until;
 
 /// Creates a volume with the name `$1` and a size of `$2` MiB. It has a separate file system, so that it can be full.
-/// Pods run as other users, so all users may write.
+/// Pods run as other users, so all users may write. A kind node has files only for the loop devices
+/// that existed when it started, so the script adds the file of a newer one.
 const CREATE: &str = "truncate -s $2M /var/quartet-$1.img
 mkfs.ext4 -q -F -m 0 /var/quartet-$1.img
 mkdir -p /mnt/quartet-$1
+loop=$(losetup -f | cut -d' ' -f1)
+[ -e $loop ] || mknod $loop b 7 ${loop#/dev/loop}
 mount -o loop /var/quartet-$1.img /mnt/quartet-$1
 rmdir /mnt/quartet-$1/lost+found
 chmod 0777 /mnt/quartet-$1";
