@@ -32,7 +32,7 @@ use uploads::Uploads;
 
 use crate::partition::Gauges;
 
-const OPENAPI: &str = include_str!("../../../../docs/clients/synccluster.openapi.json");
+const OPENAPI: &str = include_str!("../../../../../docs/clients/synccluster.openapi.json");
 
 #[derive(Clone, Debug)]
 pub struct Settings {
