@@ -48,6 +48,9 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     });
     // Without doc tests: there are none, and looking for them takes seconds per crate.
     let mut unit = cargo(&["test", "--workspace", "--lib", "--bins", "--tests", "--no-fail-fast"]);
+    if let Err(error) = packages::install(paths, packages::SQL_TOOLS).await {
+        progress.note(&format!("{error:#}"));
+    }
     if options.all {
         unit = unit.env(args::ALL, "true");
         if let Err(error) = packages::install(paths, packages::MARIADB_CLIENT).await {

@@ -19,6 +19,8 @@ mod case;
 mod client;
 mod compare;
 mod grammar;
+#[path = "../launch.rs"]
+mod launch;
 mod pool;
 mod request;
 mod servers;

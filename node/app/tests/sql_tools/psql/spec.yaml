@@ -1,0 +1,2 @@
+databases: [{name: psql}]
+sharding: [{table: notes, column: id, hash: {}}]
