@@ -16,7 +16,7 @@ use crate::instance::QueryError;
 use crate::server::Router;
 use crate::sessions::CancelKey;
 use crate::shards::Target;
-use crate::wire::Reader;
+use crate::wire::{Backend, Reader};
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -64,7 +64,7 @@ impl Router {
         admin.send(&[]).await?;
         while let Some(frame) = admin.next_message().await? {
             let mut body = Reader::new(frame.body);
-            if frame.tag != b'A' {
+            if frame.tag != Backend::NotificationResponse {
                 continue;
             }
             let (_process, _channel, payload) = (body.u32()?, body.text()?, body.text()?);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::broadcast::Message;
 use crate::server::Router;
-use crate::sessions::{Backend, Interrupt};
+use crate::sessions::{Interrupt, ServerProcess};
 
 /// PostgreSQL's default `deadlock_timeout`. By then it has ended a deadlock on one shard.
 const SUSPECT_AFTER: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const WAITS: &str = "SELECT DISTINCT pid, unnest(pg_blocking_pids(pid)) FROM pg_
 pub(crate) struct Waiter {
     id: u32,
     began_us: i64,
-    backends: Vec<Backend>,
+    backends: Vec<ServerProcess>,
 }
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ pub(crate) async fn watch(router: Arc<Router>) {
 }
 
 /// Who waits for whom, on the shards that respond.
-async fn waits(router: &Router) -> Vec<(Backend, Backend)> {
+async fn waits(router: &Router) -> Vec<(ServerProcess, ServerProcess)> {
     let of_shard = async |shard: u16| {
         let target = router.shards.topology.primary(shard)?;
         let rows = async { router.shards.at("postgres", &target).await?.query(WAITS).await };
@@ -95,7 +95,11 @@ async fn waits(router: &Router) -> Vec<(Backend, Backend)> {
 }
 
 /// Whether the session waits for itself, through older sessions and processes that belong to no known one.
-fn is_youngest_of_cycle(session: &Waiter, waiters: &[Waiter], waits: &[(Backend, Backend)]) -> bool {
+fn is_youngest_of_cycle(
+    session: &Waiter,
+    waiters: &[Waiter],
+    waits: &[(ServerProcess, ServerProcess)],
+) -> bool {
     let (mut open, mut seen) = (session.backends.clone(), BTreeSet::new());
     while let Some(backend) = open.pop() {
         for (_, holder) in waits.iter().filter(|(waiting, _)| *waiting == backend) {

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// The process ID and the secret that a client cancels with.
 pub(crate) type CancelKey = (u32, u32);
 
 /// A server process: its shard and its ID.
-pub(crate) type Backend = (u16, u32);
+pub(crate) type ServerProcess = (u16, u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Interrupt {
@@ -23,8 +23,10 @@ pub(crate) enum Interrupt {
 impl Interrupt {
     pub(crate) fn error(self) -> SqlError {
         match self {
-            Self::Canceled => SqlError::new("57014", "canceling statement due to user request"),
-            Self::Deadlock => SqlError::new("40P01", "deadlock detected").hint(
+            Self::Canceled => {
+                SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to user request")
+            }
+            Self::Deadlock => SqlError::new(SqlState::T_R_DEADLOCK_DETECTED, "deadlock detected").hint(
                 "Transactions on several shards were waiting for each other. Run the transaction again.",
             ),
         }
@@ -73,7 +75,7 @@ pub(crate) struct Activity {
     /// When its transaction began, in microseconds of Unix time.
     pub(crate) began_us: i64,
     /// Its connections to primaries.
-    pub(crate) backends: Vec<Backend>,
+    pub(crate) backends: Vec<ServerProcess>,
 }
 
 impl Handle {

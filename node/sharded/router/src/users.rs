@@ -11,7 +11,7 @@ use quartet_supervise::files;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// The part of a password that a server needs to check it.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl Login {
         password: Option<&str>,
         message: &str,
     ) -> Result<(Self, String), SqlError> {
-        let malformed = || SqlError::fatal("08P01", "malformed SCRAM message");
+        let malformed = || SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "malformed SCRAM message");
         // "n" or "y" (no channel binding), then an optional identity.
         let mut parts = message.splitn(3, ',');
         let (Some("n" | "y"), Some(_), Some(first)) = (parts.next(), parts.next(), parts.next()) else {
@@ -110,8 +110,12 @@ impl Login {
 
     /// Checks the client's proof. The returned message proves that the server knows the password, too.
     pub(crate) fn finish(&self, message: &str) -> Result<String, SqlError> {
-        let failed =
-            || SqlError::fatal("28P01", format!("password authentication failed for user \"{}\"", self.user));
+        let failed = || {
+            SqlError::fatal(
+                SqlState::INVALID_PASSWORD,
+                format!("password authentication failed for user \"{}\"", self.user),
+            )
+        };
         let (without_proof, proof) = message.rsplit_once(",p=").ok_or_else(failed)?;
         let nonce = self.challenge.split(',').next().unwrap_or_default();
         if !without_proof.split(',').any(|part| part == nonce) {

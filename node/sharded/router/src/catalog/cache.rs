@@ -14,6 +14,7 @@ use super::{Catalog, Oids};
 use crate::guard::{self, Effort};
 use crate::instance::QueryError;
 use crate::server::Router;
+use crate::wire::SqlState;
 
 /// How often routers look for new databases, and for changes of known ones.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,8 +74,8 @@ impl Router {
                     snapshot
                 }
             }
-            // 3F000: the schema `quartet` does not exist.
-            Err(error) if error.code() != "3F000" => return Err(error),
+            // The schema `quartet` may not exist yet.
+            Err(error) if error.code() != SqlState::INVALID_SCHEMA_NAME => return Err(error),
             _ => {
                 self.align(database, &settings, Effort::Open).await?;
                 self.snapshot(database, 0).await?

@@ -5,10 +5,7 @@ use std::collections::HashMap;
 use bytes::{Bytes, BytesMut};
 
 use super::snapshot::Snapshot;
-use crate::wire::{Reader, SqlError};
-
-const RECORD: u32 = 2249;
-const RECORD_ARRAY: u32 = 2287;
+use crate::wire::{Reader, SqlError, Type};
 
 /// For one shard. The default translates nothing.
 #[derive(Debug, Default)]
@@ -28,8 +25,11 @@ impl Oids {
         let first = named(first);
         let pairs = named(own).into_iter().filter_map(|(name, oid)| Some((oid, *first.get(&name)?)));
         let to_client: HashMap<u32, u32> = pairs.filter(|(own, first)| own != first).collect();
-        let types =
-            own.types.iter().map(|it| (it.oid, it.category)).chain([(RECORD, 'C'), (RECORD_ARRAY, 'A')]);
+        let types = own
+            .types
+            .iter()
+            .map(|it| (it.oid, it.category))
+            .chain([(Type::RECORD.oid(), 'C'), (Type::RECORD_ARRAY.oid(), 'A')]);
         let containers = types.filter(|(_, category)| matches!(category, 'A' | 'C') && !to_client.is_empty());
         Self {
             containers: containers.collect(),

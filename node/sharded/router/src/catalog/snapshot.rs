@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::Placements;
 use crate::instance::{Instance, QueryError};
 use crate::plan::{Hash, KeyType, Method, Placement, Sharding};
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 pub(crate) const DESCRIBE: &str = "SELECT quartet.describe()";
 
@@ -149,8 +149,9 @@ impl Snapshot {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
-        let unreadable =
-            |error| SqlError::new("XX000", format!("cannot read the database's catalog: {error}"));
+        let unreadable = |error| {
+            SqlError::new(SqlState::INTERNAL_ERROR, format!("cannot read the database's catalog: {error}"))
+        };
         let snapshot = serde_json::from_str(text).map_err(unreadable)?;
         Ok(Self { fingerprint: xxhash_rust::xxh3::xxh3_64(text.as_bytes()), ..snapshot })
     }

@@ -10,6 +10,7 @@ use crate::instance::{QueryError, on_each, transaction_lost};
 use crate::server::Router;
 use crate::sessions::Interrupts;
 use crate::shards::{Admin, Role, Target};
+use crate::wire::SqlState;
 
 /// Readers of one router that hold the gate at the same time. Each needs a connection to each of its shards.
 pub(crate) const READERS: usize = 4;
@@ -48,7 +49,7 @@ impl<'a> Gate<'a> {
         }
         for admin in &mut admins {
             match admin.query(CLOSE).await {
-                Err(error) if error.code() == "55P03" => {
+                Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => {
                     let why =
                         format!("a commit on shard {} is waiting for another shard", admin.target.shard);
                     return Err(transaction_lost(&why).into());

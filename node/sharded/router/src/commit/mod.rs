@@ -18,6 +18,7 @@ use recovery::Prepared;
 
 use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
 use crate::shards::{RETRY_INTERVAL, Shards};
+use crate::wire::SqlState;
 
 /// Runs last in a transaction. Whatever the client has set, the commit then waits for a synchronous replica, and warns
 /// if it stops waiting.
@@ -105,7 +106,10 @@ impl Committer<'_> {
         let outcome = steps.await;
         decider.interrupts.take();
         if let Err(error) = outcome {
-            for other in others[..count].iter_mut().filter(|_| error.code() != "08007") {
+            for other in others[..count]
+                .iter_mut()
+                .filter(|_| error.code() != SqlState::TRANSACTION_RESOLUTION_UNKNOWN)
+            {
                 other.query(&prepared.finish(false)).await.ok();
             }
             return Err(error);
@@ -148,7 +152,7 @@ async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
 async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
     match instance.query(&format!("{ENTER}; {DURABLE}; PREPARE TRANSACTION '{prepared}'")).await {
         // Nothing is decided yet, so the outcome is known.
-        Err(error) if error.code() == "08007" => {
+        Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
             instance.interrupts.check()?;
             return Err(transaction_lost("no replica has confirmed its part").into());
         }
@@ -158,7 +162,7 @@ async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), Quer
     check_alive(instance).await
 }
 
-/// Commits one shard's transaction. Every error but 08007 means that it was rolled back.
+/// Commits one shard's transaction. Every error but an unknown outcome means that it was rolled back.
 async fn decide(instance: &mut Instance, durable: bool) -> Result<(), QueryError> {
     let sql = if durable { format!("{DURABLE}; COMMIT") } else { "COMMIT".to_owned() };
     let committed = instance.command(&sql).await;

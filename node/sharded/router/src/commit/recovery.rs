@@ -11,6 +11,7 @@ use super::{await_replica, confirmed};
 use crate::instance::{Instance, QueryError};
 use crate::server::Router;
 use crate::shards::Shards;
+use crate::wire::SqlState;
 
 /// A transaction that is still prepared at the next look is recovered.
 const INTERVAL: Duration = Duration::from_millis(700);
@@ -49,7 +50,7 @@ pub(super) async fn finish(
 ) -> Result<(), QueryError> {
     let finished = match instance.query(&prepared.finish(commit)).await {
         // Another router has finished it.
-        Err(error) if error.code() == "42704" => Ok(()),
+        Err(error) if error.code() == SqlState::UNDEFINED_OBJECT => Ok(()),
         other => other.map(drop),
     };
     confirmed(instance, finished).await

@@ -18,6 +18,7 @@ use crate::commit::Committer;
 use crate::instance::{Instance, QueryError, on_each, value_on_each};
 use crate::plan::{Hash, Placement};
 use crate::shards::Shards;
+use crate::wire::SqlState;
 
 /// Waiting for a lock on a table blocks its other users.
 const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
@@ -61,7 +62,9 @@ pub(crate) async fn align(
     for shard in 0..settings.shards {
         match shards.admin(database, shard).await {
             // It does not exist there yet.
-            Err(error) if error.code() == "3D000" => return Err(new_database::not_ready().into()),
+            Err(error) if error.code() == SqlState::INVALID_CATALOG_NAME => {
+                return Err(new_database::not_ready().into());
+            }
             admin => admins.push(admin?),
         }
     }
@@ -159,7 +162,7 @@ impl Alignment<'_, '_> {
                     .query(&format!("ALTER TABLE {} VALIDATE CONSTRAINT {CONSTRAINT}", table.path))
                     .await
                 {
-                    Err(error) if error.code() == "23514" => wrong = true,
+                    Err(error) if error.code() == SqlState::CHECK_VIOLATION => wrong = true,
                     validated => drop(validated?),
                 }
             }

@@ -22,20 +22,20 @@ use crate::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
 use crate::catalog::{Catalog, Oids, Placements};
 use crate::instance::{Instance, QueryError, value_on_each};
 use crate::plan::Placement;
-use crate::wire::{SqlError, field_of};
+use crate::wire::{Field, SqlError, SqlState, code_of, field_of};
 
 /// Whether a shard has rejected a row that does not belong there.
 pub(crate) fn is_violation(error: &QueryError) -> bool {
-    matches!(error, QueryError::Postgres(body) if field_of(body, b'n') == CONSTRAINT)
+    matches!(error, QueryError::Postgres(body) if field_of(body, Field::Constraint) == CONSTRAINT)
 }
 
 /// Gives the error of a guard the SQLSTATE of a statement that is not supported.
 pub(crate) fn as_refusal(error: QueryError) -> QueryError {
     match error {
         QueryError::Postgres(body)
-            if field_of(&body, b'C') == "P0004" && field_of(&body, b's') == "quartet" =>
+            if code_of(&body) == SqlState::ASSERT_FAILURE && field_of(&body, Field::Schema) == "quartet" =>
         {
-            SqlError::unsupported(field_of(&body, b'M'), field_of(&body, b'H')).into()
+            SqlError::unsupported(field_of(&body, Field::Message), field_of(&body, Field::Hint)).into()
         }
         other => other,
     }

@@ -10,7 +10,7 @@ use quartet_client::database::{NEW_DATABASE, NEW_DATABASE_READY};
 use crate::catalog::snapshot::{Relation, Snapshot};
 use crate::catalog::{DESCRIBE_SQL, Placements};
 use crate::instance::{Instance, QueryError};
-use crate::wire::SqlError;
+use crate::wire::{Backend, SqlError, SqlState};
 
 const INSTALL: [&str; 3] = [include_str!("install.sql"), include_str!("xxh3.sql"), DESCRIBE_SQL];
 
@@ -21,7 +21,7 @@ pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
             "t" => return Ok(()),
             "f" => {
                 let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
-                return Err(SqlError::new("42P06", why)
+                return Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)
                     .hint("Connect to each shard's instance and rename it.")
                     .into());
             }
@@ -29,7 +29,8 @@ pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
         }
         match instance.query(&INSTALL.concat()).await {
             // Another router was faster.
-            Err(error) if matches!(&error.code()[..], "42P06" | "23505") => {}
+            Err(error) if matches!(error.code(), SqlState::DUPLICATE_SCHEMA | SqlState::UNIQUE_VIOLATION) => {
+            }
             installed => return installed.map(drop),
         }
     }
@@ -46,7 +47,7 @@ pub(super) fn is_new(snapshots: &[Arc<Snapshot>]) -> Result<bool, SqlError> {
 }
 
 pub(super) fn not_ready() -> SqlError {
-    SqlError::new("57P03", "the database is being created")
+    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database is being created")
         .hint("Try again. If its initSql has failed, the status of the ShardedDatabase says why.")
 }
 
@@ -96,7 +97,7 @@ async fn copy(
     to.begin_query(&format!("COPY {} ({columns}) FROM STDIN", table.path)).await?;
     let mut out = BytesMut::new();
     while let Some(frame) = from.next_message().await? {
-        if frame.tag == b'd' {
+        if frame.tag == Backend::CopyData {
             frame.write(&mut out);
         }
         if out.len() > 64 << 10 {

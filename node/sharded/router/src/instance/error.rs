@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::wire::{SqlError, field_of};
+use crate::wire::{Field, SqlError, SqlState, code_of, field_of};
 
 #[derive(Debug)]
 pub(crate) enum QueryError {
@@ -34,27 +34,29 @@ impl QueryError {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Router(error) => error.to_string(),
-            Self::Postgres(body) => field_of(body, b'M'),
+            Self::Postgres(body) => field_of(body, Field::Message),
             Self::ConnectionLost(error) | Self::Client(error) => error.to_string(),
         }
     }
 
-    /// The SQLSTATE.
-    pub(crate) fn code(&self) -> String {
+    pub(crate) fn code(&self) -> SqlState {
         match self {
-            Self::Router(error) => error.code.to_owned(),
-            Self::Postgres(body) => field_of(body, b'C'),
-            Self::ConnectionLost(_) | Self::Client(_) => "08006".to_owned(),
+            Self::Router(error) => error.code.clone(),
+            Self::Postgres(body) => code_of(body),
+            Self::ConnectionLost(_) | Self::Client(_) => SqlState::CONNECTION_FAILURE,
         }
     }
 }
 
 pub(crate) fn outcome_unknown(shard: u16, why: &str) -> SqlError {
-    SqlError::new("08007", format!("the outcome on shard {shard} is unknown: {why}"))
-        .hint("The transaction takes effect completely or not at all. Check the data before you repeat it.")
+    SqlError::new(
+        SqlState::TRANSACTION_RESOLUTION_UNKNOWN,
+        format!("the outcome on shard {shard} is unknown: {why}"),
+    )
+    .hint("The transaction takes effect completely or not at all. Check the data before you repeat it.")
 }
 
 pub(crate) fn transaction_lost(why: &str) -> SqlError {
-    SqlError::new("40001", format!("the transaction has lost a shard: {why}"))
+    SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, format!("the transaction has lost a shard: {why}"))
         .hint("Nothing was committed. Run the transaction again.")
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::{Instance, QueryError};
 use crate::sessions::Interrupts;
 use crate::shards::{Target, Topology};
-use crate::wire::{Frames, Reader, field_of};
+use crate::wire::{Backend, Field, Frames, Reader, SqlState, authentication, code_of, field_of};
 
 /// A host that is down does not respond at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +32,16 @@ pub(crate) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let probes = TcpKeepalive::new().with_time(Duration::from_secs(10)).with_interval(Duration::from_secs(2));
     SockRef::from(stream).set_tcp_keepalive(&probes.with_retries(5))
+}
+
+fn is_unavailable(code: &SqlState) -> bool {
+    matches!(
+        *code,
+        SqlState::ADMIN_SHUTDOWN
+            | SqlState::CRASH_SHUTDOWN
+            | SqlState::CANNOT_CONNECT_NOW
+            | SqlState::DATABASE_DROPPED
+    )
 }
 
 impl Instance {
@@ -83,14 +93,14 @@ impl Instance {
             let frame = instance.next().await?;
             let mut body = Reader::new(frame.body.clone());
             match frame.tag {
-                b'R' => instance.authenticate(&frame.body, &mut scram).await?,
-                b'S' => instance.set_parameter(frame.body)?,
-                b'K' => instance.process = (body.u32()?, body.u32()?),
-                b'E' if field_of(&frame.body, b'C').starts_with("57P") => {
-                    return Err(io::Error::other(field_of(&frame.body, b'M')).into());
+                Backend::Authentication => instance.authenticate(&frame.body, &mut scram).await?,
+                Backend::ParameterStatus => instance.set_parameter(frame.body)?,
+                Backend::KeyData => instance.process = (body.u32()?, body.u32()?),
+                Backend::ErrorResponse if is_unavailable(&code_of(&frame.body)) => {
+                    return Err(io::Error::other(field_of(&frame.body, Field::Message)).into());
                 }
-                b'E' => return Err(QueryError::Postgres(frame.body)),
-                b'Z' => return Ok(instance),
+                Backend::ErrorResponse => return Err(QueryError::Postgres(frame.body)),
+                Backend::ReadyForQuery => return Ok(instance),
                 _ => {}
             }
         }
@@ -98,18 +108,18 @@ impl Instance {
 
     /// Uses SCRAM-SHA-256, which the instance managers configure.
     async fn authenticate(&mut self, body: &Bytes, scram: &mut sasl::ScramSha256) -> io::Result<()> {
-        let (kind, rest) = body.split_at_checked(4).unwrap_or_default();
+        let (kind, rest) = body.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
         let mut out = BytesMut::new();
-        match kind {
-            [0, 0, 0, 0] => return Ok(()),
-            [0, 0, 0, 10] => {
+        match u32::from_be_bytes(*kind) {
+            authentication::OK => return Ok(()),
+            authentication::SASL => {
                 frontend::sasl_initial_response(sasl::SCRAM_SHA_256, scram.message(), &mut out)?;
             }
-            [0, 0, 0, 11] => {
+            authentication::SASL_CONTINUE => {
                 scram.update(rest)?;
                 frontend::sasl_response(scram.message(), &mut out)?;
             }
-            [0, 0, 0, 12] => return scram.finish(rest),
+            authentication::SASL_FINAL => return scram.finish(rest),
             _ => {
                 let why = format!("{} requested an unsupported authentication method", self.target.address);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::sessions::Interrupts;
 use crate::shards::{Role, Target, Topology};
-use crate::wire::{Frame, Frames, Reader, field_of};
+use crate::wire::{Backend, Field, Frame, Frames, Reader, Subject, TransactionStatus, field_of};
 
 /// How often a wait checks the topology, and repeats a request to cancel.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ const NOTICES_LIMIT: usize = 1000;
 pub(crate) struct Instance {
     pub(crate) target: Target,
     pub(crate) topology: Topology,
-    frames: Frames<OwnedReadHalf>,
+    frames: Frames<OwnedReadHalf, Backend>,
     writer: OwnedWriteHalf,
     /// The ID and the secret of the server process.
     pub(crate) process: (u32, u32),
@@ -91,7 +91,7 @@ impl Instance {
     pub(crate) fn close(&mut self, number: u64) {
         if self.prepared.remove(&number) {
             // Fails only for a zero byte in the name.
-            let _ = frontend::close(b'S', &format!("q{number}"), &mut self.queued);
+            let _ = frontend::close(Subject::Statement.into(), &format!("q{number}"), &mut self.queued);
         }
     }
 
@@ -138,25 +138,28 @@ impl Instance {
         loop {
             let frame = self.next().await?;
             match frame.tag {
-                b'S' => self.set_parameter(frame.body)?,
-                b'E' if self.failure.is_none() => self.failure = Some(QueryError::Postgres(frame.body)),
-                b'Z' => {
-                    self.in_transaction = frame.body[..] != *b"I";
+                Backend::ParameterStatus => self.set_parameter(frame.body)?,
+                Backend::ErrorResponse if self.failure.is_none() => {
+                    self.failure = Some(QueryError::Postgres(frame.body));
+                }
+                Backend::ReadyForQuery => {
+                    let status = TransactionStatus::from(Reader::new(frame.body).u8()?);
+                    self.in_transaction = status != TransactionStatus::Idle;
                     self.unread = self.unread.saturating_sub(1);
                     if self.unread == 0 {
                         return self.failure.take().map_or(Ok(None), Err);
                     }
                     // The error of a skipped response is the cause of later ones in its transaction.
-                    self.failure.take_if(|_| frame.body[..] != *b"E");
+                    self.failure.take_if(|_| status != TransactionStatus::Failed);
                 }
                 _ if self.unread > 1 => {}
                 // PostgreSQL only warns if it has stopped waiting for a replica.
-                b'N' if field_of(&frame.body, b'R') == "SyncRepWaitForLSN" => {
+                Backend::NoticeResponse if field_of(&frame.body, Field::Routine) == "SyncRepWaitForLSN" => {
                     self.failure = Some(
                         outcome_unknown(self.target.shard, "no replica has confirmed the commit").into(),
                     );
                 }
-                b'E' => {}
+                Backend::ErrorResponse => {}
                 _ => return Ok(Some(frame)),
             }
         }
@@ -214,11 +217,11 @@ impl Instance {
         let (mut rows, mut tag) = (Vec::new(), String::new());
         while let Some(frame) = self.next_message().await? {
             match frame.tag {
-                b'D' => {
+                Backend::DataRow => {
                     rows.push(Reader::new(frame.body).list(Reader::value)?.into_iter().map(text).collect());
                 }
-                b'C' => tag = Reader::new(frame.body).text()?,
-                b'N' if self.notices.len() < NOTICES_LIMIT => self.notices.push(frame),
+                Backend::CommandComplete => tag = Reader::new(frame.body).text()?,
+                Backend::NoticeResponse if self.notices.len() < NOTICES_LIMIT => self.notices.push(frame),
                 _ => {}
             }
         }

@@ -5,7 +5,7 @@ use pg_query::{Node, NodeEnum};
 
 use super::expression::{function_name, multi_shard_error, sql};
 use super::merge::Column;
-use crate::wire::SqlError;
+use crate::wire::{SqlError, Type};
 
 /// Aggregates that are supported on multiple shards. `final_call` rejects sums of floating-point numbers.
 pub(super) fn is_aggregate(name: &str) -> bool {
@@ -14,11 +14,6 @@ pub(super) fn is_aggregate(name: &str) -> bool {
         "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
     )
 }
-
-const INT8: u32 = 20;
-const NUMERIC: u32 = 1700;
-const INTERVAL: u32 = 1186;
-const MONEY: u32 = 790;
 
 /// The calls that each shard runs for an aggregate.
 pub(super) fn partial_calls(call: &FuncCall) -> Result<Vec<String>, SqlError> {
@@ -36,7 +31,7 @@ pub(super) fn partial_calls(call: &FuncCall) -> Result<Vec<String>, SqlError> {
 
 /// Combines the results of the shards for an aggregate.
 pub(super) fn final_call(call: &FuncCall, at: usize, partial: &[Column]) -> Result<String, SqlError> {
-    let oid = partial.get(at).map_or(0, |column| column.oid);
+    let result = partial.get(at).and_then(|column| Type::from_oid(column.oid));
     let name = function_name(call);
     let inexact = || {
         let hint = format!("Use exact numbers: {name}(column::numeric).");
@@ -44,10 +39,12 @@ pub(super) fn final_call(call: &FuncCall, at: usize, partial: &[Column]) -> Resu
             format!("{name}() of this type depends on the row order, which is not fixed on multiple shards");
         SqlError::unsupported(why, hint)
     };
-    match (&name[..], oid) {
-        ("count", _) | ("sum", INT8) => Ok(format!("sum(c{at})::int8")),
-        ("sum", NUMERIC | INTERVAL | MONEY) => Ok(format!("sum(c{at})")),
-        ("avg", INT8 | NUMERIC) => Ok(format!("sum(c{at})::numeric / nullif(sum(c{})::numeric, 0)", at + 1)),
+    match (&name[..], result) {
+        ("count", _) | ("sum", Some(Type::INT8)) => Ok(format!("sum(c{at})::int8")),
+        ("sum", Some(Type::NUMERIC | Type::INTERVAL | Type::MONEY)) => Ok(format!("sum(c{at})")),
+        ("avg", Some(Type::INT8 | Type::NUMERIC)) => {
+            Ok(format!("sum(c{at})::numeric / nullif(sum(c{})::numeric, 0)", at + 1))
+        }
         ("sum" | "avg", _) => Err(inexact()),
         (name, _) => Ok(format!("{name}(c{at})")),
     }

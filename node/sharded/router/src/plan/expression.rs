@@ -3,7 +3,7 @@
 use pg_query::protobuf::{self, FuncCall, RawStmt, ResTarget, SelectStmt};
 use pg_query::{Node, NodeEnum};
 
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// Functions without side effects whose result depends only on their arguments and the session's settings.
 const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat array_length array_position array_prepend array_remove \
@@ -201,7 +201,9 @@ pub(super) fn statement_sql(node: NodeEnum) -> Result<String, SqlError> {
 
 /// Parses an expression that the router has generated.
 pub(super) fn parse(text: &str) -> Result<Node, SqlError> {
-    let broken = || SqlError::new("XX000", format!("the router generated an invalid expression: {text}"));
+    let broken = || {
+        SqlError::new(SqlState::INTERNAL_ERROR, format!("the router generated an invalid expression: {text}"))
+    };
     let parsed = pg_query::parse(&format!("SELECT {text}"), 0).map_err(|_| broken())?;
     let statement =
         parsed.protobuf.stmts.into_iter().next().and_then(|raw| raw.stmt).and_then(|node| node.node);

@@ -10,7 +10,7 @@ use super::expression::names;
 use super::placement::KeyType;
 use super::pruning::TableReference;
 use super::schema::Schema;
-use crate::wire::{Bind, SqlError};
+use crate::wire::{Bind, SqlError, SqlState, Type};
 
 /// The value of a sharding column in a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,15 +70,6 @@ pub(crate) struct Parameters<'a> {
     pub(crate) types: &'a [u32],
 }
 
-const INT2: u32 = 21;
-const INT4: u32 = 23;
-const INT8: u32 = 20;
-const UUID: u32 = 2950;
-/// `real`, `double precision` and `numeric`.
-const FRACTIONS: [u32; 3] = [700, 701, 1700];
-/// Their binary format is their text.
-const TEXTS: [u32; 5] = [0, 25, 1043, 1042, 705];
-
 impl Parameters<'_> {
     fn value(&self, key: &Key) -> Value {
         match key {
@@ -93,15 +84,19 @@ impl Parameters<'_> {
         let Some(value) = self.bind.values.get(at) else { return Value::Unknown };
         let Some(value) = value else { return Value::Null };
         let oid = self.types.get(at).copied().unwrap_or(0);
-        let text = match oid {
-            _ if !self.bind.is_binary(at) || TEXTS.contains(&oid) => String::from_utf8(value.to_vec()).ok(),
-            INT2 => int2_from_sql(value).ok().map(|number| number.to_string()),
-            INT4 => int4_from_sql(value).ok().map(|number| number.to_string()),
-            INT8 => int8_from_sql(value).ok().map(|number| number.to_string()),
-            UUID => uuid_from_sql(value).ok().map(|id| uuid::Uuid::from_bytes(id).to_string()),
+        let known = if oid == 0 { Some(Type::UNKNOWN) } else { Type::from_oid(oid) };
+        // Their binary format is their text.
+        let is_text = matches!(known, Some(Type::UNKNOWN | Type::TEXT | Type::VARCHAR | Type::BPCHAR));
+        let text = match known {
+            _ if !self.bind.is_binary(at) || is_text => String::from_utf8(value.to_vec()).ok(),
+            Some(Type::INT2) => int2_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::INT4) => int4_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::INT8) => int8_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::UUID) => uuid_from_sql(value).ok().map(|id| uuid::Uuid::from_bytes(id).to_string()),
             _ => None,
         };
-        let kind = if FRACTIONS.contains(&oid) { Some(KeyType::Integer) } else { KeyType::of_oid(oid) };
+        let is_fraction = matches!(known, Some(Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC));
+        let kind = if is_fraction { Some(KeyType::Integer) } else { KeyType::of_oid(oid) };
         text.map_or(Value::Unknown, Value::Text).cast(kind.unwrap_or(KeyType::Text))
     }
 }
@@ -157,7 +152,7 @@ impl Keys {
             Value::Text(text) => sharding.shard_of(&text).ok_or_else(|| {
                 let (column, name) = (&sharding.column, &table.name);
                 let why = format!("no shard is configured for {column} = {text} in table \"{name}\"");
-                SqlError::new("23514", why)
+                SqlError::new(SqlState::CHECK_VIOLATION, why)
                     .hint("The table's rule in spec.sharding has no place for this value.")
             }),
             Value::Null | Value::Unknown => Ok(0),

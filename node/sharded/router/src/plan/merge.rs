@@ -16,7 +16,7 @@ use super::expression::{
 };
 use super::scan::Scan;
 use super::schema::Schema;
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// A result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,8 +210,12 @@ impl Merge {
     fn position(&self, expression: &Node, output: &[Column]) -> Result<Option<usize>, SqlError> {
         if let Some(number) = integer(expression) {
             let at = usize::try_from(number - 1).ok().filter(|at| *at < output.len());
-            let missing =
-                || SqlError::new("42P10", format!("ORDER BY position {number} is not in select list"));
+            let missing = || {
+                SqlError::new(
+                    SqlState::INVALID_COLUMN_REFERENCE,
+                    format!("ORDER BY position {number} is not in select list"),
+                )
+            };
             return at.map(Some).ok_or_else(missing);
         }
         if let Some(NodeEnum::ColumnRef(column)) = &expression.node
@@ -320,7 +324,12 @@ fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Resul
         }
         let target =
             usize::try_from(number - 1).ok().and_then(|at| select.target_list.get(at)).and_then(value);
-        let missing = || SqlError::new("42P10", format!("GROUP BY position {number} is not in select list"));
+        let missing = || {
+            SqlError::new(
+                SqlState::INVALID_COLUMN_REFERENCE,
+                format!("GROUP BY position {number} is not in select list"),
+            )
+        };
         return target.ok_or_else(missing);
     }
     let Some(NodeEnum::ColumnRef(column)) = &node.node else { return Ok(node) };

@@ -1,5 +1,6 @@
 //! Where the rows of a distributed table are. The router computes it in Rust, and each shard checks it in SQL.
 
+use crate::wire::Type;
 use md5::{Digest, Md5};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::sharding::{List, Range, Value};
@@ -68,10 +69,10 @@ impl KeyType {
     }
 
     pub(crate) fn of_oid(oid: u32) -> Option<Self> {
-        match oid {
-            20 | 21 | 23 => Some(Self::Integer),
-            25 | 1042 | 1043 => Some(Self::Text),
-            2950 => Some(Self::Uuid),
+        match Type::from_oid(oid)? {
+            Type::INT2 | Type::INT4 | Type::INT8 => Some(Self::Integer),
+            Type::TEXT | Type::BPCHAR | Type::VARCHAR => Some(Self::Text),
+            Type::UUID => Some(Self::Uuid),
             _ => None,
         }
     }

@@ -11,7 +11,7 @@ use super::expression::{is_one_of, kind, names, statement_sql};
 use super::placement::KeyType;
 use super::scan::Scan;
 use super::schema::Schema;
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
@@ -83,10 +83,11 @@ pub(crate) fn read(text: &str) -> Result<Vec<Statement>, SqlError> {
     let depth = Depth::of(text)?;
     depth.with_stack(|| {
         let parsed = pg_query::parse(text, 0).map_err(|why| match why {
-            pg_query::Error::Parse(message) => SqlError::new("42601", message),
-            pg_query::Error::Conversion(_) => {
-                SqlError::new("22021", "a statement must not contain a zero byte")
-            }
+            pg_query::Error::Parse(message) => SqlError::new(SqlState::SYNTAX_ERROR, message),
+            pg_query::Error::Conversion(_) => SqlError::new(
+                SqlState::CHARACTER_NOT_IN_REPERTOIRE,
+                "a statement must not contain a zero byte",
+            ),
             other => SqlError::unsupported(format!("cannot read the statement: {other}"), "Simplify it."),
         })?;
         let (mut statements, mut counted, mut offset) = (Vec::new(), 0, 0);
@@ -95,7 +96,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Statement>, SqlError> {
             let length = usize::try_from(raw.stmt_len).ok().filter(|length| *length > 0);
             let own = length.map_or(text.get(start..), |length| text.get(start..start + length));
             let (Some(own), Some(node)) = (own, raw.stmt.and_then(|node| node.node)) else {
-                return Err(SqlError::new("42601", "cannot parse the statement"));
+                return Err(SqlError::new(SqlState::SYNTAX_ERROR, "cannot parse the statement"));
             };
             offset += text.get(counted..start).map_or(0, |before| before.chars().count());
             counted = start;

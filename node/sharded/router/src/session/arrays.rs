@@ -37,7 +37,7 @@ pub(super) fn arrays(responses: Vec<Buffered>, columns: &[Column]) -> Result<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::put_list;
+    use crate::wire::{Type, put_list};
 
     fn data_row(values: &[Option<&'static str>]) -> Bytes {
         let mut out = BytesMut::new();
@@ -49,8 +49,8 @@ mod tests {
     fn columns_are_converted_to_arrays() {
         let rows = vec![data_row(&[Some("a"), None]), data_row(&[Some("bc"), Some("d")])];
         let columns = [
-            Column { name: "x".into(), oid: 25, modifier: 0 },
-            Column { name: "y".into(), oid: 1043, modifier: 0 },
+            Column { name: "x".into(), oid: Type::TEXT.oid(), modifier: 0 },
+            Column { name: "y".into(), oid: Type::VARCHAR.oid(), modifier: 0 },
         ];
         let made = arrays(vec![Buffered { rows, ..Buffered::default() }], &columns).unwrap();
         let first = b"\0\0\0\x01\0\0\0\x01\0\0\0\x19\0\0\0\x02\0\0\0\x01\0\0\0\x01a\0\0\0\x02bc";

@@ -9,13 +9,13 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::instance::{QueryError, keep_alive};
-use crate::wire::{Frame, Frames, put, put_complete, put_text};
+use crate::wire::{Backend, Frame, Frames, Frontend, SqlError, SqlState, put_complete, put_text};
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;
 
 pub(super) struct Client {
-    pub(super) frames: Frames<OwnedReadHalf>,
+    pub(super) frames: Frames<OwnedReadHalf, Frontend>,
     writer: OwnedWriteHalf,
     pub(super) out: BytesMut,
     /// Number of flushes. Output that was flushed cannot be withdrawn.
@@ -76,12 +76,8 @@ impl Client {
         put_complete(&mut self.out, tag);
     }
 
-    pub(super) fn warn(&mut self, code: &str, message: &str) {
-        put(&mut self.out, b'N', |out| {
-            for field in ["SWARNING", "VWARNING", &format!("C{code}"), &format!("M{message}"), ""] {
-                put_text(out, field);
-            }
-        });
+    pub(super) fn warn(&mut self, code: SqlState, message: &str) {
+        SqlError::new(code, message).write_warning(&mut self.out);
     }
 
     /// Sends the settings that have changed.
@@ -90,7 +86,7 @@ impl Client {
             // This one describes an instance, not the whole database.
             let value = if name == "in_hot_standby" { "off" } else { value };
             if self.reported.get(name).is_none_or(|known| known != value) {
-                put(&mut self.out, b'S', |out| {
+                Backend::ParameterStatus.write_with(&mut self.out, |out| {
                     put_text(out, name);
                     put_text(out, value);
                 });

@@ -9,6 +9,7 @@ use quartet_client::sharding::Source;
 use super::{Session, state};
 use crate::instance::{Credentials, Instance, QueryError};
 use crate::shards::{RETRY_INTERVAL, Role, Target, unreachable};
+use crate::wire::SqlState;
 
 /// How often an idle session checks that it still has its advisory locks.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,8 +92,10 @@ impl Session {
                 error = self.handle.interrupts.raised() => return Err(error.into()),
             };
             match self.connect(&target).await {
-                // 28P01: the instance and this router get a new password at different times.
-                Err(error) if matches!(&error.code()[..], "08006" | "28P01") => {
+                // The instance and this router get a new password at different times.
+                Err(error)
+                    if matches!(error.code(), SqlState::CONNECTION_FAILURE | SqlState::INVALID_PASSWORD) =>
+                {
                     if Instant::now() >= deadline {
                         return Err(unreachable(shard, &error.describe()).into());
                     }
@@ -160,7 +163,7 @@ impl Session {
     async fn log_in(&mut self, target: &Target) -> Result<Instance, QueryError> {
         let shards = &self.router.shards;
         let connected = Instance::connect(target, &shards.topology, &self.credentials).await;
-        let is_wrong = connected.as_ref().is_err_and(|error| error.code() == "28P01");
+        let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
         let current = is_wrong.then(|| shards.users.password(&self.credentials.user)).flatten();
         let Some(password) = current.filter(|it| *it != self.credentials.password) else { return connected };
         Instance::connect(target, &shards.topology, &Credentials { password, ..self.credentials.clone() })

@@ -13,6 +13,7 @@ use crate::commit::confirmed;
 use crate::guard::{Definition, Effort};
 use crate::instance::QueryError;
 use crate::plan::{Command, Statement, shared_time};
+use crate::wire::SqlState;
 
 /// The guards accept the statement, because it runs on all shards.
 const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
@@ -112,7 +113,7 @@ impl Session {
                 done = confirmed(self.connections.get(connection)?, done).await;
                 if done.is_err() && *shard != shards[0] {
                     let why = format!("the command has run on the shards before shard {shard}");
-                    self.client.warn("01000", &why);
+                    self.client.warn(SqlState::WARNING, &why);
                 }
             }
             tag = done?;

@@ -12,7 +12,7 @@ use crate::guard;
 use crate::instance::QueryError;
 use crate::plan::{self, Action, Effects, Parameters, Plan, Route, Statement, Strategy, shared_time};
 use crate::shards::Role;
-use crate::wire::{Bind, SqlError, put};
+use crate::wire::{Backend, Bind, SqlError, SqlState};
 
 /// One execution of a prepared statement.
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ impl Session {
     ) -> Result<String, QueryError> {
         self.check_not_failed(prepared)?;
         if describe == Describe::All && !prepared.statement.as_ref().is_some_and(Statement::returns_result) {
-            put(&mut self.client.out, b'n', |_| {});
+            Backend::NoData.write(&mut self.client.out);
         }
         let Some(statement) = &prepared.statement else { return Ok(String::new()) };
         let execution = Execution { prepared, statement, bind, describe };
@@ -57,9 +57,9 @@ impl Session {
         {
             let why = format!("{name} can only be used in transaction blocks");
             if matches!(statement.action, Action::AllShards(_)) {
-                return Err(SqlError::new("25P01", why).into());
+                return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, why).into());
             }
-            self.client.warn("25P01", &why);
+            self.client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, &why);
         }
         if statement.scan.changes > 0 && !self.portals.is_empty() {
             self.start_bound_reads().await?;
@@ -74,9 +74,11 @@ impl Session {
             }
             Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
             Action::Deallocate(Some(name)) => {
-                return Err(
-                    SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")).into()
-                );
+                return Err(SqlError::new(
+                    SqlState::INVALID_SQL_STATEMENT_NAME,
+                    format!("prepared statement \"{name}\" does not exist"),
+                )
+                .into());
             }
             Action::Deallocate(None) => {
                 for name in
@@ -95,7 +97,9 @@ impl Session {
             }
             Action::Query | Action::Explain => match self.query(execution).await {
                 // PostgreSQL's own objections come first.
-                Err(QueryError::Router(error)) if error.code == "0A000" && !prepared.is_described() => {
+                Err(QueryError::Router(error))
+                    if error.code == SqlState::FEATURE_NOT_SUPPORTED && !prepared.is_described() =>
+                {
                     self.describe(prepared).await?;
                     return Err(error.into());
                 }
@@ -120,7 +124,7 @@ impl Session {
             return Ok(());
         }
         Err(SqlError::new(
-            "25P02",
+            SqlState::IN_FAILED_SQL_TRANSACTION,
             "current transaction is aborted, commands ignored until end of transaction block",
         ))
     }
@@ -271,8 +275,12 @@ impl Session {
             |shard: &&u16| topology.shard(**shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
         match shards.iter().find(is_full) {
             None => Ok(()),
-            Some(shard) => Err(SqlError::new("53100", format!("the volume of shard {shard} is nearly full"))
-                .hint("Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.")),
+            Some(shard) => {
+                Err(SqlError::new(SqlState::DISK_FULL, format!("the volume of shard {shard} is nearly full"))
+                    .hint(
+                        "Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.",
+                    ))
+            }
         }
     }
 }

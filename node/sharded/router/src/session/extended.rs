@@ -10,7 +10,7 @@ use super::response::{Describe, put_columns, with_rows};
 use super::transaction::Kind;
 use crate::instance::QueryError;
 use crate::plan::{Action, Command, Statement};
-use crate::wire::{Bind, Frame, Reader, SqlError, put, put_list};
+use crate::wire::{Backend, Bind, Frame, Frontend, Reader, SqlError, SqlState, Subject, put_list};
 
 /// Limits the memory of clients that never close their statements or portals.
 const OPEN_LIMIT: usize = 10_000;
@@ -43,29 +43,35 @@ struct Group {
 
 impl Session {
     /// Reads all messages up to Sync or Flush first, to know whether several statements form one transaction.
-    pub(super) async fn extended(&mut self, first: Frame) -> Result<(), QueryError> {
+    pub(super) async fn extended(&mut self, first: Frame<Frontend>) -> Result<(), QueryError> {
         let (mut frames, mut bytes) = (vec![first], 0);
-        while !matches!(frames.last(), Some(Frame { tag: b'S' | b'H' | b'Q' | b'X', .. })) {
+        while !matches!(
+            frames.last(),
+            Some(Frame { tag: Frontend::Sync | Frontend::Flush | Frontend::Query | Frontend::Terminate, .. })
+        ) {
             let frame = self.client.frames.next().await.map_err(QueryError::Client)?;
             let frame = frame.ok_or_else(|| QueryError::Client(std::io::ErrorKind::UnexpectedEof.into()))?;
             bytes += frame.body.len() + size_of::<Frame>();
             if bytes > GROUP_LIMIT {
                 return Err(SqlError::fatal(
-                    "54000",
+                    SqlState::PROGRAM_LIMIT_EXCEEDED,
                     format!("more than {} MiB of messages without Sync", GROUP_LIMIT >> 20),
                 )
                 .into());
             }
             frames.push(frame);
         }
-        let executions = frames.iter().filter(|frame| frame.tag == b'E').count();
-        let group = Group { executions, synced: matches!(frames.last(), Some(Frame { tag: b'S', .. })) };
+        let executions = frames.iter().filter(|frame| frame.tag == Frontend::Execute).count();
+        let group =
+            Group { executions, synced: matches!(frames.last(), Some(Frame { tag: Frontend::Sync, .. })) };
         for frame in frames {
             match frame.tag {
-                b'S' => self.sync().await?,
-                b'X' => return Err(QueryError::Client(std::io::ErrorKind::UnexpectedEof.into())),
+                Frontend::Sync => self.sync().await?,
+                Frontend::Terminate => {
+                    return Err(QueryError::Client(std::io::ErrorKind::UnexpectedEof.into()));
+                }
                 _ if self.skipping => {}
-                b'Q' => Box::pin(self.simple(frame)).await?,
+                Frontend::Query => Box::pin(self.simple(frame)).await?,
                 _ => {
                     if let Err(error) = self.message(frame, group).await {
                         self.skipping = true;
@@ -93,32 +99,32 @@ impl Session {
         self.ready().await
     }
 
-    async fn message(&mut self, frame: Frame, group: Group) -> Result<(), QueryError> {
+    async fn message(&mut self, frame: Frame<Frontend>, group: Group) -> Result<(), QueryError> {
         let mut body = Reader::new(frame.body.clone());
-        if frame.tag == b'E' {
+        if frame.tag == Frontend::Execute {
             return self.run_portal(body.text()?, body.u32()?, group).await;
         }
         self.send_description().await?;
         match frame.tag {
-            b'P' => self.parse(body.text()?, &body.text()?, body.list(Reader::u32)?, group).await,
-            b'B' => Ok(self.bind(Bind::read(frame.body)?)?),
-            b'D' => {
-                let (kind, name) = (body.u8()?, body.text()?);
-                if kind == b'S' {
+            Frontend::Parse => self.parse(body.text()?, &body.text()?, body.list(Reader::u32)?, group).await,
+            Frontend::Bind => Ok(self.bind(Bind::read(frame.body)?)?),
+            Frontend::Describe => {
+                let (kind, name) = (Subject::from(body.u8()?), body.text()?);
+                if kind == Subject::Statement {
                     return self.describe_statement(&name).await;
                 }
                 // Usually the next message is Execute, which returns the description together with the rows.
                 self.portals.get_mut(&name).ok_or_else(|| no_portal(&name))?.describe = true;
                 Ok(())
             }
-            b'C' => {
-                let (kind, name) = (body.u8()?, body.text()?);
-                if kind == b'S' {
+            Frontend::Close => {
+                let (kind, name) = (Subject::from(body.u8()?), body.text()?);
+                if kind == Subject::Statement {
                     self.close_statement(&name);
                 } else {
                     self.portals.remove(&name);
                 }
-                put(&mut self.client.out, b'3', |_| {});
+                Backend::CloseComplete.write(&mut self.client.out);
                 Ok(())
             }
             _ => Ok(()),
@@ -136,15 +142,20 @@ impl Session {
             self.statements.remove("");
         }
         if self.statements.len() >= OPEN_LIMIT {
-            return Err(SqlError::new("53400", "too many prepared statements")
-                .hint("Close unused prepared statements.")
-                .into());
+            return Err(SqlError::new(
+                SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+                "too many prepared statements",
+            )
+            .hint("Close unused prepared statements.")
+            .into());
         }
         let mut statements = self.read(text).await?;
         if statements.len() > 1 {
-            return Err(
-                SqlError::new("42601", "cannot insert multiple commands into a prepared statement").into()
-            );
+            return Err(SqlError::new(
+                SqlState::SYNTAX_ERROR,
+                "cannot insert multiple commands into a prepared statement",
+            )
+            .into());
         }
         // With what is before it, so that positions in errors are right.
         let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
@@ -158,17 +169,24 @@ impl Session {
             self.describe(&prepared).await?;
         }
         if self.statements.contains_key(&name) {
-            return Err(
-                SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into()
-            );
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_PSTATEMENT,
+                format!("prepared statement \"{name}\" already exists"),
+            )
+            .into());
         }
         self.statements.insert(name, prepared);
-        put(&mut self.client.out, b'1', |_| {});
+        Backend::ParseComplete.write(&mut self.client.out);
         Ok(())
     }
 
     fn statement(&self, name: &str) -> Result<Arc<Prepared>, SqlError> {
-        let missing = || SqlError::new("26000", format!("prepared statement \"{name}\" does not exist"));
+        let missing = || {
+            SqlError::new(
+                SqlState::INVALID_SQL_STATEMENT_NAME,
+                format!("prepared statement \"{name}\" does not exist"),
+            )
+        };
         self.statements.get(name).cloned().ok_or_else(missing)
     }
 
@@ -180,23 +198,27 @@ impl Session {
         if given != needed {
             let why =
                 format!("bind message supplies {given} parameters, but the statement requires {needed}");
-            return Err(SqlError::new("08P01", why));
+            return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, why));
         }
         self.check_not_failed(&prepared)?;
         if prepared.statement.is_none() {
             self.check_transaction()?;
         }
         if !bind.portal.is_empty() && self.portals.contains_key(&bind.portal) {
-            return Err(SqlError::new("42P03", format!("cursor \"{}\" already exists", bind.portal)));
+            return Err(SqlError::new(
+                SqlState::DUPLICATE_CURSOR,
+                format!("cursor \"{}\" already exists", bind.portal),
+            ));
         }
         if self.portals.len() >= OPEN_LIMIT {
-            return Err(SqlError::new("53400", "too many portals").hint("Close unused portals."));
+            return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many portals")
+                .hint("Close unused portals."));
         }
         self.portals.insert(
             bind.portal.clone(),
             Portal { prepared, bind, describe: false, stage: Stage::Bound, number: self.counter },
         );
-        put(&mut self.client.out, b'2', |_| {});
+        Backend::BindComplete.write(&mut self.client.out);
         Ok(())
     }
 
@@ -207,7 +229,8 @@ impl Session {
         }
         let description = self.describe(&prepared).await?;
         let out = &mut self.client.out;
-        put(out, b't', |out| put_list(out, &description.parameters, |out, oid| out.put_u32(*oid)));
+        Backend::ParameterDescription
+            .write_with(out, |out| put_list(out, &description.parameters, |out, oid| out.put_u32(*oid)));
         Ok(put_columns(out, description.rows.as_ref(), &[])?)
     }
 
@@ -244,13 +267,17 @@ impl Session {
         }
         let is_first = self.start_portal(&name, in_parts).await?;
         let Some(Portal { stage: Stage::Started(rest, tag), .. }) = self.portals.get_mut(&name) else {
-            return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
+            return Err(SqlError::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("portal \"{name}\" cannot be run"),
+            )
+            .into());
         };
         let rows = send_part(&mut self.client.out, rest, limit);
         if limit > 0 && rows == limit {
-            put(&mut self.client.out, b's', |_| {});
+            Backend::PortalSuspended.write(&mut self.client.out);
         } else if tag.is_empty() {
-            put(&mut self.client.out, b'I', |_| {});
+            Backend::EmptyQueryResponse.write(&mut self.client.out);
         } else {
             // The count is that of the last part.
             self.client.complete(&if is_first { tag.clone() } else { with_rows(tag, rows.into()) });
@@ -296,10 +323,11 @@ impl Session {
 fn send_part(out: &mut BytesMut, rest: &mut BytesMut, limit: u32) -> u32 {
     let mut rows = 0;
     while let [tag, a, b, c, d, ..] = rest[..] {
-        if tag == b'D' && limit > 0 && rows == limit {
+        let is_row = Backend::from(tag) == Backend::DataRow;
+        if is_row && limit > 0 && rows == limit {
             break;
         }
-        rows += u32::from(tag == b'D');
+        rows += u32::from(is_row);
         let length = (1 + u32::from_be_bytes([a, b, c, d]) as usize).min(rest.len());
         out.put_slice(&rest[..length]);
         rest.advance(length);
@@ -308,5 +336,5 @@ fn send_part(out: &mut BytesMut, rest: &mut BytesMut, limit: u32) -> u32 {
 }
 
 fn no_portal(name: &str) -> SqlError {
-    SqlError::new("34000", format!("portal \"{name}\" does not exist"))
+    SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }

@@ -16,7 +16,7 @@ use crate::commit::gate::Gate;
 use crate::instance::QueryError;
 use crate::plan::{Merge, Statement, shared_time};
 use crate::shards::Role;
-use crate::wire::{Frame, SqlError};
+use crate::wire::{Backend, Frame, SqlError};
 
 impl Session {
     /// Without `merge`, the shards' rows are returned one after the other. Outside of a transaction, the statement is
@@ -179,7 +179,7 @@ impl Session {
             return Err(SqlError::unsupported(why, "Cast it to the type that you need.").into());
         }
         for body in combined.rows {
-            Frame { tag: b'D', body }.write(&mut self.client.out);
+            Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
         }
         Ok(combined.tag)
     }

@@ -31,7 +31,10 @@ use crate::guard;
 use crate::instance::{Credentials, QueryError, transaction_lost};
 use crate::server::{Router, stopped};
 use crate::sessions::{Handle, Interrupt};
-use crate::wire::{Bind, Frame, Reader, SqlError, field_of, put, with_position};
+use crate::wire::{
+    Backend, Bind, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, field_of,
+    with_position,
+};
 use client::Client;
 use connections::Connections;
 use extended::Portal;
@@ -93,15 +96,15 @@ impl Session {
                 biased;
                 () = self.connections.until_lost(home), if self.state.holds_locks => break state::locks_lost(),
                 () = stopped(&mut stops), if self.transaction.is_none() => {
-                    break SqlError::fatal("57P01", "terminating connection because the router is shutting down");
+                    break SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection because the router is shutting down");
                 }
                 frame = self.client.frames.next() => frame,
             };
             let frame = match frame {
-                Ok(Some(frame)) if frame.tag != b'X' => frame,
+                Ok(Some(frame)) if frame.tag != Frontend::Terminate => frame,
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    break SqlError::fatal("08P01", error.to_string());
+                    break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, error.to_string());
                 }
                 Err(error) => return Err(error),
             };
@@ -109,12 +112,18 @@ impl Session {
             self.handle.interrupts.take();
             self.handle.activity().busy_since = Some(Instant::now());
             let ended = match frame.tag {
-                b'Q' if self.skipping => Ok(()),
-                b'Q' => self.simple(frame).await,
-                b'P' | b'B' | b'D' | b'E' | b'C' | b'H' | b'S' => self.extended(frame).await,
+                Frontend::Query if self.skipping => Ok(()),
+                Frontend::Query => self.simple(frame).await,
+                Frontend::Parse
+                | Frontend::Bind
+                | Frontend::Describe
+                | Frontend::Execute
+                | Frontend::Close
+                | Frontend::Flush
+                | Frontend::Sync => self.extended(frame).await,
                 // Remaining messages of a COPY that was rejected.
-                b'd' | b'c' | b'f' => Ok(()),
-                _ => break SqlError::fatal("08P01", "invalid frontend message type"),
+                Frontend::CopyData | Frontend::CopyDone | Frontend::CopyFail => Ok(()),
+                _ => break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "invalid frontend message type"),
             };
             self.handle.activity().busy_since = None;
             match ended {
@@ -134,7 +143,7 @@ impl Session {
     }
 
     /// Runs a simple query. Several statements form one transaction, unless they contain transaction commands.
-    async fn simple(&mut self, frame: Frame) -> Result<(), QueryError> {
+    async fn simple(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
         self.statements.remove("");
         self.portals.remove("");
         if let Err(error) = self.simple_statements(frame).await {
@@ -143,10 +152,10 @@ impl Session {
         self.ready().await
     }
 
-    async fn simple_statements(&mut self, frame: Frame) -> Result<(), QueryError> {
+    async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
         let statements = self.read(&Reader::new(frame.body).text()?).await?;
         if statements.is_empty() {
-            put(&mut self.client.out, b'I', |_| {});
+            Backend::EmptyQueryResponse.write(&mut self.client.out);
         }
         let count = statements.len();
         for (number, statement) in (1..).zip(statements) {
@@ -180,12 +189,14 @@ impl Session {
         }
         let interrupt = self.handle.interrupts.take();
         let error = match error {
-            QueryError::Postgres(_) if interrupt == Some(Interrupt::Deadlock) && error.code() == "57014" => {
+            QueryError::Postgres(_)
+                if interrupt == Some(Interrupt::Deadlock) && error.code() == SqlState::QUERY_CANCELED =>
+            {
                 Interrupt::Deadlock.error().into()
             }
             // A manager cancels statements that would fill its volume.
             QueryError::Postgres(body)
-                if interrupt.is_none() && field_of(&body, b'M').ends_with("user request") =>
+                if interrupt.is_none() && field_of(&body, Field::Message).ends_with("user request") =>
             {
                 let shards = 0..self.router.settings.borrow().shards;
                 self.check_space(&shards.collect::<Vec<_>>())
@@ -196,7 +207,9 @@ impl Session {
         };
         match error {
             QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),
-            QueryError::Postgres(body) => Frame { tag: b'E', body }.write(&mut self.client.out),
+            QueryError::Postgres(body) => {
+                Frame { tag: Backend::ErrorResponse, body }.write(&mut self.client.out);
+            }
             // A connection that is lost during a commit is another error.
             QueryError::ConnectionLost(error) => {
                 transaction_lost(&error.to_string()).write(&mut self.client.out);
@@ -209,11 +222,11 @@ impl Session {
 
     async fn ready(&mut self) -> Result<(), QueryError> {
         let status = match &self.transaction {
-            Some(transaction) if transaction.failed => b'E',
-            Some(_) => b'T',
-            None => b'I',
+            Some(transaction) if transaction.failed => TransactionStatus::Failed,
+            Some(_) => TransactionStatus::Open,
+            None => TransactionStatus::Idle,
         };
-        put(&mut self.client.out, b'Z', |out| out.put_u8(status));
+        Backend::ReadyForQuery.write_with(&mut self.client.out, |out| out.put_u8(status.into()));
         self.client.flush().await
     }
 }

@@ -11,7 +11,7 @@ use super::response::{BUFFER_LIMIT, Buffered, Request, buffer, rows_of, with_row
 use super::transaction::Kind;
 use crate::instance::QueryError;
 use crate::plan::Strategy;
-use crate::wire::{Frame, SqlError};
+use crate::wire::{Backend, Frame, SqlError, SqlState};
 
 /// The triggers of reference tables accept changes, and add them to the digest.
 const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
@@ -90,7 +90,7 @@ impl Session {
             rows = sorted.into_iter().map(|(_, row)| row).collect();
         }
         for body in rows {
-            Frame { tag: b'D', body }.write(&mut self.client.out);
+            Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
         }
         tag
     }
@@ -105,6 +105,6 @@ fn copies_differ(same_count: bool) -> SqlError {
             "The statement and its triggers must compute the same values on each shard.",
         );
     }
-    SqlError::new("40001", why)
+    SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why)
         .hint("Another transaction may have changed the table at the same time. Try again.")
 }

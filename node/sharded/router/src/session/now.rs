@@ -11,10 +11,9 @@ use super::prepared::Prepared;
 use super::transaction::Kind;
 use crate::instance::QueryError;
 use crate::plan::{self, is_now_input, now_literals};
-use crate::wire::{Bind, SqlError};
+use crate::wire::{Bind, SqlError, SqlState, Type};
 
-/// `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
-const TIME_TYPES: [u32; 5] = [1082, 1083, 1114, 1184, 1266];
+const TIME_TYPES: [Type; 5] = [Type::DATE, Type::TIME, Type::TIMESTAMP, Type::TIMESTAMPTZ, Type::TIMETZ];
 /// Each literal needs a request to a shard.
 const LITERALS_MAX: usize = 100;
 
@@ -47,8 +46,9 @@ impl Session {
                 text.replace_range(literal, &format!("'{time}'"));
             }
         }
-        for at in
-            parameters.into_iter().filter(|at| types.get(*at).is_some_and(|oid| TIME_TYPES.contains(oid)))
+        for at in parameters
+            .into_iter()
+            .filter(|at| types.get(*at).is_some_and(|oid| TIME_TYPES.iter().any(|it| it.oid() == *oid)))
         {
             bind.values[at] = Some(time.clone().into());
         }
@@ -68,6 +68,6 @@ impl Session {
         self.connections.get(connection)?.queue("SAVEPOINT quartet")?;
         let parsed = self.ask_at(connection, &probe, types, &catalog).await;
         self.connections.get(connection)?.query("ROLLBACK TO quartet; RELEASE quartet").await?;
-        Ok(parsed.is_err_and(|error| error.code() == "22007"))
+        Ok(parsed.is_err_and(|error| error.code() == SqlState::INVALID_DATETIME_FORMAT))
     }
 }

@@ -13,7 +13,7 @@ use crate::catalog::{Catalog, Oids};
 use crate::instance::QueryError;
 use crate::plan::{self, Column, Plan, Statement};
 use crate::shards::Role;
-use crate::wire::{Reader, SqlError, field_of};
+use crate::wire::{Backend, Field, Reader, SqlError, SqlState, Subject, field_of};
 
 pub(super) struct Prepared {
     pub(super) number: u64,
@@ -63,7 +63,7 @@ impl Session {
     /// Parses a text. For a syntax error, PostgreSQL gives the message, because it knows the position.
     pub(super) async fn read(&mut self, text: &str) -> Result<Vec<Statement>, QueryError> {
         let error = match plan::read(text) {
-            Err(error) if error.code == "42601" => error,
+            Err(error) if error.code == SqlState::SYNTAX_ERROR => error,
             read => return Ok(read?),
         };
         let connection = match self.transaction.as_ref().and_then(|it| it.participants.first()) {
@@ -71,7 +71,7 @@ impl Session {
             None => self.connection(self.any_shard(), Access::Read).await?,
         };
         match self.ask_at(connection, text, &[], &Catalog::default()).await {
-            Err(QueryError::Postgres(body)) if !field_of(&body, b'P').is_empty() => {
+            Err(QueryError::Postgres(body)) if !field_of(&body, Field::Position).is_empty() => {
                 Err(QueryError::Postgres(body))
             }
             _ => Err(error.into()),
@@ -150,7 +150,8 @@ impl Session {
         }
         let description = Arc::new(self.ask(&statement.text, &prepared.types(), &catalog).await?);
         if known.is_some_and(|known| known.description.columns != description.columns) {
-            let error = SqlError::new("0A000", "cached plan must not change result type");
+            let error =
+                SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
             return Err(SqlError { routine: "RevalidateCachedQuery", ..error }.into());
         }
         let described = Described { description: description.clone(), catalog, settings };
@@ -189,18 +190,18 @@ impl Session {
     ) -> Result<Description, QueryError> {
         let (oids, mut request) = (self.oids(catalog, connection).await?, BytesMut::new());
         frontend::parse("", sql, types.iter().map(|oid| oids.to_shard(*oid)), &mut request)?;
-        frontend::describe(b'S', "", &mut request)?;
+        frontend::describe(Subject::Statement.into(), "", &mut request)?;
         frontend::sync(&mut request);
         let instance = self.connections.get(connection)?;
         instance.send(&request).await?;
         let mut description = Description::default();
         while let Some(frame) = instance.next_message().await? {
             match frame.tag {
-                b't' => {
+                Backend::ParameterDescription => {
                     description.parameters =
                         Reader::new(frame.body).list(|it| Ok(oids.to_client(it.u32()?)))?;
                 }
-                b'T' => {
+                Backend::RowDescription => {
                     let (body, _) = oids.columns(frame.body)?;
                     description.columns = response::columns(&body)?;
                     description.rows = Some(body);

@@ -8,7 +8,7 @@ use crate::catalog::Oids;
 use crate::commit::DURABLE;
 use crate::instance::{Instance, QueryError};
 use crate::plan::Column;
-use crate::wire::{Bind, Reader, SqlError, put, put_text, with_position};
+use crate::wire::{Backend, Bind, Reader, SqlError, SqlState, Subject, put_text, with_position};
 
 /// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
 pub(super) const BUFFER_LIMIT: usize = 64 << 20;
@@ -86,7 +86,7 @@ impl Request<'_> {
 }
 
 fn put_execute(out: &mut BytesMut) -> std::io::Result<()> {
-    frontend::describe(b'P', "", out)?;
+    frontend::describe(Subject::Portal.into(), "", out)?;
     frontend::execute("", 0, out)
 }
 
@@ -117,19 +117,21 @@ pub(super) async fn relay(
     let (mut tag, mut types, mut fits) = (None, Vec::new(), true);
     while let Some(mut frame) = instance.next_message().await? {
         match frame.tag {
-            b'N' => {}
+            Backend::NoticeResponse => {}
             // The response to DURABLE follows.
             _ if tag.is_some() => continue,
-            b'D' if fits => frame.body = oids.row(frame.body, &types),
-            b'T' => (frame.body, types) = oids.columns(frame.body)?,
-            b'n' if describe == Describe::All => {}
+            Backend::DataRow if fits => frame.body = oids.row(frame.body, &types),
+            Backend::RowDescription => (frame.body, types) = oids.columns(frame.body)?,
+            Backend::NoData if describe == Describe::All => {}
             other => {
-                instance.prepared.extend(number.filter(|_| other == b'1'));
-                tag = (other == b'C').then(|| Reader::new(frame.body).text()).transpose()?;
+                instance.prepared.extend(number.filter(|_| other == Backend::ParseComplete));
+                tag = (other == Backend::CommandComplete)
+                    .then(|| Reader::new(frame.body).text())
+                    .transpose()?;
                 continue;
             }
         }
-        if fits && (frame.tag != b'T' || describe != Describe::Nothing) {
+        if fits && (frame.tag != Backend::RowDescription || describe != Describe::Nothing) {
             frame.write(&mut client.out);
         }
         if client.in_parts {
@@ -163,14 +165,14 @@ pub(super) async fn buffer(
         fits &= size <= *space_left;
         *space_left = space_left.saturating_sub(size);
         match frame.tag {
-            b'T' => {
+            Backend::RowDescription => {
                 let body;
                 (body, types) = oids.columns(frame.body)?;
                 buffered.columns = columns(&body)?;
             }
-            b'D' if fits => buffered.rows.push(oids.row(frame.body, &types)),
-            b'N' if fits => frame.write(notices),
-            b'C' => buffered.tag = Reader::new(frame.body).text()?,
+            Backend::DataRow if fits => buffered.rows.push(oids.row(frame.body, &types)),
+            Backend::NoticeResponse if fits => frame.write(notices),
+            Backend::CommandComplete => buffered.tag = Reader::new(frame.body).text()?,
             _ => {}
         }
     }
@@ -183,9 +185,9 @@ fn too_large() -> SqlError {
     SqlError::unsupported(why, "Add a WHERE or LIMIT.")
 }
 
-/// Class 42: syntax errors and undefined objects.
+/// The class of syntax errors and undefined objects.
 pub(super) fn is_undefined(error: &QueryError) -> bool {
-    error.code().starts_with("42")
+    error.code().code().get(..2) == SqlState::SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION.code().get(..2)
 }
 
 /// For an error of a statement that the router has rewritten.
@@ -225,7 +227,7 @@ pub(super) fn columns(body: &Bytes) -> Result<Vec<Column>, SqlError> {
 /// Sends a RowDescription with the result formats that the client has requested.
 pub(super) fn put_columns(out: &mut BytesMut, body: Option<&Bytes>, formats: &[u16]) -> Result<(), SqlError> {
     let Some(body) = body else {
-        put(out, b'n', |_| {});
+        Backend::NoData.write(out);
         return Ok(());
     };
     let mut reader = Reader::new(body.clone());
@@ -239,6 +241,6 @@ pub(super) fn put_columns(out: &mut BytesMut, body: Option<&Bytes>, formats: &[u
         let format = if formats.len() == 1 { formats.first() } else { formats.get(at) };
         described.put_u16(format.copied().unwrap_or(0));
     }
-    put(out, b'T', |out| out.extend_from_slice(&described));
+    Backend::RowDescription.write_with(out, |out| out.extend_from_slice(&described));
     Ok(())
 }

@@ -16,7 +16,9 @@ use crate::instance::{Credentials, QueryError};
 use crate::server::Router;
 use crate::shards::RETRY_INTERVAL;
 use crate::users::Login;
-use crate::wire::{Frame, Reader, SqlError, put, put_text};
+use crate::wire::{
+    Backend, Frame, Frontend, NO_ENCRYPTION, Reader, SqlError, SqlState, authentication, put_text,
+};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 const PROTOCOL: u32 = 3;
@@ -80,7 +82,7 @@ impl Session {
         // Direct access does not depend on shard 0. It needs the catalog only to open a new database.
         while self.direct.is_none() || topology.view.borrow().is_complete() {
             match self.router.catalog(&self.database).await {
-                Err(error) if error.code() == "57P03" && Instant::now() < deadline => {
+                Err(error) if error.code() == SqlState::CANNOT_CONNECT_NOW && Instant::now() < deadline => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) if self.direct.is_none() => return Err(error),
@@ -89,7 +91,7 @@ impl Session {
         }
         let connection = self.connection(self.any_shard(), Access::Read).await?;
         self.client.report(&self.connections.get(connection)?.parameters);
-        put(&mut self.client.out, b'K', |out| {
+        Backend::KeyData.write_with(&mut self.client.out, |out| {
             out.put_u32(self.handle.key.0);
             out.put_u32(self.handle.key.1);
         });
@@ -102,17 +104,23 @@ impl Client {
         let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
         let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
         if !has_slot {
-            return refused("53300", "sorry, too many clients already");
+            return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         }
         let user = options.extract_if(.., |(name, _)| name == "user").map(|(_, user)| user).next();
         let Some(user) = user.filter(|user| !user.is_empty()) else {
-            return refused("28000", "no PostgreSQL user name specified in startup packet");
+            return refused(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                "no PostgreSQL user name specified in startup packet",
+            );
         };
         let replicates = |(name, value): &(String, String)| {
             name == "replication" && !matches!(&value[..], "false" | "off" | "no" | "0")
         };
         if options.iter().any(replicates) {
-            return refused("0A000", "replication connections are not supported by the router");
+            return refused(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "replication connections are not supported by the router",
+            );
         }
         let password = self.authenticate(router, &user).await?;
         Ok(Some(Credentials { user, password, options }))
@@ -126,7 +134,7 @@ impl Client {
             let mut body = Reader::new(body);
             match body.u32()? {
                 TLS | GSS => {
-                    self.out.put_u8(b'N');
+                    self.out.put_u8(NO_ENCRYPTION);
                     self.flush().await?;
                 }
                 CANCEL => {
@@ -147,7 +155,7 @@ impl Client {
                 }
                 _ => {
                     let why = "unsupported frontend protocol: use version 3";
-                    return Err(SqlError::fatal("08P01", why).into());
+                    return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
                 }
             }
         }
@@ -158,7 +166,7 @@ impl Client {
         let unknown: Vec<String> =
             options.extract_if(.., |(name, _)| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
         if minor > 0 || !unknown.is_empty() {
-            put(&mut self.out, b'v', |out| {
+            Backend::NegotiateProtocolVersion.write_with(&mut self.out, |out| {
                 out.put_u32(PROTOCOL << 16);
                 out.put_u32(u32::try_from(unknown.len()).unwrap_or(0));
                 for name in &unknown {
@@ -170,8 +178,8 @@ impl Client {
 
     /// Authenticates the client and returns its password, which the router needs for the instances.
     async fn authenticate(&mut self, router: &Router, user: &str) -> Result<String, QueryError> {
-        put(&mut self.out, b'R', |out| {
-            out.put_u32(10);
+        Backend::Authentication.write_with(&mut self.out, |out| {
+            out.put_u32(authentication::SASL);
             put_text(out, "SCRAM-SHA-256");
             out.put_u8(0);
         });
@@ -179,7 +187,7 @@ impl Client {
         let mechanism = first.text()?;
         if mechanism != "SCRAM-SHA-256" {
             let why = "client selected an invalid SASL authentication mechanism";
-            return Err(SqlError::fatal("08P01", why).into());
+            return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
         }
         let message = first.value()?.unwrap_or_default();
         // Only users listed in the settings, because the directory may also contain passwords of internal users.
@@ -187,16 +195,16 @@ impl Client {
         let password = router.shards.users.password(user).filter(|_| listed);
         let (login, challenge) =
             Login::start(&router.shards.users, user, password.as_deref(), &text(&message)?)?;
-        self.sasl(11, &challenge);
+        self.sasl(authentication::SASL_CONTINUE, &challenge);
         let proof = self.response().await?;
         let signature = login.finish(&text(&proof)?)?;
-        self.sasl(12, &signature);
-        put(&mut self.out, b'R', |out| out.put_u32(0));
+        self.sasl(authentication::SASL_FINAL, &signature);
+        Backend::Authentication.write_with(&mut self.out, |out| out.put_u32(authentication::OK));
         Ok(password.unwrap_or_default())
     }
 
     fn sasl(&mut self, kind: u32, message: &str) {
-        put(&mut self.out, b'R', |out| {
+        Backend::Authentication.write_with(&mut self.out, |out| {
             out.put_u32(kind);
             out.extend_from_slice(message.as_bytes());
         });
@@ -206,8 +214,8 @@ impl Client {
         self.flush().await?;
         let gone = || QueryError::Client(io::ErrorKind::UnexpectedEof.into());
         let frame = self.frames.next().await.map_err(QueryError::Client)?.ok_or_else(gone)?;
-        if frame.tag != b'p' {
-            return Err(SqlError::fatal("08P01", "expected a SASL response").into());
+        if frame.tag != Frontend::SaslResponse {
+            return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "expected a SASL response").into());
         }
         Ok(frame.body)
     }
@@ -215,9 +223,9 @@ impl Client {
     async fn refuse(mut self, error: QueryError) -> io::Result<Option<Session>> {
         match error {
             QueryError::Router(error) => SqlError { fatal: true, ..error }.write(&mut self.out),
-            QueryError::Postgres(body) => Frame { tag: b'E', body }.write(&mut self.out),
+            QueryError::Postgres(body) => Frame { tag: Backend::ErrorResponse, body }.write(&mut self.out),
             QueryError::ConnectionLost(error) => {
-                SqlError::fatal("08006", error.to_string()).write(&mut self.out);
+                SqlError::fatal(SqlState::CONNECTION_FAILURE, error.to_string()).write(&mut self.out);
             }
             QueryError::Client(error) => return Err(error),
         }
@@ -227,5 +235,6 @@ impl Client {
 }
 
 fn text(bytes: &[u8]) -> Result<String, SqlError> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| SqlError::fatal("08P01", "malformed SCRAM message"))
+    String::from_utf8(bytes.to_vec())
+        .map_err(|_| SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "malformed SCRAM message"))
 }

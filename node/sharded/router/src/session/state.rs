@@ -12,7 +12,7 @@ use super::execute::Execution;
 use crate::catalog::Catalog;
 use crate::instance::{Instance, QueryError};
 use crate::plan::{Effects, Statement, is_custom_setting};
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// Always read, because some statements change them without naming them.
 const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_float_digits bytea_output row_security \
@@ -91,9 +91,11 @@ impl State {
         let values: Values =
             rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok()).map(Into::into).collect();
         if values.len() > NAMES_MAX {
-            return Err(
-                SqlError::new("53400", format!("a session can change at most {NAMES_MAX} settings")).into()
-            );
+            return Err(SqlError::new(
+                SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+                format!("a session can change at most {NAMES_MAX} settings"),
+            )
+            .into());
         }
         Ok(values)
     }
@@ -131,8 +133,11 @@ pub(super) fn check_parameters(parameters: &[(String, String)]) -> Result<(), Sq
 }
 
 pub(super) fn locks_lost() -> SqlError {
-    SqlError::fatal("57P01", "terminating connection because its advisory locks were lost with a primary")
-        .hint("Connect again and take the locks again.")
+    SqlError::fatal(
+        SqlState::ADMIN_SHUTDOWN,
+        "terminating connection because its advisory locks were lost with a primary",
+    )
+    .hint("Connect again and take the locks again.")
 }
 
 impl Session {
@@ -256,7 +261,11 @@ impl Session {
 
     pub(super) async fn discard_all(&mut self) -> Result<String, QueryError> {
         if self.transaction.is_some() {
-            return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block").into());
+            return Err(SqlError::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "DISCARD ALL cannot run inside a transaction block",
+            )
+            .into());
         }
         for instance in self.connections.all() {
             instance.prepared.clear();

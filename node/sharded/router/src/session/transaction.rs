@@ -10,7 +10,7 @@ use crate::catalog::Catalog;
 use crate::commit::Committer;
 use crate::instance::QueryError;
 use crate::plan::{Statement, Step};
-use crate::wire::{Frame, SqlError, field_of};
+use crate::wire::{Field, Frame, SqlError, SqlState, field_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -77,7 +77,9 @@ impl Transaction {
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
         let at =
             self.steps.iter().rposition(|step| step.savepoint.as_ref().is_some_and(|it| it.name == name));
-        at.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
+        at.ok_or_else(|| {
+            SqlError::new(SqlState::S_E_INVALID_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
     }
 }
 
@@ -108,14 +110,16 @@ impl Session {
         let tag = match step {
             Step::Begin => {
                 if in_block {
-                    self.client.warn("25001", "there is already a transaction in progress");
+                    self.client
+                        .warn(SqlState::ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
                 }
                 self.begin_block(&statement.text).await?;
                 if statement.is_start_transaction() { "START TRANSACTION" } else { "BEGIN" }
             }
             Step::Commit | Step::Rollback => {
                 if !in_block {
-                    self.client.warn("25P01", "there is no transaction in progress");
+                    self.client
+                        .warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
                 self.portals.clear();
                 if *step == Step::Rollback || self.transaction.as_ref().is_some_and(|it| it.failed) {
@@ -127,9 +131,11 @@ impl Session {
                 }
             }
             Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
-                return Err(
-                    SqlError::new("25P01", "savepoints can only be used in transaction blocks").into()
-                );
+                return Err(SqlError::new(
+                    SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                    "savepoints can only be used in transaction blocks",
+                )
+                .into());
             }
             Step::Savepoint(name) => {
                 self.on_participants(&statement.text, None).await?;
@@ -239,7 +245,7 @@ impl Session {
             // Of deferred triggers. Those of a reference table fire on every shard.
             for instance in &mut instances {
                 let is_repeated = |notice: &Frame| {
-                    let caller = field_of(&notice.body, b'W');
+                    let caller = field_of(&notice.body, Field::Where);
                     transaction
                         .copied_triggers
                         .iter()
@@ -291,7 +297,7 @@ impl Session {
             && sql == "COMMIT"
         {
             let why = format!("terminating connection because its settings were lost: {}", error.describe());
-            self.doomed = Some(SqlError::fatal("57P01", why));
+            self.doomed = Some(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why));
         }
     }
 }

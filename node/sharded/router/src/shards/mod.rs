@@ -13,7 +13,7 @@ pub(crate) use topology::{Role, Target, Topology};
 use crate::instance::{Credentials, Instance, QueryError};
 use crate::sessions::Interrupts;
 use crate::users::Users;
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 /// Interval of connection attempts to a primary that is starting.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -93,7 +93,10 @@ impl Shards {
             }
         }
         let missing = || {
-            SqlError::new("F0000", format!("the router has no password file for the user {INTERNAL_USER}"))
+            SqlError::new(
+                SqlState::CONFIG_FILE_ERROR,
+                format!("the router has no password file for the user {INTERNAL_USER}"),
+            )
         };
         let password = self.users.password(INTERNAL_USER).ok_or_else(missing)?;
         let options = vec![("database".into(), database.to_owned()), ("options".into(), OPTIONS.into())];
@@ -107,7 +110,7 @@ impl Shards {
 }
 
 pub(crate) fn unreachable(shard: u16, why: &str) -> SqlError {
-    SqlError::new("57P03", format!("cannot connect to shard {shard}: {why}"))
+    SqlError::new(SqlState::CANNOT_CONNECT_NOW, format!("cannot connect to shard {shard}: {why}"))
         .hint("The statement was not sent. Try again.")
 }
 

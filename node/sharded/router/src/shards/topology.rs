@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quartet_topology::view::{Shard, View};
 use tokio::sync::watch;
 
-use crate::wire::SqlError;
+use crate::wire::{SqlError, SqlState};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
@@ -46,7 +46,7 @@ impl Topology {
 
     pub(crate) async fn wait_for_primary(&self, shard: u16, deadline: Instant) -> Result<Target, SqlError> {
         self.wait(deadline, || self.primary(shard)).await.ok_or_else(|| {
-            SqlError::new("57P03", format!("shard {shard} has no primary"))
+            SqlError::new(SqlState::CANNOT_CONNECT_NOW, format!("shard {shard} has no primary"))
                 .hint("The statement was not sent. Retry after a replica has been promoted.")
         })
     }

@@ -1,39 +1,51 @@
 //! PostgreSQL's protocol version 3. Parses only the messages that the router needs, and forwards rows unchanged.
 
+mod error;
+mod messages;
+
 use std::io;
+use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+pub(crate) use error::{SqlError, code_of, field_of, with_position};
+pub(crate) use messages::{
+    Backend, Field, Frontend, NO_ENCRYPTION, Subject, TransactionStatus, authentication,
+};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::tcp::OwnedReadHalf;
+pub(crate) use tokio_postgres::error::SqlState;
+pub(crate) use tokio_postgres::types::Type;
 
 /// Larger messages are rejected. PostgreSQL accepts 1 GB, but a router serves many clients.
 const MESSAGE_LIMIT: usize = 128 << 20;
 const LOGIN_LIMIT: usize = 10_000;
 const READ_AHEAD: usize = 16 << 10;
 
+/// A message of a server ([`Backend`]) or of a client ([`Frontend`]).
 #[derive(Clone, Debug)]
-pub(crate) struct Frame {
-    pub(crate) tag: u8,
+pub(crate) struct Frame<T = Backend> {
+    pub(crate) tag: T,
     pub(crate) body: Bytes,
 }
 
-impl Frame {
+impl<T: Copy + Into<u8>> Frame<T> {
     pub(crate) fn write(&self, out: &mut BytesMut) {
-        put(out, self.tag, |out| out.extend_from_slice(&self.body));
+        messages::put(out, self.tag.into(), |out| out.extend_from_slice(&self.body));
     }
 }
 
 /// Reads messages. If a read is canceled, the partial message stays in the buffer.
-pub(crate) struct Frames<R> {
+pub(crate) struct Frames<R, T> {
     stream: R,
     buffer: BytesMut,
     limit: usize,
+    tags: PhantomData<T>,
 }
 
-impl<R: AsyncRead + Unpin> Frames<R> {
+impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
     /// Accepts only short messages, until [`Self::trust`] is called.
     pub(crate) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::new(), limit: LOGIN_LIMIT }
+        Self { stream, buffer: BytesMut::new(), limit: LOGIN_LIMIT, tags: PhantomData }
     }
 
     pub(crate) fn trust(&mut self) {
@@ -41,7 +53,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 
     /// Returns `None` after the connection was closed.
-    pub(crate) async fn next(&mut self) -> io::Result<Option<Frame>> {
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Frame<T>>> {
         loop {
             if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
@@ -53,14 +65,14 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 
     /// The next message, if it has arrived.
-    pub(crate) fn buffered(&mut self) -> io::Result<Option<Frame>> {
+    pub(crate) fn buffered(&mut self) -> io::Result<Option<Frame<T>>> {
         let [tag, a, b, c, d, ..] = self.buffer[..] else { return Ok(None) };
         let length = length([a, b, c, d], self.limit)?;
         if self.buffer.len() < 1 + length {
             return Ok(None);
         }
         self.buffer.advance(5);
-        Ok(Some(Frame { tag, body: self.buffer.split_to(length - 4).freeze() }))
+        Ok(Some(Frame { tag: tag.into(), body: self.buffer.split_to(length - 4).freeze() }))
     }
 
     /// Reads the first message of a connection, which has no tag.
@@ -85,7 +97,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
-impl Frames<OwnedReadHalf> {
+impl<T> Frames<OwnedReadHalf, T> {
     /// Returns false if the connection was closed. Received data is buffered.
     pub(crate) fn is_open(&mut self) -> bool {
         loop {
@@ -106,16 +118,6 @@ fn length(bytes: [u8; 4], limit: usize) -> io::Result<usize> {
     }
     let why = format!("the message has {length} bytes, the limit is {limit}");
     Err(io::Error::new(io::ErrorKind::InvalidData, why))
-}
-
-/// Appends a message with its length.
-pub(crate) fn put(out: &mut BytesMut, tag: u8, body: impl FnOnce(&mut BytesMut)) {
-    out.put_u8(tag);
-    let start = out.len();
-    out.put_u32(0);
-    body(out);
-    let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
-    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
 pub(crate) fn put_text(out: &mut BytesMut, text: &str) {
@@ -144,7 +146,7 @@ pub(crate) fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
 }
 
 pub(crate) fn put_complete(out: &mut BytesMut, tag: &str) {
-    put(out, b'C', |out| put_text(out, tag));
+    Backend::CommandComplete.write_with(out, |out| put_text(out, tag));
 }
 
 /// Reads the fields of a message in order.
@@ -170,8 +172,12 @@ impl Reader {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
         let text = self.0.split_to(end);
         self.take(1)?;
-        String::from_utf8(text.into())
-            .map_err(|_| SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\""))
+        String::from_utf8(text.into()).map_err(|_| {
+            SqlError::new(
+                SqlState::CHARACTER_NOT_IN_REPERTOIRE,
+                "invalid byte sequence for encoding \"UTF8\"",
+            )
+        })
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, SqlError> {
@@ -206,7 +212,7 @@ impl Reader {
 }
 
 fn malformed() -> SqlError {
-    SqlError::new("08P01", "invalid message format")
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, "invalid message format")
 }
 
 /// The parameters of one execution, and the formats of its results.
@@ -250,7 +256,7 @@ impl Bind {
     }
 
     pub(crate) fn write(&self, out: &mut BytesMut, statement: &str) {
-        put(out, b'B', |out| {
+        Frontend::Bind.write_with(out, |out| {
             put_text(out, "");
             put_text(out, statement);
             put_list(out, &self.formats, |out, format| out.put_u16(*format));
@@ -258,76 +264,6 @@ impl Bind {
             put_list(out, &self.results, |out, format| out.put_u16(*format));
         });
     }
-}
-
-/// An error of the router itself. Errors of PostgreSQL are forwarded unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub(crate) struct SqlError {
-    pub(crate) code: &'static str,
-    pub(crate) message: String,
-    pub(crate) hint: String,
-    pub(crate) fatal: bool,
-    /// The function of PostgreSQL that reports this error. Drivers recognize some errors by it.
-    pub(crate) routine: &'static str,
-}
-
-impl SqlError {
-    pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new(), fatal: false, routine: "" }
-    }
-
-    /// A statement that the router does not support.
-    pub(crate) fn unsupported(message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { hint: hint.into(), ..Self::new("0A000", message) }
-    }
-
-    pub(crate) fn fatal(code: &'static str, message: impl Into<String>) -> Self {
-        Self { fatal: true, ..Self::new(code, message) }
-    }
-
-    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
-        Self { hint: hint.into(), ..self }
-    }
-
-    pub(crate) fn write(&self, out: &mut BytesMut) {
-        let severity = if self.fatal { "FATAL" } else { "ERROR" };
-        put(out, b'E', |out| {
-            for (field, text) in [
-                (b'S', severity),
-                (b'V', severity),
-                (b'C', self.code),
-                (b'M', &self.message),
-                (b'H', &self.hint),
-                (b'R', self.routine),
-            ] {
-                if !text.is_empty() {
-                    out.put_u8(field);
-                    put_text(out, text);
-                }
-            }
-            out.put_u8(0);
-        });
-    }
-}
-
-/// One field of PostgreSQL's ErrorResponse: `C` is the SQLSTATE, `M` the message.
-pub(crate) fn field_of(body: &[u8], field: u8) -> String {
-    let found = body.split(|byte| *byte == 0).find_map(|part| part.strip_prefix(&[field]));
-    String::from_utf8_lossy(found.unwrap_or_default()).into_owned()
-}
-
-/// The ErrorResponse with the position of the error moved by `offset` characters, or without a position.
-pub(crate) fn with_position(body: &[u8], offset: Option<usize>) -> Bytes {
-    let mut out = BytesMut::new();
-    for field in body.split_inclusive(|byte| *byte == 0) {
-        if field.first() != Some(&b'P') {
-            out.extend_from_slice(field);
-        } else if let Some((position, offset)) = field_of(field, b'P').parse::<usize>().ok().zip(offset) {
-            put_text(&mut out, &format!("P{}", position.saturating_add(offset)));
-        }
-    }
-    out.freeze()
 }
 
 #[cfg(test)]
@@ -348,7 +284,7 @@ mod tests {
 
         #[test]
         fn memory_follows_the_bytes_received_and_not_the_length_announced(stream in bytes(), trusted: bool) {
-            let mut frames = Frames::new(&stream[..]);
+            let mut frames = Frames::<_, Frontend>::new(&stream[..]);
             if trusted {
                 frames.trust();
             }
@@ -358,7 +294,7 @@ mod tests {
             }
             prop_assert!(stream.starts_with(&echoed));
             prop_assert!(frames.buffer.capacity() <= 4 * READ_AHEAD);
-            let first = futures::executor::block_on(Frames::new(&stream[..]).startup_message());
+            let first = futures::executor::block_on(Frames::<_, Frontend>::new(&stream[..]).startup_message());
             prop_assert!(first.ok().flatten().is_none_or(|body| stream[4..].starts_with(&body)));
         }
 
@@ -374,9 +310,9 @@ mod tests {
         fn only_the_position_of_an_error_is_changed(body in bytes(), position in 1..1000_usize, offset: Option<u16>) {
             let error = [format!("P{position}\0").as_bytes(), &body].concat();
             let moved = with_position(&error, offset.map(usize::from));
-            prop_assert_eq!(field_of(&moved, 1), field_of(&error, 1));
+            prop_assert_eq!(field_of(&moved, Field::Unknown(1)), field_of(&error, Field::Unknown(1)));
             if let Some(offset) = offset {
-                prop_assert_eq!(field_of(&moved, b'P'), (position + usize::from(offset)).to_string());
+                prop_assert_eq!(field_of(&moved, Field::Position), (position + usize::from(offset)).to_string());
             }
         }
     }
