@@ -11,6 +11,9 @@ crds:
   keep: true
 
 image:
+  # -- Registry and path that all images are pulled from, as given to `release/images`: registry.example.com/quartet
+  # It is put before each repository below, unless that one begins with a registry itself.
+  registry: ""
   operator:
     # -- Image of the operator.
     repository: quartet-operator

@@ -53,9 +53,15 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{/* Image reference: (list . .Values.image.node) */}}
+{{/*
+Image reference: (list . .Values.image.node). As for Docker, a repository begins with a registry if its first part has a dot or a
+port, or is localhost.
+*/}}
 {{- define "quartet.image" -}}
 {{- $root := index . 0 -}}{{- $image := index . 1 -}}
+{{- if and $root.Values.image.registry (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" $image.repository)) -}}
+{{- trimSuffix "/" $root.Values.image.registry }}/
+{{- end -}}
 {{- printf "%s:%s" $image.repository (default $root.Chart.AppVersion $image.tag) -}}
 {{- end -}}
 
