@@ -38,7 +38,7 @@ pub struct Up {
     /// built here if no registry is reachable.
     #[arg(long, value_name = "IMAGE", env = "QUARTET_NODE_IMAGE", conflicts_with = "existing")]
     pub node_image: Option<String>,
-    /// Build optimized images, as for a registry of your own. Takes minutes longer.
+    /// Build optimized images. Takes minutes longer.
     #[arg(long, env = "QUARTET_RELEASE", conflicts_with = "existing", value_parser = FalseyValueParser::new())]
     pub release: bool,
 }

@@ -46,6 +46,9 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
         }
         Err(error) => one("chart", async { Err(error.context("helm")) }).await,
     });
+    if let Err(error) = packages::install(paths, packages::POSTGRES).await {
+        progress.note(&format!("{error:#}"));
+    }
     // Without doc tests: there are none, and looking for them takes seconds per crate.
     let mut unit = cargo(&["test", "--workspace", "--lib", "--bins", "--tests", "--no-fail-fast"]);
     if let Err(error) = packages::install(paths, packages::SQL_TOOLS).await {
@@ -68,6 +71,15 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     let simulation = built("quartet-sim").args(["--seeds", &seeds.to_string()]);
     outcomes.push(check("simulation", simulation).await);
     outcomes
+}
+
+/// Checks the syntax and the expressions of the workflows.
+pub async fn workflows(paths: &Paths, progress: &Progress) -> Result<()> {
+    tools::ensure(paths, progress, tools::Need::Clients).await?;
+    let folder = paths.checkout().join(".github/workflows");
+    let files = std::fs::read_dir(folder)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
+    let lint = Command::new(tools::path(paths, "actionlint")).args(files);
+    Ok(lint.logged(&paths.logs().join("check-workflows.log")).await?)
 }
 
 /// Runs a check and prints its result.

@@ -20,6 +20,7 @@ mod inventory;
 mod kubectl;
 mod load;
 mod machine;
+mod needs;
 mod objects;
 mod paths;
 mod progress;

@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use crate::args::Test;
 use crate::machine::rust;
 use crate::machine::{lock::RunLock, tools};
+use crate::needs::{self, Work};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
@@ -16,13 +17,17 @@ use crate::{checks, clients, console, readme, runner, up};
 
 pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<ExitCode> {
     let chosen = choose(options)?;
-    if options.filter.is_some() && !options.up.existing && rust::was_last_to_build(paths) {
+    let may_build = !options.up.existing && rust::can_build_here() && rust::was_last_to_build(paths);
+    if options.filter.is_some() && may_build {
         // Build before taking the lock, because another run may still use the cluster.
         rust::build(paths, rust::QUICK).await?;
     }
     let _lock = RunLock::take(paths).await?;
     let mut outcomes = match options.filter {
-        None => checked(paths, progress, options).await,
+        None => {
+            needs::check(paths, progress, Work::Checks, &options.up).await?;
+            checked(paths, progress, options).await
+        }
         Some(_) => Vec::new(),
     };
     let started = Instant::now();
@@ -72,6 +77,7 @@ async fn checked(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     // After the preparation, because both build the node's program.
     outcomes.push(checks::one("readme", readme::check(paths)).await);
     outcomes.push(checks::one("clients", clients::check(paths, progress)).await);
+    outcomes.push(checks::one("workflows", checks::workflows(paths, progress)).await);
     outcomes.push(checks::one("console-pages", Box::pin(console::check(paths))).await);
     outcomes
 }

@@ -5,9 +5,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::{Api, Client, ResourceExt};
 
 use crate::args::Up;
-use crate::cluster::images::{self, Images};
+use crate::cluster::images::{self, Image, Images};
 use crate::cluster::{self, install, kind, routes};
-use crate::machine::{engine, lock::RunLock, rust, tools};
+use crate::machine::{self, lock::RunLock, rust, tools};
+use crate::needs::{self, Work};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
@@ -21,8 +22,16 @@ pub struct TestCluster {
 
 pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()> {
     let _lock = RunLock::take(paths).await?;
-    let test_cluster = bring_up(paths, progress, options).await?;
-    install::samples(paths, progress, &test_cluster.client).await?;
+    needs::check(paths, progress, Work::Cluster, options).await?;
+    let TestCluster { client, .. } = start(paths, progress, options).await?;
+    // Only scenarios need them, but they are useful for trying things by hand.
+    if !options.existing
+        && machine::is_root()
+        && let Err(error) = routes::ensure(paths, &client).await
+    {
+        progress.note(&format!("no routes to pods and Services: {error:#}"));
+    }
+    install::samples(paths, progress, &client).await?;
     progress.finish("the cluster is ready. Useful commands:");
     let context = if options.existing { String::new() } else { format!(" --context {}", cluster::CONTEXT) };
     let (kubectl, operator) = (format!("kubectl{context}"), cluster::OPERATOR_NAMESPACE);
@@ -39,36 +48,68 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()>
     Ok(())
 }
 
-/// Creates the cluster and installs the operator. The caller holds the lock.
+/// Creates the cluster with the operator, and connects this machine to its pods. The caller holds the lock.
 pub async fn bring_up(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestCluster> {
+    needs::check(paths, progress, Work::Scenarios, options).await?;
+    let test_cluster = start(paths, progress, options).await?;
+    let client = &test_cluster.client;
+    if options.existing {
+        routes::reach_services(client).await?;
+    } else {
+        let routes = async { Ok(((), format!("{} routes", routes::ensure(paths, client).await?))) };
+        progress.step("routes to pods and services", routes).await?;
+    }
+    Ok(test_cluster)
+}
+
+/// Builds everything that the cluster needs, without starting it. Docker must be running.
+pub async fn prepare(paths: &Paths, progress: &Progress, options: &Up) -> Result<()> {
+    let hosts = Box::pin(kind::prepare(paths, progress, options.node_image.as_deref()));
+    let databases = Box::pin(images::databases(paths, progress));
+    tokio::try_join!(hosts, databases, Box::pin(programs(paths, progress, options))).map(drop)
+}
+
+async fn start(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestCluster> {
     if options.existing {
         return Ok(TestCluster { client: existing(paths, progress).await?, images: None });
     }
-    let images = prepare(paths, progress, options).await?;
-    let client = bring_up_cluster(paths, progress, options).await?;
-    progress
+    // Compiling takes longest, so all else is done meanwhile.
+    let (programs, databases) = tokio::try_join!(
+        Box::pin(programs(paths, progress, options)),
+        Box::pin(cluster_with_databases(paths, progress, options))
+    )?;
+    let images = progress
         .step("images", async {
-            let loads = images::load(paths, progress, &images).await?;
+            let loads = images::load(paths, progress, &programs).await?;
+            let images = Images::new(programs, databases);
             images::tag_as_released(&images).await?;
-            Ok(((), format!("{}, {}; loaded into {loads} hosts", images.operator, images.node)))
+            let done = format!("{}, {}; loaded into {loads} hosts", images.operator, images.node);
+            Ok((images, done))
         })
         .await?;
+    let client = cluster::client(Some(cluster::CONTEXT)).await?;
     install::operator(paths, progress, &client, &images).await?;
     images::prune(&images).await?;
     Ok(TestCluster { client, images: Some(images) })
 }
 
-/// Builds everything that the cluster needs, without starting it.
-pub async fn prepare(paths: &Paths, progress: &Progress, options: &Up) -> Result<Images> {
-    progress.step("Docker engine", async { Ok(((), engine::ensure(paths).await?)) }).await?;
-    // In parallel: each of them sometimes waits for a network, a disk or a single thread.
-    let hosts = Box::pin(kind::prepare(paths, progress, options.node_image.as_deref()));
+async fn programs(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 3]> {
     let profile = if options.release { rust::RELEASE } else { rust::QUICK };
-    let images = Box::pin(progress.step("static binaries and databases", async {
-        Ok((images::build(paths, progress, profile).await?, "images built".to_owned()))
-    }));
-    let ((), images) = tokio::try_join!(hosts, images)?;
-    Ok(images)
+    let built =
+        async { Ok((images::programs(paths, progress, profile).await?, "programs compiled".to_owned())) };
+    progress.step("static binaries", built).await
+}
+
+/// Creates the cluster, and loads the images of the databases into it.
+async fn cluster_with_databases(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 4]> {
+    let image = options.node_image.as_deref();
+    let hosts = progress.step("kind cluster", async {
+        kind::prepare(paths, progress, image).await?;
+        Ok(((), kind::ensure(paths, progress, image).await?))
+    });
+    let ((), databases) = tokio::try_join!(Box::pin(hosts), Box::pin(images::databases(paths, progress)))?;
+    images::load(paths, progress, &databases).await?;
+    Ok(databases)
 }
 
 /// Checks the cluster of `--existing`, and changes nothing in it.
@@ -83,21 +124,7 @@ async fn existing(paths: &Paths, progress: &Progress) -> Result<Client> {
                 let found = crds.get_opt(&name).await.context("get the CRDs")?;
                 ensure!(found.is_some(), "CRD {name} not found; install the chart first");
             }
-            routes::reach_services(&client).await?;
-            Ok((client, "CRDs are installed, Services are reachable".to_owned()))
+            Ok((client, "CRDs are installed".to_owned()))
         })
         .await
-}
-
-async fn bring_up_cluster(paths: &Paths, progress: &Progress, options: &Up) -> Result<Client> {
-    let image = options.node_image.as_deref();
-    progress.step("kind cluster", async { Ok(((), kind::ensure(paths, progress, image).await?)) }).await?;
-    let client = cluster::client(Some(cluster::CONTEXT)).await?;
-    progress
-        .step("routes to pods and services", async {
-            let routes = routes::ensure(paths, &client).await?;
-            Ok(((), format!("{routes} routes")))
-        })
-        .await?;
-    Ok(client)
 }

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
+use tokio::sync::OnceCell;
 
-use super::hosts;
+use super::{hosts, programs};
 use crate::command::Command;
 use crate::machine::{packages, rust, stamp};
 use crate::paths::Paths;
@@ -33,6 +34,12 @@ pub struct Images {
 }
 
 impl Images {
+    /// From the results of [`programs`] and [`databases`].
+    pub fn new(programs: [Image; 3], databases: [Image; 4]) -> Self {
+        let ([operator, node, node_next], [mariadb, mariadb_old, haproxy, postgres]) = (programs, databases);
+        Self { operator, node, node_next, mariadb, mariadb_old, haproxy, postgres }
+    }
+
     /// The images that the chart uses, by their names in its values.
     pub fn of_chart(&self) -> [(&'static str, &Image); 5] {
         [
@@ -57,71 +64,79 @@ impl std::fmt::Display for Image {
     }
 }
 
-/// Builds missing images. Programs are compiled while the databases' images are built.
-pub async fn build(paths: &Paths, progress: &Progress, profile: &str) -> Result<Images> {
-    let databases = async {
-        let debian = debian(paths).await?;
-        let on_debian = Content::Debian(&debian);
-        anyhow::Ok([
-            build_image(paths, progress, "quartet-mariadb", "10.11", "", on_debian).await?,
-            build_image(paths, progress, "quartet-mariadb", "10.11", "released", on_debian).await?,
-            build_image(paths, progress, "quartet-haproxy", "2.6", "", on_debian).await?,
-            build_image(paths, progress, "quartet-postgres", "15", "", on_debian).await?,
-        ])
+/// Builds the missing images of the databases: MariaDB, the old MariaDB, HAProxy and PostgreSQL.
+pub async fn databases(paths: &Paths, progress: &Progress) -> Result<[Image; 4]> {
+    let build = async |repository, version, variant| {
+        build_image(paths, progress, repository, version, variant, None).await
     };
-    let (binaries, databases) = tokio::try_join!(rust::build(paths, profile), databases)?;
-    let (program, [mariadb, mariadb_old, haproxy, postgres]) = (Content::Program(&binaries), databases);
-    Ok(Images {
-        operator: build_image(paths, progress, "quartet-operator", "dev", "", program).await?,
-        node: build_image(paths, progress, "quartet-node", "dev", "", program).await?,
-        node_next: build_image(paths, progress, "quartet-node", "dev", "next", program).await?,
-        mariadb,
-        mariadb_old,
-        haproxy,
-        postgres,
-    })
+    Ok([
+        build("quartet-mariadb", "10.11", "").await?,
+        build("quartet-mariadb", "10.11", "released").await?,
+        build("quartet-haproxy", "2.6", "").await?,
+        build("quartet-postgres", "15", "").await?,
+    ])
+}
+
+/// Compiles the programs and builds their missing images: the operator, the node and the next node.
+pub async fn programs(paths: &Paths, progress: &Progress, profile: &str) -> Result<[Image; 3]> {
+    let binaries = if rust::can_build_here() {
+        rust::build(paths, profile).await?
+    } else {
+        progress.note(
+            "compiling in Docker; on Linux x86-64 with clang and musl-tools, repeated builds are faster",
+        );
+        programs::compile_in_docker(paths, profile).await?
+    };
+    let build = async |repository, variant| {
+        build_image(paths, progress, repository, "dev", variant, Some(&binaries)).await
+    };
+    Ok([
+        build("quartet-operator", "").await?,
+        build("quartet-node", "").await?,
+        build("quartet-node", "next").await?,
+    ])
 }
 
 /// The Debian base image: one built earlier, or the published one, or one built now.
-async fn debian(paths: &Paths) -> Result<String> {
-    let script = paths.checkout().join("images/build-debian-base");
-    let local = format!("quartet-debian:{}", stamp::short(&stamp::digest([read(&script)?])));
-    if exists(&local).await {
-        return Ok(local);
-    }
-    if exists(DEBIAN).await || is_published(&format!("docker.io/library/{DEBIAN}")).await {
-        return Ok(DEBIAN.to_owned());
-    }
-    packages::install(paths, packages::NODE_IMAGE).await?;
-    let build = Command::new(script).env("BASE", &local).deadline(IMAGE_DEADLINE);
-    build.logged(&paths.logs().join("images.log")).await.context("build the Debian base image")?;
-    Ok(local)
+async fn debian(paths: &Paths) -> Result<&'static str> {
+    static CHOSEN: OnceCell<String> = OnceCell::const_new();
+    let choose = async || {
+        let script = paths.checkout().join("images/build-debian-base");
+        let local = format!("quartet-debian:{}", stamp::short(&stamp::digest([read(&script)?])));
+        if exists(&local).await {
+            return Ok(local);
+        }
+        if exists(DEBIAN).await || is_published(&format!("docker.io/library/{DEBIAN}")).await {
+            return Ok(DEBIAN.to_owned());
+        }
+        packages::install(paths, packages::NODE_IMAGE).await?;
+        let build = Command::new(script).env("BASE", &local).deadline(IMAGE_DEADLINE);
+        build.logged(&paths.logs().join("images.log")).await.context("build the Debian base image")?;
+        anyhow::Ok(local)
+    };
+    Ok(CHOSEN.get_or_try_init(choose).await?)
 }
 
-/// The content of an image, besides its Dockerfile.
-#[derive(Clone, Copy)]
-enum Content<'a> {
-    /// The program with the image's name, in this folder.
-    Program(&'a Path),
-    /// The Debian base image with this name.
-    Debian(&'a str),
-}
-
-/// `variant` distinguishes images with the same content.
+/// `variant` distinguishes images with the same content. `binaries` is the folder with the program of the image's name;
+/// without it, the image is a database's.
 async fn build_image(
     paths: &Paths,
     progress: &Progress,
     repository: &'static str,
     version: &str,
     variant: &str,
-    content: Content<'_>,
+    binaries: Option<&Path>,
 ) -> Result<Image> {
-    let dockerfile = paths.checkout().join("images").join(format!("{repository}.Dockerfile"));
-    let content_digest = match content {
-        Content::Program(folder) => stamp::digest_of_file(&folder.join(repository))?,
-        Content::Debian(debian) => debian.to_owned(),
+    let debian = debian(paths).await?;
+    let files = paths.checkout().join("images");
+    let (dockerfile, content) = match binaries {
+        Some(folder) => (
+            programs::without_compiling(&read(&paths.checkout().join(programs::DOCKERFILE))?, repository)?,
+            stamp::digest_of_file(&folder.join(repository))?,
+        ),
+        None => (read(&files.join(format!("{repository}.Dockerfile")))?, debian.to_owned()),
     };
-    let digest = stamp::digest([read(&dockerfile)?, content_digest]);
+    let digest = stamp::digest([&dockerfile, &content]);
     let suffix = if variant.is_empty() { String::new() } else { format!("-{variant}") };
     let image = Image { repository, tag: format!("{version}-{}{suffix}", stamp::short(&digest)) };
     let name = image.to_string();
@@ -132,35 +147,25 @@ async fn build_image(
     // A build context with only the program. Docker would otherwise send the whole target folder to the engine.
     let folder = paths.output().join("image").join(repository);
     std::fs::create_dir_all(&folder)?;
-    let mut build = Command::new("docker").args(["build", "-t", &name]);
+    std::fs::write(folder.join("Dockerfile"), dockerfile)?;
+    let mut build = docker_build().args(["-t", &name, "--build-arg", &format!("BASE={debian}")]);
     build = build.args(["--label", &format!("dev.quartet.variant={variant}")]);
-    match content {
-        Content::Program(binaries) => {
-            std::fs::copy(binaries.join(repository), folder.join(repository))?;
-        }
-        Content::Debian(debian) => {
-            // The build uses this machine's network, so that packages come from the same mirror.
-            build = build.args(["--network", "host", "--build-arg", &format!("BASE={debian}")]);
-            if !variant.is_empty() {
-                build = build.args(["--build-arg", &format!("VARIANT={variant}")]);
-            }
-            for proxy in PROXIES.iter().filter(|name| std::env::var_os(name).is_some()) {
-                build = build.args(["--build-arg", proxy]);
-            }
-        }
+    if let Some(binaries) = binaries {
+        std::fs::copy(binaries.join(repository), folder.join(repository))?;
+    } else if !variant.is_empty() {
+        build = build.args(["--build-arg", &format!("VARIANT={variant}")]);
     }
-    build
-        .arg("-f")
-        .arg(&dockerfile)
-        .arg(&folder)
-        // The distribution's Docker lacks BuildKit.
-        .env("DOCKER_BUILDKIT", "0")
-        .deadline(IMAGE_DEADLINE)
-        .logged(&paths.logs().join("images.log"))
-        .await?;
+    build.arg(&folder).deadline(IMAGE_DEADLINE).logged(&paths.logs().join("images.log")).await?;
     std::fs::remove_dir_all(&folder).ok();
     progress.took(started, &name);
     Ok(image)
+}
+
+/// `docker build` with this machine's network and proxy, so that packages come from the same mirror.
+pub(super) fn docker_build() -> Command {
+    let proxies = PROXIES.into_iter().filter(|name| std::env::var_os(name).is_some());
+    let build = Command::new("docker").args(["build", "--network", "host"]);
+    build.args(proxies.flat_map(|proxy| ["--build-arg", proxy]))
 }
 
 pub(super) fn read(path: &Path) -> Result<String> {
@@ -178,10 +183,8 @@ pub(super) async fn is_published(image: &str) -> bool {
 }
 
 /// Loads missing images into the workers. Returns the number of workers that needed any.
-pub async fn load(paths: &Paths, progress: &Progress, images: &Images) -> Result<usize> {
-    let of_chart = images.of_chart().map(|(_, image)| image);
-    let wanted = of_chart.into_iter().chain([&images.node_next, &images.mariadb_old]);
-    let wanted: Vec<_> = wanted.map(ToString::to_string).collect();
+pub async fn load(paths: &Paths, progress: &Progress, images: &[Image]) -> Result<usize> {
+    let wanted: Vec<_> = images.iter().map(ToString::to_string).collect();
     let hosts = hosts::workers().await?;
     let missing = try_join_all(hosts.iter().map(async |host| {
         let present = hosts::shell(&host.name, "ctr -n k8s.io images ls -q", &[]).await?;

@@ -27,6 +27,10 @@ pub async fn operator(paths: &Paths, progress: &Progress, client: &Client, image
         .step("operator", async {
             objects::ensure_namespace(client, OPERATOR_NAMESPACE, json!({})).await?;
             helm(paths, images).await?;
+            // Renews kubectl's list of kinds. With an older one, `kubectl get quartet` finds no such category.
+            let kinds =
+                Command::new(tools::path(paths, "kubectl")).args(["--context", CONTEXT, "api-resources"]);
+            kinds.text().await.context("list the cluster's kinds")?;
             Ok(((), format!("release {RELEASE} in {OPERATOR_NAMESPACE}")))
         })
         .await
@@ -42,6 +46,7 @@ async fn helm(paths: &Paths, images: &Images) -> Result<()> {
             set("tag", &image.tag),
         ]
     });
+    let version = Command::new(tools::path(paths, "helm")).args(["version", "--short"]).text().await?;
     Command::new(tools::path(paths, "helm"))
         .args(["upgrade", "--install", RELEASE])
         .arg(paths.checkout().join("charts/quartet"))
@@ -49,8 +54,8 @@ async fn helm(paths: &Paths, images: &Images) -> Result<()> {
         .args(own)
         .args(["--set-string", "image.pullPolicy=IfNotPresent"])
         .args(["--set", "console.write=true"])
-        // If the CRDs were applied with kubectl, it owns their fields.
-        .arg("--force-conflicts")
+        // If the CRDs were applied with kubectl, it owns their fields. Helm 3 ignores owners and lacks the option.
+        .args((!version.starts_with("v3.")).then_some("--force-conflicts"))
         .args(["--wait", "--timeout", "150s"])
         .deadline(INSTALL_DEADLINE)
         .logged(&paths.logs().join("helm.log"))

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use tokio::sync::OnceCell;
 
 use super::hosts::Host;
 use super::{CONTEXT, NAME, client, hosts, images, node_image, ready};
@@ -50,6 +51,19 @@ pub async fn prepare(paths: &Paths, progress: &Progress, image: Option<&str>) ->
         choose_image(paths, progress).await?;
     }
     Ok(())
+}
+
+/// Whether [`prepare`] would build the node image.
+pub async fn must_build_node_image(paths: &Paths, image: Option<&str>) -> Result<bool> {
+    Ok(image.is_none()
+        && node_image::built(paths).await?.is_none()
+        && unusable(paths, &hosts::list().await?, image)?.is_some()
+        && !can_pull().await)
+}
+
+async fn can_pull() -> bool {
+    static ANSWER: OnceCell<bool> = OnceCell::const_new();
+    *ANSWER.get_or_init(async || engine::may_raise_limits() && images::is_published(PROBED_IMAGE).await).await
 }
 
 pub async fn delete(paths: &Paths) -> Result<()> {
@@ -137,14 +151,13 @@ async fn create(paths: &Paths, progress: &Progress, image: Option<&str>) -> Resu
 
 /// Returns None for kind's default image.
 async fn choose_image(paths: &Paths, progress: &Progress) -> Result<Option<String>> {
-    let may_be_published = engine::may_raise_limits();
-    if may_be_published && images::is_published(PROBED_IMAGE).await {
+    if can_pull().await {
         return Ok(None);
     }
     if let Some(built) = node_image::built(paths).await? {
         return Ok(Some(built));
     }
-    progress.note(if may_be_published {
+    progress.note(if engine::may_raise_limits() {
         "no registry is reachable: building the node image"
     } else {
         "building the node image, because kind's own needs CAP_SYS_RESOURCE, which this machine does not grant"

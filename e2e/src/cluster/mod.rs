@@ -5,6 +5,7 @@ pub mod images;
 pub mod install;
 pub mod kind;
 pub mod node_image;
+mod programs;
 pub mod ready;
 pub mod routes;
 

@@ -6,3 +6,7 @@ pub mod packages;
 pub mod rust;
 pub mod stamp;
 pub mod tools;
+
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}

@@ -25,6 +25,8 @@ pub const ENGINE: &[Program] = &[
     ("jq", "jq"),
 ];
 pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
+/// For the tests of ShardedDatabase that run as local processes.
+pub const POSTGRES: &[Program] = &[("pg_lsclusters", "postgresql")];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the client programs in node/app/tests/sql_tools.
@@ -39,13 +41,12 @@ static LOCK: Mutex<()> = Mutex::const_new(());
 /// Installs and returns the missing packages.
 pub async fn install(paths: &Paths, programs: &[Program]) -> Result<Vec<&'static str>> {
     let _lock = LOCK.lock().await;
-    let missing: Vec<_> =
-        programs.iter().filter(|(name, _)| !present(name)).map(|(_, package)| *package).collect();
+    let missing = missing(programs);
     if missing.is_empty() {
         return Ok(missing);
     }
-    if !in_path("apt-get") {
-        bail!("missing: {}; install them (apt-get was not found)", missing.join(", "));
+    if !can_install() {
+        bail!("missing packages: {}; install them, which needs root and apt-get here", missing.join(", "));
     }
     let log = paths.logs().join("packages.log");
     let apt = |args: &[&str]| {
@@ -55,6 +56,19 @@ pub async fn install(paths: &Paths, programs: &[Program]) -> Result<Vec<&'static
     apt(&["update", "-q"]).logged(&log).await.ok();
     apt(&["install", "-y", "-q", "--no-install-recommends"]).args(&missing).logged(&log).await?;
     Ok(missing)
+}
+
+/// The packages that are missing and that [`install`] cannot install.
+pub fn unavailable(programs: &[Program]) -> Vec<&'static str> {
+    if can_install() { Vec::new() } else { missing(programs) }
+}
+
+fn missing(programs: &[Program]) -> Vec<&'static str> {
+    programs.iter().filter(|(name, _)| !present(name)).map(|(_, package)| *package).collect()
+}
+
+fn can_install() -> bool {
+    super::is_root() && in_path("apt-get")
 }
 
 /// A user's PATH may lack the sbin directories.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::command::Command;
+use crate::command::{Command, in_path};
 use crate::machine::{packages, stamp};
 use crate::paths::Paths;
 
@@ -17,8 +17,8 @@ pub const QUICK: &str = "quick";
 pub const RELEASE: &str = "release";
 
 /// Each has an image with its name.
-const PROGRAMS: [&str; 2] = ["quartet-node", "quartet-operator"];
-const BUILD_DEADLINE: Duration = Duration::from_hours(1);
+pub const PROGRAMS: [&str; 2] = ["quartet-node", "quartet-operator"];
+pub const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const CRATE_PREFIX: &str = "quartet-";
 
 /// Call it before building. Checkouts share the build output, and cargo compares only file times, so it would reuse
@@ -72,6 +72,14 @@ async fn ensure_installed(paths: &Paths, kind: &str, names: &[&str]) -> Result<(
     }
     let add = rustup(&["add"]).args(names).deadline(Duration::from_mins(5));
     Ok(add.logged(&paths.logs().join("rustup.log")).await?)
+}
+
+/// Whether this machine can run programs of [`TARGET`].
+pub const IS_TARGET: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"));
+
+/// Whether [`build`] has its compilers, or can install them.
+pub fn can_build_here() -> bool {
+    IS_TARGET && in_path("rustup") && packages::unavailable(packages::COMPILERS).is_empty()
 }
 
 /// Builds all programs and returns the path of `quartet-node`.

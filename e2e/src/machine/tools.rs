@@ -26,7 +26,7 @@ pub enum Need {
     Client,
     /// Also for building the node image.
     Everything,
-    /// For testing docs/clients.
+    /// For testing docs/clients and the workflows.
     Clients,
     /// A single tool. If a tool itself has this need, it is installed only by name.
     Only(&'static str),
@@ -71,6 +71,7 @@ const TOOLS: &[Tool] = &[
     released("npm", Need::Clients, "nodejs=24"),
     released("locust", Need::Clients, "locust=2.43.3"),
     released("openapi-spec-validator", Need::Clients, "openapi-spec-validator=0.8.4"),
+    released("actionlint", Need::Clients, "actionlint=1.7.12"),
     compiled("etcd", Need::Everything, "go.etcd.io/etcd/server/v3", "v3.6.5"),
     compiled(POLICIES, Need::Only(POLICIES), "sigs.k8s.io/kube-network-policies/cmd", "v0.8.0"),
 ];
@@ -102,9 +103,7 @@ pub fn digest() -> String {
 
 /// Installs or compiles tools that are missing or have another version. Returns their names.
 pub async fn ensure(paths: &Paths, progress: &Progress, need: Need) -> Result<Vec<&'static str>> {
-    let wanted = TOOLS.iter().filter(|tool| tool.is_wanted(need));
-    let missing: Vec<_> =
-        wanted.filter(|tool| !is_installed(paths, tool) && !is_in_path(tool, need)).collect();
+    let missing = missing(paths, need);
     std::fs::create_dir_all(paths.bin()).context("create the cache's bin folder")?;
     install(paths, progress, &missing).await?;
     for tool in &missing {
@@ -116,6 +115,20 @@ pub async fn ensure(paths: &Paths, progress: &Progress, need: Need) -> Result<Ve
         progress.took(started, &format!("{} {version} compiled", tool.name));
     }
     Ok(missing.iter().map(|tool| tool.name).collect())
+}
+
+/// The tools that are missing and that [`ensure`] cannot install, with what would install them.
+pub fn unavailable(paths: &Paths, need: Need) -> Vec<(&'static str, &'static str)> {
+    let lacks = |tool: &Tool| match tool.source {
+        Source::Released(_) => (!INSTALLERS.into_iter().any(in_path)).then_some("micromamba"),
+        Source::Compiled { .. } => (!in_path("go")).then_some("Go 1.25"),
+    };
+    missing(paths, need).into_iter().filter_map(|tool| Some((tool.name, lacks(tool)?))).collect()
+}
+
+fn missing(paths: &Paths, need: Need) -> Vec<&'static Tool> {
+    let wanted = TOOLS.iter().filter(|tool| tool.is_wanted(need));
+    wanted.filter(|tool| !is_installed(paths, tool) && !is_in_path(tool, need)).collect()
 }
 
 fn stamp_of(paths: &Paths, tool: &Tool) -> PathBuf {
