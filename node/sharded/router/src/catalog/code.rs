@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::snapshot::{Part, Snapshot, Use};
-use crate::plan::{Body, Effects, RelationEffects, is_custom_setting, tokens};
+use crate::plan::{Body, Effects, RelationEffects, Schema, is_custom_setting, tokens};
 
 #[derive(Debug, Default)]
 pub(super) struct Code {
@@ -14,15 +14,19 @@ pub(super) struct Code {
 }
 
 impl Code {
-    /// `sharded`: the names of relations whose rows are on several shards.
-    pub(super) fn new(snapshot: &Snapshot, sharded: &BTreeSet<&str>) -> Self {
+    /// `sharded`: the names of relations whose rows are on several shards. `tables` has the shapes.
+    pub(super) fn new(snapshot: &Snapshot, sharded: &BTreeSet<&str>, tables: &Schema) -> Self {
         let mut code = Self::default();
         let mut bodies = Vec::new();
         for function in &snapshot.functions {
             let words = words(&function.body);
-            let own = code.read_body(&words) | unnamed_settings(&function.body);
+            let body = Body::read(&function.body, None);
+            let mut own = code.read_body(&words) | unnamed_settings(&function.body);
+            if body.uses_central_default(tables) {
+                own |= Effects::SEQUENCE;
+            }
             *code.functions.entry(function.name.clone()).or_default() |= own;
-            let relations: BTreeSet<String> = Body::read(&function.body, None).relations().cloned().collect();
+            let relations: BTreeSet<String> = body.relations().cloned().collect();
             bodies.push((&function.name, BTreeSet::from_iter(words), relations));
         }
         // Repeated, because functions and views use each other.

@@ -1,9 +1,10 @@
 -- A description of the database as JSON, in the format of `snapshot.rs`.
 --
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
--- that must be rewritten are printed.
+-- that must be rewritten are printed, and defaults, which need no table for it.
 CREATE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
-SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off
+SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
 DECLARE
   -- A node tree that reads the shard's own time.
   clock CONSTANT text := format(':funcid (%s|%s) |SQLVALUEFUNCTION :op [0-8] ', 'now'::regproc::oid,
@@ -49,13 +50,30 @@ SELECT json_build_object(
     'oid', r.oid::int8, 'name', relname, 'path', r.oid::regclass::text,
     'table', relkind IN ('r', 'p') AND NOT EXISTS (SELECT FROM pg_depend
       WHERE classid = 'pg_class'::regclass AND objid = r.oid AND deptype = 'e'),
-    'owned', pg_has_role(relowner, 'USAGE'), 'secured', relrowsecurity, 'forced', relforcerowsecurity,
+    'view', relkind = 'v', 'owned', pg_has_role(relowner, 'USAGE'), 'secured', relrowsecurity, 'forced', relforcerowsecurity,
     'parents', ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = r.oid),
     'columns', ARRAY(SELECT json_build_object(
         'number', attnum, 'name', attname, 'oid', atttypid::int8, 'modifier', atttypmod,
-        'identity', attidentity <> '', 'generated', attgenerated <> '',
-        'deterministic', attcollation = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation))
-      FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
+        'identity', attidentity <> '', 'generated', attgenerated <> '', 'domain', own.typtype = 'd',
+        'deterministic', attcollation = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation),
+        'base', format_type(base.oid, -1),
+        'exact', base.oid < 16384 OR NOT EXISTS (SELECT FROM pg_type AS item
+          WHERE item.oid IN (base.oid, base.typelem) AND item.typtype IN ('c', 'd') AND (
+            EXISTS (SELECT FROM types WHERE typtypmod >= 0) OR EXISTS (SELECT FROM pg_attribute AS field
+              JOIN pg_class ON pg_class.oid = field.attrelid
+              WHERE field.atttypmod >= 0 AND (pg_class.relkind = 'c' OR pg_class.oid = item.typrelid)))),
+        'default', CASE
+          WHEN attidentity <> '' THEN (SELECT format(
+            'CASE WHEN pg_catalog.has_sequence_privilege(%1$L, ''USAGE'') THEN pg_catalog.nextval(%1$L) '
+            'ELSE quartet.next_identity(%1$L) END', objid::regclass)
+            FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = r.oid AND refobjsubid = attnum
+              AND classid = 'pg_class'::regclass AND deptype = 'i' LIMIT 1)
+          WHEN attgenerated = '' THEN pg_get_expr(coalesce(adbin, own.typdefaultbin), 0) END)
+      FROM pg_attribute JOIN pg_type AS own ON own.oid = atttypid
+      JOIN pg_type AS base ON base.oid = coalesce(nullif(own.typbasetype, 0), own.oid)
+      LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+      WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
+    'primary', coalesce((SELECT conkey FROM pg_constraint WHERE conrelid = r.oid AND contype = 'p' AND NOT condeferrable), '{}'),
     'guard', (SELECT json_build_object('comment', obj_description(oid, 'pg_constraint'), 'column', conkey[1],
         'validated', convalidated)
       FROM pg_constraint WHERE conrelid = r.oid AND conname = 'quartet_shard' AND conislocal),

@@ -58,19 +58,11 @@ impl Survey<'_> {
     }
 
     fn of_columns(&self, table: &Relation) -> Vec<String> {
-        let identities = table.columns.iter().filter(|column| column.identity);
-        let mut faults: Vec<String> = identities
-            .map(|column| format!("column \"{}\" uses a sequence, but each shard has its own", column.name))
-            .collect();
-        if let Some(key) = self.key_number(table.oid) {
-            faults.extend(table.unique.iter().filter(|index| !index.columns.contains(&key)).map(|index| {
-                let name = &index.name;
-                format!(
-                    "unique index {name} does not include the sharding column, so shards cannot enforce it"
-                )
-            }));
-        }
-        faults
+        let Some(key) = self.key_number(table.oid) else { return Vec::new() };
+        let fault = |name| {
+            format!("unique index {name} does not include the sharding column, so shards cannot enforce it")
+        };
+        table.unique.iter().filter(|index| !index.columns.contains(&key)).map(|it| fault(&it.name)).collect()
     }
 
     fn of_use(&self, table: &Relation, used: &Use) -> Option<(String, bool)> {
@@ -82,7 +74,8 @@ impl Survey<'_> {
             Part::Read => "a policy",
         };
         let name = &used.name;
-        if placement.is_some() && effects.has_any(Effects::SEQUENCE) {
+        // Shard 0 computes such defaults.
+        if placement.is_some() && used.part != Part::Default && effects.has_any(Effects::SEQUENCE) {
             return Some((format!("{part} uses a sequence in {name}, but each shard has its own"), true));
         }
         if placement.is_some() && effects.has_any(Effects::LOCK) {
@@ -93,9 +86,6 @@ impl Survey<'_> {
         }
         if placement.is_some() && effects.has_any(Effects::DYNAMIC) {
             return Some((format!("{part} builds statements in {name}, which may need other shards"), false));
-        }
-        if used.part == Part::Default && used.volatile && placement.is_some_and(|it| it.sharding.is_none()) {
-            return Some((format!("a default calls {name}(), whose value differs between shards"), true));
         }
         if !effects.has_any(Effects::SHARDED)
             || (used.part == Part::Trigger && self.stays_on_shard(table, name))

@@ -14,12 +14,12 @@ use code::Code;
 pub(crate) use faults::Fault;
 use faults::Survey;
 pub(crate) use oids::Oids;
-use snapshot::{Part, Relation, Snapshot};
+use snapshot::{Column, Part, Relation, Snapshot};
 
-use crate::plan::{Effects, Placement, Schema, Table};
+use crate::plan::{Effects, Placement, Schema, Shape, Table};
 
-/// Creates the function that [`Snapshot::read`] calls.
-pub(crate) const DESCRIBE_SQL: &str = include_str!("describe.sql");
+/// Creates the function that [`Snapshot::read`] calls, and one that the defaults in its result call.
+pub(crate) const DESCRIBE_SQL: &str = concat!(include_str!("describe.sql"), include_str!("identity.sql"));
 
 /// The distributed tables, by their OID on shard 0.
 pub(crate) type Placements = BTreeMap<u32, Placement>;
@@ -44,12 +44,17 @@ impl Catalog {
         let relatives = relatives(&snapshot, &placements);
         let spread = snapshot.relations.iter().filter(|it| is_sharded(it) || relatives.contains(&it.oid));
         let sharded: BTreeSet<&str> = spread.map(|relation| &relation.name[..]).collect();
-        let code = Code::new(&snapshot, &sharded);
+        let mut code = Code::new(&snapshot, &sharded, &Schema::default());
         let mut namesakes: HashMap<&str, usize> = HashMap::new();
         snapshot.relations.iter().for_each(|relation| *namesakes.entry(&relation.name).or_default() += 1);
         let (mut schema, mut faults) = (Schema { shards, ..Schema::default() }, Vec::new());
         let distributed = placements.iter().filter_map(|(oid, it)| Some(table(snapshot.relation(*oid)?, it)));
-        let tables = Schema { shards, tables: distributed.collect(), ..Schema::default() };
+        let unique = snapshot.relations.iter().filter(|it| namesakes[&it.name[..]] == 1);
+        let shapes = unique.map(|it| (it.name.clone(), shape(it, placements.get(&it.oid), &code))).collect();
+        let tables = Schema { shards, tables: distributed.collect(), shapes, ..Schema::default() };
+        if tables.shapes.values().any(|shape| !shape.central.is_empty()) {
+            code = Code::new(&snapshot, &sharded, &tables);
+        }
         let survey = Survey {
             snapshot: &snapshot,
             placements: &placements,
@@ -71,7 +76,16 @@ impl Catalog {
             };
             if let Some(why) = partial {
                 schema.partial.insert(name.clone());
-                faults.push(Fault { relation: relation.oid, other: None, why: why.into(), blocks: false });
+                if relation.view && namesakes[&name[..]] == 1 {
+                    schema.views.insert(name.clone());
+                } else {
+                    faults.push(Fault {
+                        relation: relation.oid,
+                        other: None,
+                        why: why.into(),
+                        blocks: false,
+                    });
+                }
             }
             for fault in survey.faults(relation) {
                 schema.blocked.extend(fault.blocks.then(|| (name.clone(), fault.why.clone())));
@@ -84,7 +98,7 @@ impl Catalog {
         Self {
             snapshot,
             placements,
-            schema: Schema { tables: tables.tables, relations, functions, ..schema },
+            schema: Schema { tables: tables.tables, shapes: tables.shapes, relations, functions, ..schema },
             faults,
             settings,
             timed,
@@ -112,6 +126,34 @@ fn table(relation: &Relation, placement: &Placement) -> Table {
         columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
         placement: placement.clone(),
         statement_trigger: triggers.find(|trigger| trigger.once).map(|trigger| trigger.name.clone()),
+        is_guarded: relation.guard.is_some(),
+    }
+}
+
+fn shape(relation: &Relation, placement: Option<&Placement>, code: &Code) -> Shape {
+    let is_copied = placement.is_some_and(|it| it.sharding.is_none());
+    let calls = relation.uses.iter().filter(|used| used.part == Part::Default && used.function);
+    let calls = calls.filter(|used| {
+        (used.volatile && is_copied) || code.of_use(used, &BTreeSet::new()).has_any(Effects::SEQUENCE)
+    });
+    let calls: Vec<String> = calls.filter_map(|used| code::words(&used.name).into_iter().next()).collect();
+    let is_central = |column: &&Column| {
+        let default = column.default.as_deref().filter(|_| !calls.is_empty());
+        column.identity || default.is_some_and(|it| code::words(it).iter().any(|word| calls.contains(word)))
+    };
+    let columns = || relation.columns.iter();
+    Shape {
+        path: relation.path.clone(),
+        columns: relation.columns.clone(),
+        primary: columns()
+            .filter(|it| relation.primary.contains(&it.number))
+            .map(|it| it.name.clone())
+            .collect(),
+        central: columns()
+            .filter(|_| placement.is_some())
+            .filter(is_central)
+            .map(|it| it.name.clone())
+            .collect(),
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) struct Relation {
     pub(crate) path: String,
     /// False for views, sequences, and tables of extensions.
     pub(crate) table: bool,
+    pub(crate) view: bool,
     /// The current role can alter it.
     pub(crate) owned: bool,
     /// Row-level security is enabled, and applies to the owner.
@@ -47,6 +48,8 @@ pub(crate) struct Relation {
     pub(crate) forced: bool,
     pub(crate) parents: Vec<u32>,
     pub(crate) columns: Vec<Column>,
+    /// Numbers of the columns of the primary key, unless it is deferrable.
+    pub(crate) primary: Vec<i16>,
     pub(crate) guard: Option<Guard>,
     pub(crate) triggers: Vec<Trigger>,
     /// Only the router's own.
@@ -56,7 +59,8 @@ pub(crate) struct Relation {
     pub(crate) uses: Vec<Use>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "columns of pg_attribute")]
 pub(crate) struct Column {
     pub(crate) number: i16,
     pub(crate) name: String,
@@ -66,6 +70,14 @@ pub(crate) struct Column {
     pub(crate) generated: bool,
     /// Its collation compares bytes for equality.
     pub(crate) deterministic: bool,
+    /// Its type is a domain.
+    pub(crate) domain: bool,
+    /// The name of its type, or of the domain's, without a length.
+    pub(crate) base: String,
+    /// False if a cast to `base` may cut a text inside of the value.
+    pub(crate) exact: bool,
+    /// An expression, also for an identity column.
+    pub(crate) default: Option<String>,
 }
 
 /// The constraint `quartet_shard`. Its comment is the table's [`Placement`].

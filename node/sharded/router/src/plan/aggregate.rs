@@ -33,19 +33,13 @@ pub(super) fn partial_calls(call: &FuncCall) -> Result<Vec<String>, SqlError> {
 pub(super) fn final_call(call: &FuncCall, at: usize, partial: &[Column]) -> Result<String, SqlError> {
     let result = partial.get(at).and_then(|column| Type::from_oid(column.oid));
     let name = function_name(call);
-    let inexact = || {
-        let hint = format!("Use exact numbers: {name}(column::numeric).");
-        let why =
-            format!("{name}() of this type depends on the row order, which is not fixed on multiple shards");
-        SqlError::unsupported(why, hint)
-    };
     match (&name[..], result) {
         ("count", _) | ("sum", Some(Type::INT8)) => Ok(format!("sum(c{at})::int8")),
         ("sum", Some(Type::NUMERIC | Type::INTERVAL | Type::MONEY)) => Ok(format!("sum(c{at})")),
         ("avg", Some(Type::INT8 | Type::NUMERIC)) => {
             Ok(format!("sum(c{at})::numeric / nullif(sum(c{})::numeric, 0)", at + 1))
         }
-        ("sum" | "avg", _) => Err(inexact()),
+        ("sum" | "avg", _) => Err(multi_shard_error("a sum that depends on the order of the rows")),
         (name, _) => Ok(format!("{name}(c{at})")),
     }
 }

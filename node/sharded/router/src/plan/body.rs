@@ -77,6 +77,15 @@ impl Body {
         named.map(|(_, name)| name).chain(&self.unclear)
     }
 
+    /// Whether it may write a row with a default that only shard 0 may compute.
+    pub(crate) fn uses_central_default(&self, schema: &Schema) -> bool {
+        self.statements.iter().any(|statement| schema.uses_central_default(&statement.scan))
+            || self
+                .unclear
+                .iter()
+                .any(|name| schema.shapes.get(name).is_some_and(|it| !it.central.is_empty()))
+    }
+
     /// Whether a trigger of a table with this sharding needs only rows that are on the shard of its own row.
     pub(crate) fn stays_on_shard(&self, schema: &Schema, own: Option<&Sharding>) -> bool {
         let is_sharded = |name: &String| matches!(schema.location("", name), Location::Sharded(_));

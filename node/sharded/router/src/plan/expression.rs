@@ -19,6 +19,12 @@ const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat arr
     strpos substr substring tan timezone to_char to_date to_hex to_json to_jsonb to_number to_timestamp translate trim \
     trim_scale trunc upper width_bucket";
 
+/// Functions that only read, but depend on the instance, return sets, or work on several rows.
+const OTHER_READS: &str = "now transaction_timestamp version current_database generate_series unnest string_agg \
+    array_agg json_agg jsonb_agg json_object_agg jsonb_object_agg row_number rank dense_rank percent_rank ntile lag lead \
+    first_value last_value stddev variance percentile_cont percentile_disc mode row_to_json jsonb_array_elements \
+    jsonb_array_elements_text jsonb_each jsonb_each_text jsonb_to_recordset json_to_recordset";
+
 /// Random values per row, which are fine on any shard.
 const RANDOM_FUNCTIONS: &str = "gen_random_uuid random";
 
@@ -33,19 +39,24 @@ pub(super) fn is_one_of(words: &str, name: &str) -> bool {
     words.split_whitespace().any(|word| word == name)
 }
 
+pub(super) fn is_random(function: &str) -> bool {
+    is_one_of(RANDOM_FUNCTIONS, function)
+}
+
+pub(super) fn is_system_column(name: &str) -> bool {
+    is_one_of(SYSTEM_COLUMNS, name)
+}
+
+pub(super) fn is_local_type(name: &str) -> bool {
+    is_one_of(LOCAL_TYPES, name)
+}
+
 /// Whether a function can run on a replica.
 pub(super) fn only_reads(function: &str) -> bool {
     is_one_of(FUNCTIONS, function)
         || is_one_of(RANDOM_FUNCTIONS, function)
         || super::aggregate::is_aggregate(function)
-        || matches!(
-            function,
-            "now" | "transaction_timestamp" | "version" | "current_database" | "generate_series" | "unnest"
-        )
-        || matches!(
-            function,
-            "string_agg" | "array_agg" | "row_number" | "rank" | "dense_rank" | "lag" | "lead" | "coalesce"
-        )
+        || is_one_of(OTHER_READS, function)
 }
 
 /// The direct parts of an expression. `None` for unsupported kinds of expressions.
@@ -86,6 +97,7 @@ macro_rules! parts {
                 NodeEnum::CoalesceExpr(it) => parts.extend(it.args.$iter()),
                 NodeEnum::MinMaxExpr(it) => parts.extend(it.args.$iter()),
                 NodeEnum::AArrayExpr(it) => parts.extend(it.elements.$iter()),
+                NodeEnum::RowExpr(it) => parts.extend(it.args.$iter()),
                 NodeEnum::List(it) => parts.extend(it.items.$iter()),
                 NodeEnum::AIndirection(it) => {
                     parts.extend(it.arg.$part());
@@ -145,7 +157,17 @@ pub(super) fn check(node: &Node) -> Result<(), SqlError> {
 }
 
 pub(super) fn kind(node: &NodeEnum) -> String {
-    format!("{node:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
+    /// Ends the output after the variant's name, so that the tree below it is not printed.
+    struct Name(String);
+    impl std::fmt::Write for Name {
+        fn write_str(&mut self, text: &str) -> std::fmt::Result {
+            text.clone_into(&mut self.0);
+            Err(std::fmt::Error)
+        }
+    }
+    let mut name = Name(String::new());
+    let _ = std::fmt::write(&mut name, format_args!("{node:?}"));
+    name.0
 }
 
 pub(super) fn multi_shard_error(what: &str) -> SqlError {

@@ -10,7 +10,7 @@ use super::expression::names;
 use super::placement::KeyType;
 use super::pruning::TableReference;
 use super::schema::Schema;
-use crate::wire::{Bind, SqlError, SqlState, Type};
+use crate::wire::{Bind, SqlError, Type};
 
 /// The value of a sharding column in a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +105,10 @@ impl Parameters<'_> {
 pub(crate) enum Keys {
     /// Keys of each reference to a sharded table.
     References(Vec<TableReference>),
+    /// The same, for a statement that also needs shard 0.
+    WithFirstShard(Vec<TableReference>),
+    /// No keys are known.
+    All,
     /// Keys of each row of an INSERT.
     Rows { table: usize, keys: Vec<Key> },
 }
@@ -112,19 +116,23 @@ pub(crate) enum Keys {
 impl Keys {
     /// The shards to use, in order. At least one.
     pub(crate) fn shards(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<u16> {
-        let Self::References(references) = self else {
-            return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
-        };
         let every = || (0..schema.shards).collect();
-        let mut shards = BTreeSet::new();
-        for TableReference { table, keys } in references {
+        let (references, mut shards) = match self {
+            Self::References(references) => (references, BTreeSet::new()),
+            Self::WithFirstShard(references) => (references, BTreeSet::from([0])),
+            Self::All => return every(),
+            Self::Rows { .. } => {
+                return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
+            }
+        };
+        for TableReference { table, keys, is_inserted } in references {
             let (Some(sharding), Some(keys)) = (schema.trusted_sharding(*table), keys) else {
                 return every();
             };
             for key in keys {
                 match parameters.value(key).cast(sharding.key) {
                     Value::Text(text) => shards.extend(sharding.shard_of(&text)),
-                    Value::Null => {}
+                    Value::Null => shards.extend(is_inserted.then_some(0)),
                     Value::Unknown => return every(),
                 }
             }
@@ -149,12 +157,7 @@ impl Keys {
         let table = &schema.tables[*table];
         let Some(sharding) = &table.placement.sharding else { return Vec::new() };
         let place = |key| match parameters.value(key).cast(sharding.key) {
-            Value::Text(text) => sharding.shard_of(&text).ok_or_else(|| {
-                let (column, name) = (&sharding.column, &table.name);
-                let why = format!("no shard is configured for {column} = {text} in table \"{name}\"");
-                SqlError::new(SqlState::CHECK_VIOLATION, why)
-                    .hint("The table's rule in spec.sharding has no place for this value.")
-            }),
+            Value::Text(text) => table.place(Some(&text)),
             Value::Null | Value::Unknown => Ok(0),
         };
         keys.iter().map(place).collect()

@@ -3,6 +3,8 @@
 //! Each shard runs a `partial` statement. Then one PostgreSQL instance runs a final statement on all their rows, so
 //! that PostgreSQL itself compares and adds numbers, texts, NULLs and times. The final statement also contains the
 //! partial one with LIMIT 0, from which its rows get their types and collations.
+//!
+//! This is the fast path for common queries. An error means that the rows must be fetched instead.
 
 use std::fmt::Write;
 
@@ -12,11 +14,11 @@ use pg_query::{Node, NodeEnum};
 
 use super::aggregate::{final_call, is_aggregate, partial_calls};
 use super::expression::{
-    function_name, multi_shard_error, names, parse, parts, parts_mut, sql, statement_sql,
+    check, function_name, multi_shard_error, names, parse, parts, parts_mut, sql, statement_sql,
 };
 use super::scan::Scan;
 use super::schema::Schema;
-use crate::wire::{SqlError, SqlState};
+use crate::wire::SqlError;
 
 /// A result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +53,22 @@ pub(super) fn is_needed(select: &SelectStmt) -> bool {
         || select.target_list.iter().any(has_aggregate)
 }
 
+/// The sum of LIMIT and OFFSET. The final statement rejects negative values.
+pub(super) fn first_rows(select: &SelectStmt) -> Result<Option<String>, SqlError> {
+    let Some(count) = select.limit_count.as_deref().map(sql).transpose()? else { return Ok(None) };
+    let offset = select.limit_offset.as_deref().map_or(Ok("0".into()), sql)?;
+    let sum = format!("({count})::int8::numeric + coalesce(({offset})::int8, 0)");
+    Ok(Some(format!("greatest(least({sum}, {}), 0)::int8", i64::MAX)))
+}
+
+pub(super) fn is_constant(node: &Node) -> bool {
+    matches!(
+        node.node,
+        Some(NodeEnum::AConst(_) | NodeEnum::ParamRef(_) | NodeEnum::TypeCast(_) | NodeEnum::AExpr(_))
+    ) && check(node).is_ok()
+        && parts(node).into_iter().flatten().all(is_constant)
+}
+
 fn has_aggregate(node: &Node) -> bool {
     matches!(&node.node, Some(NodeEnum::FuncCall(call)) if is_aggregate(&function_name(call)))
         || parts(node).into_iter().flatten().any(has_aggregate)
@@ -68,11 +86,7 @@ impl Merge {
         if select.group_distinct {
             return Err(multi_shard_error("GROUP BY DISTINCT"));
         }
-        let plain = |node: &Option<Box<Node>>| {
-            let node = node.as_deref().and_then(|node| node.node.as_ref());
-            matches!(node, None | Some(NodeEnum::AConst(_) | NodeEnum::ParamRef(_)))
-        };
-        if !plain(&select.limit_count) || !plain(&select.limit_offset) {
+        if !select.limit_count.iter().chain(&select.limit_offset).all(|it| is_constant(it)) {
             return Err(multi_shard_error("LIMIT or OFFSET with an expression"));
         }
         let needed = !select.group_clause.is_empty()
@@ -90,17 +104,13 @@ impl Merge {
                 select.target_list.push(target(extra, &format!("quartet_{at}")));
             }
             // The first rows of the whole result are among the first rows of each shard.
-            if let Some(count) = &select.limit_count {
-                let offset = select.limit_offset.as_deref().map(sql).transpose()?;
-                let (count, offset) = (sql(count)?, offset.unwrap_or_else(|| "0".into()));
-                // The final statement rejects negative values.
-                let sum = format!("({count})::int8::numeric + coalesce(({offset})::int8, 0)");
-                let both = format!("greatest(least({sum}, {}), 0)::int8", i64::MAX);
-                select.limit_count = Some(Box::new(parse(&both)?));
+            if let Some(count) = first_rows(&select)? {
+                select.limit_count = Some(Box::new(parse(&count)?));
                 select.limit_option = protobuf::LimitOption::Count.into();
             } else {
                 select.limit_option = protobuf::LimitOption::Default.into();
-                select.sort_clause.clear();
+                // Rows are locked in the order that the client asks for.
+                select.sort_clause.retain(|_| !select.locking_clause.is_empty());
             }
             select.limit_offset = None;
             return statement_sql(NodeEnum::SelectStmt(Box::new(select)));
@@ -210,13 +220,7 @@ impl Merge {
     fn position(&self, expression: &Node, output: &[Column]) -> Result<Option<usize>, SqlError> {
         if let Some(number) = integer(expression) {
             let at = usize::try_from(number - 1).ok().filter(|at| *at < output.len());
-            let missing = || {
-                SqlError::new(
-                    SqlState::INVALID_COLUMN_REFERENCE,
-                    format!("ORDER BY position {number} is not in select list"),
-                )
-            };
-            return at.map(Some).ok_or_else(missing);
+            return at.map(Some).ok_or_else(|| multi_shard_error("this ORDER BY"));
         }
         if let Some(NodeEnum::ColumnRef(column)) = &expression.node
             && let [name] = &names(&column.fields)[..]
@@ -250,9 +254,7 @@ impl Merge {
             }
         }
         if !sort_only.is_empty() && !self.select.distinct_clause.is_empty() {
-            let why =
-                "for SELECT DISTINCT on multiple shards, ORDER BY expressions must appear in select list";
-            return Err(SqlError::unsupported(why, "Repeat the expressions exactly as in the select list."));
+            return Err(multi_shard_error("DISTINCT with this ORDER BY"));
         }
         Ok(sort_only)
     }
@@ -304,9 +306,7 @@ impl Aggregated {
             at += partial_calls(call)?.len();
         }
         if let Some(NodeEnum::ColumnRef(_)) = &node.node {
-            // A single server would derive it from the primary key.
-            let why = format!("column \"{text}\" must appear in the GROUP BY clause on multiple shards");
-            return Err(SqlError::unsupported(why, "Add it to GROUP BY. The result stays the same."));
+            return Err(multi_shard_error("a column that is not grouped"));
         }
         let mut node = node.clone();
         for part in parts_mut(&mut node).into_iter().flatten() {
@@ -324,13 +324,7 @@ fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Resul
         }
         let target =
             usize::try_from(number - 1).ok().and_then(|at| select.target_list.get(at)).and_then(value);
-        let missing = || {
-            SqlError::new(
-                SqlState::INVALID_COLUMN_REFERENCE,
-                format!("GROUP BY position {number} is not in select list"),
-            )
-        };
-        return target.ok_or_else(missing);
+        return target.ok_or_else(|| multi_shard_error("this GROUP BY"));
     }
     let Some(NodeEnum::ColumnRef(column)) = &node.node else { return Ok(node) };
     let [name] = &names(&column.fields)[..] else { return Ok(node) };
@@ -373,7 +367,7 @@ fn strip(node: &mut Node, table: &str) {
 }
 
 /// The expression of a select list or ORDER BY item.
-fn value(node: &Node) -> Option<&Node> {
+pub(super) fn value(node: &Node) -> Option<&Node> {
     match &node.node {
         Some(NodeEnum::ResTarget(target)) => target.val.as_deref(),
         Some(NodeEnum::SortBy(sort)) => sort.node.as_deref(),
@@ -381,12 +375,12 @@ fn value(node: &Node) -> Option<&Node> {
     }
 }
 
-fn is_star(node: &Node) -> bool {
+pub(super) fn is_star(node: &Node) -> bool {
     let column = value(node).and_then(|value| value.node.as_ref());
     matches!(column, Some(NodeEnum::ColumnRef(column)) if names(&column.fields).last().is_some_and(|last| last == "*"))
 }
 
-fn integer(node: &Node) -> Option<i32> {
+pub(super) fn integer(node: &Node) -> Option<i32> {
     match &node.node {
         Some(NodeEnum::AConst(constant)) => match &constant.val {
             Some(Val::Ival(number)) => Some(number.ival),

@@ -4,11 +4,16 @@
 
 use std::ops::Range;
 
-use pg_query::protobuf::{AExprKind, BoolExprType, JoinExpr, JoinType, RangeVar, SelectStmt};
+use pg_query::protobuf::{
+    AExprKind, BoolExprType, InsertStmt, JoinExpr, JoinType, MergeMatchKind, MergeStmt, RangeSubselect,
+    RangeVar, SelectStmt, WithClause,
+};
 use pg_query::{Node, NodeEnum};
 
 use super::expression::{names, parts};
+use super::insert::{items, key_position, values};
 use super::key::Key;
+use super::merge::{is_star, value};
 use super::schema::{Location, Schema};
 
 /// A reference to a sharded table.
@@ -17,14 +22,18 @@ pub(crate) struct TableReference {
     pub(super) table: usize,
     /// Only rows with these keys are needed. `None` for all rows.
     pub(super) keys: Option<Vec<Key>>,
+    /// The target of an INSERT.
+    pub(super) is_inserted: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Relation {
     alias: String,
     table: Option<usize>,
     reference: bool,
     keys: Option<Vec<Key>>,
+    /// Of a subquery: columns that have only constants, with those.
+    constants: Vec<(String, Vec<Key>)>,
 }
 
 /// One query without its subqueries.
@@ -44,19 +53,116 @@ struct Level<'a> {
     opaque: bool,
 }
 
-/// Adds the references in a query and its subqueries. Returns true if the shards can evaluate FROM and WHERE
-/// separately: the query has one sharded table, or several that are joined on their sharding columns.
-pub(super) fn of_select(
+/// Adds the references in a statement and its subqueries. Returns true if the shards can evaluate FROM and WHERE
+/// separately: the statement has one sharded table, or several that are joined on their sharding columns.
+pub(super) fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Vec<TableReference>) -> bool {
+    let (with, target, from, condition, rest) = match statement {
+        NodeEnum::SelectStmt(select) => return of_select(schema, select, &[], found),
+        NodeEnum::InsertStmt(insert) => {
+            of_insert(schema, insert, found);
+            return false;
+        }
+        NodeEnum::MergeStmt(merge) => {
+            of_merge(schema, merge, found);
+            return false;
+        }
+        NodeEnum::UpdateStmt(it) => {
+            (&it.with_clause, &it.relation, &it.from_clause, &it.where_clause, &it.target_list[..])
+        }
+        NodeEnum::DeleteStmt(it) => {
+            (&it.with_clause, &it.relation, &it.using_clause, &it.where_clause, &[][..])
+        }
+        _ => return false,
+    };
+    of_with(schema, with.as_ref(), found);
+    let mut level = Level::new(schema, &[], found);
+    if let Some(target) = target {
+        level.table(target);
+    }
+    for node in from {
+        level.from(node);
+    }
+    level.finish(condition.as_deref(), rest.iter())
+}
+
+fn of_with(schema: &Schema, with: Option<&WithClause>, found: &mut Vec<TableReference>) {
+    for node in with.iter().flat_map(|with| &with.ctes) {
+        if let Some(NodeEnum::CommonTableExpr(query)) = &node.node
+            && let Some(statement) = query.ctequery.as_ref().and_then(|it| it.node.as_ref())
+        {
+            of_statement(schema, statement, found);
+        }
+    }
+}
+
+fn of_insert(schema: &Schema, insert: &InsertStmt, found: &mut Vec<TableReference>) {
+    of_with(schema, insert.with_clause.as_ref(), found);
+    nested(schema, insert.select_stmt.as_deref(), &[], found);
+    let Some(Location::Sharded(table)) =
+        insert.relation.as_ref().map(|it| schema.location(&it.schemaname, &it.relname))
+    else {
+        return;
+    };
+    let keys = key_position(schema, insert, table).and_then(|at| {
+        match insert.select_stmt.as_ref()?.node.as_ref()? {
+            NodeEnum::SelectStmt(select) if values(insert).is_some() || select.values_lists.is_empty() => {
+                constants(select, at)
+            }
+            _ => None,
+        }
+    });
+    found.push(TableReference { table, keys, is_inserted: true });
+}
+
+/// The table's constraint checks the rows that MERGE inserts.
+fn of_merge(schema: &Schema, merge: &MergeStmt, found: &mut Vec<TableReference>) {
+    of_with(schema, merge.with_clause.as_ref(), found);
+    let uses_unmatched = |clause: &Node| matches!(&clause.node, Some(NodeEnum::MergeWhenClause(it)) if it.match_kind() == MergeMatchKind::MergeWhenNotMatchedBySource);
+    let mut level = Level::new(schema, &[], found);
+    merge.relation.iter().for_each(|target| level.table(target));
+    let target =
+        0..if merge.merge_when_clauses.iter().any(uses_unmatched) { 0 } else { level.relations.len() };
+    if let Some(source) = &merge.source_relation {
+        level.from(source);
+    }
+    level.conditions.extend(merge.join_condition.as_deref().map(|condition| (condition, target)));
+    level.finish(None, std::iter::empty());
+}
+
+/// All values of a query's column, if they are constants.
+fn constants(select: &SelectStmt, at: usize) -> Option<Vec<Key>> {
+    if !select.values_lists.is_empty() {
+        return select.values_lists.iter().map(|row| Key::of(items(row).get(at)?)).collect();
+    }
+    // A star, also after a composite value, changes the positions.
+    let may_expand = |it: &Node| {
+        is_star(it) || matches!(value(it).and_then(|it| it.node.as_ref()), Some(NodeEnum::AIndirection(_)))
+    };
+    let targets = select.target_list.get(..=at).filter(|targets| !targets.iter().any(may_expand))?;
+    Some(vec![Key::of(value(targets.last()?)?)?]).filter(|_| select.group_clause.is_empty())
+}
+
+/// The columns of a subquery that have only constants.
+fn constant_columns(subquery: &RangeSubselect) -> Vec<(String, Vec<Key>)> {
+    let Some(NodeEnum::SelectStmt(select)) = subquery.subquery.as_ref().and_then(|it| it.node.as_ref())
+    else {
+        return Vec::new();
+    };
+    let mut columns = subquery.alias.as_ref().map(|alias| names(&alias.colnames)).unwrap_or_default();
+    columns.extend(select.target_list.iter().skip(columns.len()).map(|target| match &target.node {
+        Some(NodeEnum::ResTarget(target)) => target.name.clone(),
+        _ => String::new(),
+    }));
+    columns.into_iter().enumerate().filter_map(|(at, name)| Some((name, constants(select, at)?))).collect()
+}
+
+fn of_select(
     schema: &Schema,
     select: &SelectStmt,
     outer: &[Relation],
     found: &mut Vec<TableReference>,
 ) -> bool {
-    for node in select.with_clause.iter().flat_map(|with| &with.ctes) {
-        if let Some(NodeEnum::CommonTableExpr(query)) = &node.node {
-            nested(schema, query.ctequery.as_deref(), &[], found);
-        }
-    }
+    of_with(schema, select.with_clause.as_ref(), found);
     if let (Some(left), Some(right)) = (&select.larg, &select.rarg) {
         of_select(schema, left, outer, found);
         of_select(schema, right, outer, found);
@@ -66,28 +172,8 @@ pub(super) fn of_select(
     for node in &select.from_clause {
         level.from(node);
     }
-    let rest = select.target_list.iter().chain(select.having_clause.as_deref());
+    let rest = select.target_list.iter().chain(&select.values_lists).chain(select.having_clause.as_deref());
     level.finish(select.where_clause.as_deref(), rest)
-}
-
-/// The same for UPDATE and DELETE.
-pub(super) fn of_change(
-    schema: &Schema,
-    target: Option<&RangeVar>,
-    from: &[Node],
-    condition: Option<&Node>,
-    rest: &[Node],
-) -> Vec<TableReference> {
-    let mut found = Vec::new();
-    let mut level = Level::new(schema, &[], &mut found);
-    if let Some(target) = target {
-        level.table(target);
-    }
-    for node in from {
-        level.from(node);
-    }
-    level.finish(condition, rest.iter());
-    found
 }
 
 impl<'a> Level<'a> {
@@ -114,7 +200,11 @@ impl<'a> Level<'a> {
                 let seen = if select.lateral { self.seen() } else { self.outer.to_vec() };
                 nested(self.schema, select.subquery.as_deref(), &seen, self.found);
                 let alias = select.alias.as_ref().map(|alias| alias.aliasname.clone()).unwrap_or_default();
-                self.relations.push(Relation { alias, table: None, reference: false, keys: None });
+                self.relations.push(Relation {
+                    alias,
+                    constants: constant_columns(select),
+                    ..Relation::default()
+                });
             }
             _ => self.opaque = true,
         }
@@ -131,7 +221,7 @@ impl<'a> Level<'a> {
             self.opaque = true;
         } else {
             let reference = location == Location::Reference;
-            self.relations.push(Relation { alias, table: at, reference, keys: None });
+            self.relations.push(Relation { alias, table: at, reference, ..Relation::default() });
         }
     }
 
@@ -194,8 +284,8 @@ impl<'a> Level<'a> {
             subqueries(self.schema, expression, &seen, self.found);
         }
         let own = self.relations.iter().filter_map(|relation| Some((relation.table?, relation.keys.clone())));
-        self.found.extend(own.map(|(table, keys)| TableReference { table, keys }));
-        !self.repeats && self.is_linked()
+        self.found.extend(own.map(|(table, keys)| TableReference { table, keys, is_inserted: false }));
+        !self.repeats && !self.opaque && self.is_linked()
     }
 
     /// Uses an equality condition on sharding columns.
@@ -209,17 +299,21 @@ impl<'a> Level<'a> {
         }
         match expression.kind() {
             AExprKind::AexprOp => {
-                for (column, value) in [(left, right), (right, left)] {
+                let both =
+                    pairs(left, right).into_iter().flat_map(|(left, right)| [(left, right), (right, left)]);
+                for (column, value) in both {
                     let key = Key::of(value).map(|key| vec![key]);
                     self.restrict(column, key.or_else(|| outer_keys(self.schema, value, outer)), of);
-                }
-                if let (Some(left), Some(right)) = (self.relation_of(left), self.relation_of(right)) {
-                    self.link(left, right, of);
+                    if let (Some(one), Some(other)) = (self.relation_of(column), self.relation_of(value)) {
+                        self.link(one, other, of);
+                    }
                 }
             }
             AExprKind::AexprIn => {
-                let Some(NodeEnum::List(list)) = &right.node else { return };
-                self.restrict(left, list.items.iter().map(Key::of).collect(), of);
+                let rows: Vec<_> = items(right).iter().map(|item| pairs(left, item)).collect();
+                for (at, (column, _)) in rows.iter().take(1).flatten().enumerate() {
+                    self.restrict(column, rows.iter().map(|row| Key::of(row.get(at)?.1)).collect(), of);
+                }
             }
             _ => {}
         }
@@ -294,13 +388,33 @@ fn outer_keys(schema: &Schema, node: &Node, outer: &[Relation]) -> Option<Vec<Ke
     let Some(NodeEnum::ColumnRef(column)) = &node.node else { return None };
     let [alias, name] = &names(&column.fields)[..] else { return None };
     let relation = outer.iter().find(|relation| relation.alias == *alias)?;
+    if let Some((_, keys)) = relation.constants.iter().find(|(column, _)| column == name) {
+        return Some(keys.clone());
+    }
     relation
         .keys
         .clone()
         .filter(|_| relation.table.is_some_and(|table| schema.key_column(table) == Some(name)))
 }
 
-fn conjuncts(node: &Node) -> Vec<&Node> {
+/// What an equality compares: the two sides, or the fields of two rows.
+fn pairs<'a>(left: &'a Node, right: &'a Node) -> Vec<(&'a Node, &'a Node)> {
+    // A star would change the positions.
+    let is_row = |node: &Node| {
+        let expands = |it: &Node| match &it.node {
+            Some(NodeEnum::ColumnRef(column)) => names(&column.fields).contains(&"*".to_owned()),
+            other => matches!(other, Some(NodeEnum::AIndirection(_))),
+        };
+        matches!(&node.node, Some(NodeEnum::RowExpr(row)) if !row.args.iter().any(expands))
+    };
+    if is_row(left) && is_row(right) {
+        items(left).iter().zip(items(right)).collect()
+    } else {
+        vec![(left, right)]
+    }
+}
+
+pub(super) fn conjuncts(node: &Node) -> Vec<&Node> {
     match &node.node {
         Some(NodeEnum::BoolExpr(all)) if all.boolop() == BoolExprType::AndExpr => {
             all.args.iter().flat_map(conjuncts).collect()

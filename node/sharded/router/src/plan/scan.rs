@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use pg_query::NodeEnum;
+use pg_query::protobuf::{CmdType, OverridingKind};
 use serde_json::Value;
 
-use super::expression::is_now;
+use super::expression::{is_local_type, is_now, is_system_column};
 
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent findings")]
@@ -21,6 +22,20 @@ pub(crate) struct Scan {
     pub(crate) writes: bool,
     /// Number of INSERT, UPDATE, DELETE and MERGE.
     pub(crate) changes: usize,
+    /// The tables of those, once for each.
+    pub(crate) targets: Vec<String>,
+    /// The table of each INSERT, also in MERGE, with the columns that it gives values for.
+    pub(crate) inserts: Vec<(String, Given)>,
+    /// Columns that SET assigns to.
+    pub(crate) assigned: BTreeSet<String>,
+    /// Has DEFAULT in the place of a value.
+    pub(crate) says_default: bool,
+    /// Has FOR UPDATE or FOR SHARE.
+    pub(crate) locks: bool,
+    /// Contains a SELECT, VALUES or a function in FROM.
+    pub(crate) has_queries: bool,
+    /// Uses a system column, or a type whose values refer to objects of one server.
+    pub(crate) is_physical: bool,
     /// The highest parameter number.
     pub(crate) parameters: u16,
     pub(crate) temporary: bool,
@@ -35,6 +50,13 @@ pub(crate) struct Scan {
     pub(crate) setting_parameters: Vec<usize>,
     /// Calls `set_config` with a name that it computes.
     pub(crate) computes_setting: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Given {
+    Named(Vec<String>),
+    /// At least this many of the table's first columns.
+    First(usize),
 }
 
 impl Scan {
@@ -66,28 +88,65 @@ impl Scan {
                 self.says_now |= literal.is_some_and(|text| super::is_now_input(text.as_bytes()));
                 self.timed |= fields.contains_key("SqlvalueFunction");
                 self.settings.extend(text("sval").filter(|text| is_custom_setting(text)));
-                let adding =
-                    ["InsertStmt", "UpdateStmt", "MergeStmt"].iter().filter_map(|kind| fields.get(*kind));
-                let tables = adding.filter_map(|statement| statement["relation"]["relname"].as_str());
-                self.adds_to.extend(tables.map(str::to_owned));
                 self.queries.extend(text("ctename"));
                 let number = fields.get("ParamRef").and_then(|parameter| parameter["number"].as_u64());
                 let number = number.and_then(|number| u16::try_from(number).ok()).unwrap_or(0);
                 self.parameters = self.parameters.max(number);
-                let filled = |name: &str| match fields.get(name) {
-                    Some(Value::Array(items)) => !items.is_empty(),
-                    Some(Value::Null) | None => false,
-                    Some(_) => true,
-                };
-                self.changes += ["InsertStmt", "UpdateStmt", "DeleteStmt", "MergeStmt"]
-                    .into_iter()
-                    .filter(|name| filled(name))
-                    .count();
-                self.writes |= self.changes > 0 || filled("locking_clause") || filled("into_clause");
-                fields.values().for_each(|field| self.visit(field));
+                for (name, field) in fields {
+                    self.note(name, field);
+                    // FOR UPDATE OF names items of FROM, not relations.
+                    if name != "locked_rels" {
+                        self.visit(field);
+                    }
+                }
             }
             _ => {}
         }
+    }
+
+    /// `name` is that of a field, or the kind of a node.
+    fn note(&mut self, name: &str, node: &Value) {
+        let last = |names: &Value, is: fn(&str) -> bool| {
+            list(names).last().and_then(|word| word["node"]["String"]["sval"].as_str()).is_some_and(is)
+        };
+        match name {
+            "InsertStmt" | "UpdateStmt" | "DeleteStmt" | "MergeStmt" => self.change(name, node),
+            "LockingClause" => (self.locks, self.writes) = (true, true),
+            "into_clause" => self.writes |= !node.is_null(),
+            "SetToDefault" => self.says_default = true,
+            "SelectStmt" | "RangeFunction" => self.has_queries = true,
+            "ColumnRef" => self.is_physical |= last(&node["fields"], is_system_column),
+            "type_name" => self.is_physical |= last(&node["names"], is_local_type),
+            _ => {}
+        }
+    }
+
+    fn change(&mut self, kind: &str, statement: &Value) {
+        let table = statement["relation"]["relname"].as_str().unwrap_or_default().to_owned();
+        let (mut assignments, mut inserts) = (vec![statement, &statement["on_conflict_clause"]], Vec::new());
+        if kind == "InsertStmt" {
+            let row = &statement["select_stmt"]["node"]["SelectStmt"]["values_lists"][0]["node"]["List"];
+            inserts.push((statement, &statement["cols"], &row["items"]));
+        }
+        for clause in list(&statement["merge_when_clauses"]).iter().map(|it| &it["node"]["MergeWhenClause"]) {
+            if clause["command_type"] == i32::from(CmdType::CmdInsert) {
+                inserts.push((clause, &clause["target_list"], &clause["values"]));
+            } else {
+                assignments.push(clause);
+            }
+        }
+        self.assigned.extend(assignments.into_iter().flat_map(|it| target_names(&it["target_list"])));
+        for (insert, columns, values) in inserts {
+            let given = match list(columns) {
+                _ if insert["override"] == i32::from(OverridingKind::OverridingUserValue) => Given::First(0),
+                [] => Given::First(list(values).len()),
+                _ => Given::Named(target_names(columns).collect()),
+            };
+            self.inserts.push((table.clone(), given));
+        }
+        self.adds_to.extend((kind != "DeleteStmt").then(|| table.clone()));
+        self.targets.push(table);
+        (self.changes, self.writes) = (self.changes + 1, true);
     }
 
     fn call(&mut self, name: String, mut argument: &Value) {
@@ -120,4 +179,12 @@ fn function(names: &Value) -> String {
     let words = words.filter_map(|word| word.pointer("/node/String/sval").and_then(Value::as_str));
     let words: Vec<&str> = words.collect();
     words.join(".").trim_start_matches("pg_catalog.").to_owned()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn target_names(targets: &Value) -> impl Iterator<Item = String> {
+    list(targets).iter().filter_map(|target| target["node"]["ResTarget"]["name"].as_str().map(str::to_owned))
 }

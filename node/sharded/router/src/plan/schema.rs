@@ -5,9 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use quartet_client::sharding::bare;
 
 use super::effects::Effects;
+use super::expression::multi_shard_error;
 use super::placement::{Placement, Sharding};
-use super::scan::Scan;
-use crate::wire::SqlError;
+use super::scan::{Given, Scan};
+use super::shape::Shape;
+use crate::wire::{SqlError, SqlState};
 
 /// All names are without their schema. The name of a distributed table is unique in all schemas.
 #[derive(Debug, Default)]
@@ -19,6 +21,10 @@ pub(crate) struct Schema {
     pub(crate) relations: HashMap<String, RelationEffects>,
     /// Views, partitions and other relations that would return the rows of only one shard.
     pub(crate) partial: BTreeSet<String>,
+    /// Those of `partial` that are views. They can be read.
+    pub(crate) views: BTreeSet<String>,
+    /// Of the relations whose names are unique in all schemas.
+    pub(crate) shapes: HashMap<String, Shape>,
     /// Tables that cannot be written, with the reason.
     pub(crate) blocked: HashMap<String, String>,
     /// Functions that users have defined.
@@ -33,6 +39,27 @@ pub(crate) struct Table {
     pub(crate) placement: Placement,
     /// A trigger that must fire once per statement, and would fire once per shard.
     pub(crate) statement_trigger: Option<String>,
+    /// It has the constraint that rejects rows of other shards.
+    pub(crate) is_guarded: bool,
+}
+
+impl Table {
+    /// For a change on several shards.
+    pub(crate) fn check_triggers(&self) -> Result<(), SqlError> {
+        let refused = |name| Err(multi_shard_error(&format!("the statement-level trigger \"{name}\"")));
+        self.statement_trigger.as_ref().map_or(Ok(()), refused)
+    }
+
+    /// The shard for a row with this key, as PostgreSQL prints it.
+    pub(crate) fn place(&self, key: Option<&str>) -> Result<u16, SqlError> {
+        let Some((sharding, key)) = self.placement.sharding.as_ref().zip(key) else { return Ok(0) };
+        sharding.shard_of(key).ok_or_else(|| {
+            let (column, name) = (&sharding.column, &self.name);
+            let why = format!("no shard is configured for {column} = {key} in table \"{name}\"");
+            SqlError::new(SqlState::CHECK_VIOLATION, why)
+                .hint("The table's rule in spec.sharding has no place for this value.")
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -90,6 +117,25 @@ impl Schema {
         })
     }
 
+    pub(crate) fn changes_distributed(&self, scan: &Scan) -> bool {
+        scan.targets.iter().any(|name| self.table(name).is_some())
+    }
+
+    /// Whether a statement may need a default of a distributed table that only shard 0 may compute.
+    pub(super) fn uses_central_default(&self, scan: &Scan) -> bool {
+        let shape = |name: &String| self.shapes.get(name).filter(|shape| !shape.central.is_empty());
+        let omits = |(table, given): &(String, Given)| {
+            shape(table).is_some_and(|shape| {
+                shape.central.iter().any(|name| match given {
+                    Given::Named(names) => !names.contains(name),
+                    Given::First(count) => !shape.columns.iter().take(*count).any(|it| it.name == *name),
+                })
+            })
+        };
+        scan.inserts.iter().any(omits)
+            || (scan.says_default && scan.targets.iter().any(|it| shape(it).is_some()))
+    }
+
     /// The effects of the functions that a statement calls.
     pub(super) fn called(&self, scan: &Scan) -> Effects {
         let of = |name: &String| {
@@ -108,7 +154,9 @@ impl Schema {
     /// Rejects relations and functions that would see or check only some of their rows.
     pub(super) fn check(&self, scan: &Scan) -> Result<(), SqlError> {
         let refused = |why: String, hint| Err(SqlError::unsupported(why, hint));
-        if let Some((_, name)) = scan.relations.iter().find(|(_, name)| self.partial.contains(name)) {
+        let is_readable = |name: &String| self.views.contains(name) && !scan.targets.contains(name);
+        let mut names = scan.relations.iter().map(|(_, name)| name).chain(&scan.targets);
+        if let Some(name) = names.find(|name| self.partial.contains(*name) && !is_readable(name)) {
             let why = format!("\"{name}\" depends on a distributed table, and would see only one shard");
             return refused(why, "Query the distributed table itself.");
         }

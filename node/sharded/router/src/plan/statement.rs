@@ -1,12 +1,13 @@
 //! Parses and classifies statements.
 
 use pg_query::protobuf::{
-    AlterTableType, DiscardMode, ScanToken, TransactionStmt, TransactionStmtKind, VariableSetKind,
+    AlterTableType, DiscardMode, ScanToken, Token, TransactionStmt, TransactionStmtKind, VariableSetKind,
     VariableSetStmt,
 };
 use pg_query::{Node, NodeEnum};
 
 use super::depth::Depth;
+use super::effects::Effects;
 use super::expression::{is_one_of, kind, names, statement_sql};
 use super::placement::KeyType;
 use super::scan::Scan;
@@ -29,7 +30,7 @@ pub(crate) struct Statement {
 pub(crate) enum Action {
     /// Needs a plan.
     Query,
-    /// Needs a plan, and is supported only on one shard.
+    /// Needs the plan of the explained statement.
     Explain,
     Transaction(Step),
     /// Changes the session or the transaction. With the name of the setting, if it is about one.
@@ -106,6 +107,37 @@ pub(crate) fn read(text: &str) -> Result<Vec<Statement>, SqlError> {
     })
 }
 
+/// For a text with one statement. Positions in the syntax tree are those in `text`.
+pub(crate) fn read_one(text: &str) -> Result<Statement, SqlError> {
+    let unsupported = |why: &str| {
+        SqlError::unsupported(format!("cannot rewrite this statement for the shards: {why}"), "Simplify it.")
+    };
+    read(text).map_err(|error| unsupported(&error.message))?.pop().ok_or_else(|| unsupported("it is empty"))
+}
+
+pub(crate) struct ExplainOptions {
+    /// ANALYZE.
+    pub(crate) runs: bool,
+    pub(crate) is_text: bool,
+}
+
+pub(crate) fn explain_options(statement: &Statement) -> ExplainOptions {
+    let mut found = ExplainOptions { runs: false, is_text: true };
+    statement.depth.with_stack(|| {
+        let mut parsed = pg_query::parse(&statement.text, 0).into_iter().flat_map(|it| it.protobuf.stmts);
+        let Some(NodeEnum::ExplainStmt(explain)) = parsed.find_map(|raw| raw.stmt?.node) else {
+            return;
+        };
+        for option in explain.options {
+            let Some(NodeEnum::DefElem(option)) = option.node else { continue };
+            let value = names(option.arg.map(|it| *it).as_slice()).concat().to_lowercase();
+            found.runs |= option.defname == "analyze" && !matches!(&value[..], "false" | "off");
+            found.is_text &= option.defname != "format" || value == "text";
+        }
+    });
+    found
+}
+
 impl Statement {
     fn new(text: &str, offset: usize, node: NodeEnum, depth: Depth) -> Self {
         let mut action = action(&node).unwrap_or_else(Action::Refused);
@@ -172,6 +204,11 @@ impl Statement {
     /// The text for shards other than 0. An object may be missing there, after a CREATE INDEX CONCURRENTLY that failed.
     pub(crate) fn lenient_text(&self) -> Result<String, SqlError> {
         let NodeEnum::DropStmt(drop) = &self.node else { return Ok(self.text.clone()) };
+        // The deparser puts IF EXISTS before this word, where PostgreSQL rejects it.
+        if let Some(word) = tokens(&self.text).iter().find(|token| token.token() == Token::Concurrently) {
+            let (start, rest) = self.text.split_at(word.end.unsigned_abs() as usize);
+            return Ok(format!("{start} {}{rest}", if drop.missing_ok { "" } else { "IF EXISTS " }));
+        }
         statement_sql(NodeEnum::DropStmt(pg_query::protobuf::DropStmt { missing_ok: true, ..drop.clone() }))
     }
 
@@ -185,8 +222,17 @@ impl Statement {
             _ => return Ok(()),
         };
         let table = table.as_ref().and_then(|table| schema.table(&table.relname));
-        if table.is_some() {
-            super::check_calls(schema.called(&self.scan))?;
+        // A default is computed when a row is inserted. That of a new column is checked after the statement.
+        let computes = |part: &&Node| {
+            let later = [AlterTableType::AtColumnDefault, AlterTableType::AtAddColumn];
+            !matches!(&part.node, Some(NodeEnum::AlterTableCmd(it)) if later.contains(&it.subtype()))
+        };
+        let mut scans = parts.iter().filter(computes).filter_map(|part| part.node.as_ref()).map(Scan::of);
+        let on_first = Effects::SEQUENCE | Effects::LOCK | Effects::DYNAMIC;
+        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).has_any(on_first))) {
+            let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
+                       sharded or reference table";
+            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
         }
         let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
         let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));

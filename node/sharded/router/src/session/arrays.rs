@@ -1,4 +1,4 @@
-//! Converts rows to parameters of a statement, with one array per column.
+//! Converts rows to array parameters of a statement.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -6,32 +6,44 @@ use super::response::Buffered;
 use crate::plan::Column;
 use crate::wire::{Reader, SqlError, put_value};
 
-/// Uses PostgreSQL's binary format, which does not depend on settings of the session.
+/// An array in PostgreSQL's binary format, which does not depend on settings of the session.
+#[derive(Clone)]
+pub(super) struct Array {
+    bytes: BytesMut,
+    count: u32,
+}
+
+impl Array {
+    /// PostgreSQL compares `element` with the parameter's type only if both are built in.
+    pub(super) fn new(element: u32) -> Self {
+        let mut bytes = BytesMut::new();
+        // Number of dimensions, NULL flag and element type, then length and first index.
+        for field in [1, 1, element, 0, 1] {
+            bytes.put_u32(field);
+        }
+        Self { bytes, count: 0 }
+    }
+
+    pub(super) fn push(&mut self, value: Option<&Bytes>) {
+        put_value(&mut self.bytes, value);
+        self.count += 1;
+    }
+
+    /// PostgreSQL reads a dimension without items as the empty array.
+    pub(super) fn finish(mut self) -> Bytes {
+        self.bytes[12..16].copy_from_slice(&self.count.to_be_bytes());
+        self.bytes.freeze()
+    }
+}
+
 pub(super) fn arrays(responses: Vec<Buffered>, columns: &[Column]) -> Result<Vec<Option<Bytes>>, SqlError> {
-    let rows: Vec<Bytes> = responses.into_iter().flat_map(|buffered| buffered.rows).collect();
-    // Never exceeded, because BUFFER_LIMIT is much lower.
-    let count = u32::try_from(rows.len()).unwrap_or(u32::MAX);
-    let mut arrays: Vec<BytesMut> = columns
-        .iter()
-        .map(|column| {
-            let mut array = BytesMut::new();
-            // Number of dimensions, NULL flag and element type, then length and first index.
-            array.put_u32(u32::from(count > 0));
-            array.put_u32(1);
-            array.put_u32(column.oid);
-            if count > 0 {
-                array.put_u32(count);
-                array.put_u32(1);
-            }
-            array
-        })
-        .collect();
-    for body in rows {
+    let mut arrays: Vec<Array> = columns.iter().map(|column| Array::new(column.oid)).collect();
+    for body in responses.into_iter().flat_map(|buffered| buffered.rows) {
         for (array, value) in arrays.iter_mut().zip(Reader::new(body).list(Reader::value)?) {
-            put_value(array, value.as_ref());
+            array.push(value.as_ref());
         }
     }
-    Ok(arrays.into_iter().map(|array| Some(array.freeze())).collect())
+    Ok(arrays.into_iter().map(|array| Some(array.finish())).collect())
 }
 
 #[cfg(test)]
@@ -57,6 +69,6 @@ mod tests {
         let second = b"\0\0\0\x01\0\0\0\x01\0\0\x04\x13\0\0\0\x02\0\0\0\x01\xff\xff\xff\xff\0\0\0\x01d";
         assert_eq!((made[0].as_deref(), made[1].as_deref()), (Some(&first[..]), Some(&second[..])));
         let none = arrays(Vec::new(), &columns).unwrap();
-        assert_eq!(none[0].as_deref(), Some(&b"\0\0\0\0\0\0\0\x01\0\0\0\x19"[..]));
+        assert_eq!(none[0].as_deref(), Some(&b"\0\0\0\x01\0\0\0\x01\0\0\0\x19\0\0\0\0\0\0\0\x01"[..]));
     }
 }

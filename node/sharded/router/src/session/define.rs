@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use pg_query::NodeEnum;
+use postgres_protocol::escape::escape_literal;
 
 use super::Session;
 use super::connections::{Access, Connection};
 use super::participants::Needs;
 use super::response::without_position;
 use super::transaction::Kind;
+use crate::catalog::Catalog;
 use crate::commit::confirmed;
 use crate::guard::{Definition, Effort};
-use crate::instance::QueryError;
+use crate::instance::{Instance, QueryError, value_on_each};
 use crate::plan::{Command, Statement, shared_time};
-use crate::wire::SqlState;
+use crate::wire::{SqlError, SqlState};
 
 /// The guards accept the statement, because it runs on all shards.
 const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
@@ -74,6 +76,7 @@ impl Session {
                 created: created.map(|it| &it.relname[..]),
             };
             let after = Arc::new(definition.finish(&mut instances).await?);
+            check_new_columns(&before, &after, &mut instances[1..]).await?;
             self.transaction.iter_mut().for_each(|transaction| transaction.catalog = Some(after.clone()));
         }
         instances.into_iter().try_for_each(|instance| instance.queue(END_SCOPE))?;
@@ -123,4 +126,34 @@ impl Session {
         }
         Ok(tag)
     }
+}
+
+/// Each shard fills a new column from its own sequence. That is right only if the `others` than shard 0 have no rows.
+async fn check_new_columns(
+    before: &Catalog,
+    after: &Catalog,
+    others: &mut [&mut Instance],
+) -> Result<(), QueryError> {
+    for table in after.sharded().filter_map(|oid| after.snapshot.relation(oid)) {
+        let (Some(earlier), Some(shape)) =
+            (before.snapshot.relation(table.oid), after.schema.shapes.get(&table.name))
+        else {
+            continue;
+        };
+        let mut new =
+            table.columns.iter().filter(|new| earlier.columns.iter().all(|it| it.number != new.number));
+        let Some(column) = new.find(|column| shape.central.contains(&column.name)) else { continue };
+        // The table was written anew, so its size also shows rows that row security hides.
+        let size = format!("pg_catalog.pg_relation_size({})", escape_literal(&table.path));
+        let has_rows = format!("SELECT {size} > 0 OR EXISTS (SELECT FROM {})", table.path);
+        if value_on_each(others, &has_rows).await?.contains(&"t".into()) {
+            let why = format!(
+                "the rows of \"{}\" cannot be numbered in the new column \"{}\"",
+                table.name, column.name
+            );
+            let hint = "Add the column without a default and set the default afterwards, or copy the rows to a new table.";
+            return Err(SqlError::unsupported(why, hint).into());
+        }
+    }
+    Ok(())
 }

@@ -142,20 +142,22 @@ impl Session {
     }
 
     async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
-        let Execution { prepared, statement, bind, .. } = execution;
-        let (catalog, plan) = self.plan(prepared, statement).await?;
-        let (planned, schema) = (Planned { execution, catalog: &catalog, plan: &plan }, &catalog.schema);
+        let (catalog, plan) = self.plan(execution.prepared, execution.statement).await?;
+        self.run_planned(Planned { execution, catalog: &catalog, plan: &plan }).await
+    }
+
+    pub(super) async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
+        let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+        let schema = &catalog.schema;
         if plan.effects.changes_session() {
             self.begin(Kind::Statement);
         }
         let (keys, colocated) = match &plan.route {
             Route::FirstShard => return self.on_one_shard(planned, self.home()).await,
-            Route::AllShards(_) if statement.action == Action::Explain => {
-                return self.on_one_shard(planned, 0).await;
-            }
+            Route::Views => return Box::pin(self.through_views(planned)).await,
             Route::AllShards(strategy) => {
-                return Box::pin(self.modify(planned, strategy, &(0..schema.shards).collect::<Vec<_>>()))
-                    .await;
+                let shards: Vec<u16> = (0..schema.shards).collect();
+                return Box::pin(self.on_several_shards(planned, strategy, &shards)).await;
             }
             Route::Sharded { keys, colocated } => (keys, *colocated),
         };
@@ -166,15 +168,16 @@ impl Session {
         let parameters = Parameters { bind, types: &types };
         let shards = keys.shards(schema, parameters);
         let done = match shards[..] {
+            [_] if statement.action == Action::Explain => {
+                Box::pin(self.explain(planned, None, &shards)).await
+            }
             [shard] => self.on_one_shard(planned, shard).await,
-            _ => match plan::several(schema, statement, colocated)? {
-                Strategy::Rows => Box::pin(self.gather(planned, None, &shards)).await,
-                Strategy::Merged(merge) => Box::pin(self.gather(planned, Some(&merge), &shards)).await,
-                split @ Strategy::Split(_) => {
-                    Box::pin(self.modify(planned, &split, &keys.rows(schema, parameters))).await
-                }
-                other => Box::pin(self.modify(planned, &other, &shards)).await,
-            },
+            _ => {
+                let strategy = plan::several(schema, statement, colocated)?;
+                let is_split = matches!(strategy, Strategy::Split(_)) && statement.action != Action::Explain;
+                let shards = if is_split { keys.rows(schema, parameters) } else { shards };
+                Box::pin(self.on_several_shards(planned, &strategy, &shards)).await
+            }
         };
         done.map_err(|error| {
             let cause = guard::is_violation(&error).then(|| keys.without_shard(schema, parameters));
@@ -182,8 +185,32 @@ impl Session {
         })
     }
 
+    async fn on_several_shards(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        match strategy {
+            _ if planned.execution.statement.action == Action::Explain => {
+                Box::pin(self.explain(planned, Some(strategy), shards)).await
+            }
+            Strategy::Rows | Strategy::Merged(_) | Strategy::Fetched => {
+                Box::pin(self.gather(planned, strategy, shards)).await
+            }
+            Strategy::Evaluated => Box::pin(self.insert_evaluated(planned)).await,
+            Strategy::Modify | Strategy::Identical | Strategy::Split(_) | Strategy::Broadcast => {
+                Box::pin(self.modify(planned, strategy, shards)).await
+            }
+        }
+    }
+
     /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
-    async fn on_one_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String, QueryError> {
+    pub(super) async fn on_one_shard(
+        &mut self,
+        planned: Planned<'_>,
+        shard: u16,
+    ) -> Result<String, QueryError> {
         let Planned { execution, catalog, plan } = planned;
         if execution.statement.adds_data() {
             self.check_space(&[shard])?;
@@ -191,8 +218,18 @@ impl Session {
         let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
         let mut needs = planned.needs();
         needs.snapshot = execution.statement.action != Action::FirstShard;
+        // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
+        let draws = plan.effects.has_any(Effects::SEQUENCE)
+            && execution.statement.scan.changes == 0
+            && catalog.schema.shards > 1;
+        if draws {
+            self.begin(Kind::Statement);
+        }
         loop {
             let connection = self.enter(&[shard], access, needs).await?[0];
+            if draws {
+                self.secure_sequences(plan.effects, connection)?;
+            }
             self.touch(&[connection], execution, catalog, plan.effects);
             let mark = self.client.mark();
             let error = match self.run_at(planned, connection).await {

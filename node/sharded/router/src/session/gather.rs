@@ -11,37 +11,62 @@ use super::response::{
     BUFFER_LIMIT, Describe, Request, buffer, put_columns, relay, rows_of, without_position,
 };
 use super::transaction::Kind;
-use crate::catalog::Oids;
+use crate::catalog::{Catalog, Oids};
 use crate::commit::gate::Gate;
 use crate::instance::QueryError;
-use crate::plan::{Merge, Statement, shared_time};
+use crate::plan::{Column, Merge, Statement, Strategy, shared_time};
 use crate::shards::Role;
-use crate::wire::{Backend, Frame, SqlError};
+use crate::wire::{Backend, Frame, SqlError, SqlState};
 
 impl Session {
-    /// Without `merge`, the shards' rows are returned one after the other. Outside of a transaction, the statement is
-    /// repeated on the primaries if an instance fails.
+    /// A read outside of a transaction is repeated on the primaries if an instance fails.
     pub(super) async fn gather(
         &mut self,
         planned: Planned<'_>,
-        merge: Option<&Merge>,
+        mut strategy: &Strategy,
         shards: &[u16],
     ) -> Result<String, QueryError> {
         let description = self.describe_to_client(planned.execution).await?;
         let (is_own, mark) = (self.transaction.is_none(), self.client.mark());
         let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
+        let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
+        if matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type) {
+            strategy = &Strategy::Fetched;
+        }
+        if planned.execution.statement.adds_data() {
+            self.check_space(&[0])?;
+        }
         loop {
-            self.begin(Kind::Read(access));
+            let is_fetched = matches!(strategy, Strategy::Fetched);
+            let may_write = is_fetched && !planned.plan.reads;
+            self.begin(if may_write { Kind::Statement } else { Kind::Read(access) });
+            let first = (is_fetched && shards.first() != Some(&0)).then_some(0);
+            let shards: Vec<u16> = first.into_iter().chain(shards.iter().copied()).collect();
             let read = async {
-                let connections = self.enter(shards, access, planned.needs()).await?;
-                self.touch(&connections, planned.execution, planned.catalog, planned.plan.effects);
-                match merge {
-                    Some(merge) => self.merge(planned, merge, &description, &connections).await,
-                    None => self.stream(planned, &description, &connections).await,
+                let connections = self.enter(&shards, access, planned.needs()).await?;
+                let running = if is_fetched { &connections[..1] } else { &connections };
+                self.touch(running, planned.execution, planned.catalog, planned.plan.effects);
+                match strategy {
+                    Strategy::Merged(merge) => self.merge(planned, merge, &description, &connections).await,
+                    Strategy::Fetched => {
+                        self.run_fetched(planned, &description.parameters, &connections).await
+                    }
+                    _ => self.stream(planned, &description, &connections).await,
                 }
             };
             let error = match read.await {
-                Err(error) if is_own => without_position(error),
+                // The results cannot be merged. None of them was sent.
+                Err(QueryError::Router(error))
+                    if error.code == SqlState::FEATURE_NOT_SUPPORTED
+                        && matches!(strategy, Strategy::Merged(_)) =>
+                {
+                    if is_own {
+                        self.roll_back().await;
+                    }
+                    strategy = &Strategy::Fetched;
+                    continue;
+                }
+                Err(error) if is_own && !may_write => without_position(error),
                 read => return read.map_err(without_position),
             };
             tries += 1;
@@ -82,16 +107,38 @@ impl Session {
         move |sql| timed.then(|| shared_time(&sql, Some(&sent))).flatten().unwrap_or(sql)
     }
 
-    /// Starts the statement on all connections. On primaries, their snapshots contain the same commits.
+    /// Starts the statement on all connections. One that locks rows waits for [`Self::take_turn`].
     async fn start(
         &mut self,
         planned: Planned<'_>,
         request: Request<'_>,
         connections: &[Connection],
     ) -> Result<(), QueryError> {
+        self.bind_together(planned.catalog, &vec![request; connections.len()], connections).await?;
+        for connection in connections.iter().filter(|_| !planned.execution.statement.scan.locks) {
+            Request::execute(self.connections.get(*connection)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Rows are locked in the order of the shards, so that equal statements do not deadlock.
+    async fn take_turn(&mut self, planned: Planned<'_>, connection: Connection) -> Result<(), QueryError> {
+        if planned.execution.statement.scan.locks {
+            Request::execute(self.connections.get(connection)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Binds one request on each connection. On primaries, their snapshots contain the same commits.
+    pub(super) async fn bind_together(
+        &mut self,
+        catalog: &Catalog,
+        requests: &[Request<'_>],
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
         // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
-        for connection in connections {
-            let oids = self.oids(planned.catalog, *connection).await?;
+        for (request, connection) in requests.iter().zip(connections) {
+            let oids = self.oids(catalog, *connection).await?;
             request.parse(self.connections.get(*connection)?, &oids).await?;
         }
         let mut instances = self.connections.several(connections);
@@ -99,14 +146,10 @@ impl Session {
         let targets: Vec<_> =
             instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
         let gate = Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?;
-        let bound =
-            futures::future::join_all(instances.iter_mut().map(|instance| request.bind(instance))).await;
+        let binds = instances.iter_mut().zip(requests).map(|(instance, request)| request.bind(instance));
+        let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
         gate.open().await?;
-        bound.into_iter().collect::<Result<(), _>>()?;
-        for instance in instances {
-            Request::execute(instance).await?;
-        }
-        Ok(())
+        bound.into_iter().collect()
     }
 
     async fn stream(
@@ -129,6 +172,7 @@ impl Session {
         .await?;
         let mut count = 0;
         for connection in connections {
+            self.take_turn(planned, *connection).await?;
             let oids = self.oids(planned.catalog, *connection).await?;
             let instance = self.connections.get(*connection)?;
             count += rows_of(&relay(&mut self.client, instance, &oids, None, Describe::Nothing).await?);
@@ -152,6 +196,7 @@ impl Session {
             .await?;
         let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
         for connection in connections {
+            self.take_turn(planned, *connection).await?;
             let instance = self.connections.get(*connection)?;
             responses.push(buffer(&mut self.client.out, instance, &Oids::default(), &mut space_left).await?);
         }
@@ -163,10 +208,7 @@ impl Session {
             statement.depth.with_stack(|| merge.combined(&description.columns, &columns, types.len() + 1))?,
         );
         for column in &columns {
-            let unknown = || {
-                let why = "a column of this type cannot be sorted or grouped across shards";
-                SqlError::unsupported(why, "Cast arrays and composite values to text.")
-            };
+            let unknown = || SqlError::unsupported("the type of a column has no arrays", "");
             types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
         }
         let bind = bind.and(arrays(responses, &columns)?);

@@ -7,8 +7,11 @@ mod client;
 mod connections;
 mod define;
 mod execute;
+mod explain;
 mod extended;
+mod fetch;
 mod gather;
+mod insert;
 mod modify;
 mod now;
 mod participants;
@@ -17,6 +20,7 @@ mod response;
 mod startup;
 mod state;
 mod transaction;
+mod views;
 
 use std::collections::HashMap;
 use std::io;
@@ -56,6 +60,8 @@ pub(crate) struct Session {
     portals: HashMap<String, Portal>,
     transaction: Option<Transaction>,
     state: State,
+    /// Names of the temporary relations that it may have on shard 0.
+    temporary: std::collections::BTreeSet<String>,
     /// Last number of a statement or savepoint.
     counter: u64,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.

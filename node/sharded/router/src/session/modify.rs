@@ -7,15 +7,25 @@ use bytes::{Bytes, BytesMut};
 use super::Session;
 use super::connections::Access;
 use super::execute::{Execution, Planned};
-use super::response::{BUFFER_LIMIT, Buffered, Request, buffer, rows_of, with_rows, without_position};
+use super::fetch::{Filled, not_rewritable};
+use super::response::{BUFFER_LIMIT, Buffered, buffer, rows_of, with_rows, without_position};
 use super::transaction::Kind;
 use crate::instance::QueryError;
-use crate::plan::Strategy;
+use crate::plan::{Route, Strategy};
 use crate::wire::{Backend, Frame, SqlError, SqlState};
 
 /// The triggers of reference tables accept changes, and add them to the digest.
 const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
 const END_COPIES: &str = "SET LOCAL quartet.scope = ''; SHOW quartet.digest";
+
+/// What one shard runs.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub(super) shard: u16,
+    pub(super) filled: Filled,
+    /// For INSERT: the original position of each of its rows.
+    pub(super) rows: Vec<usize>,
+}
 
 impl Session {
     /// `shards`: the shards to use; for INSERT, the shard of each row.
@@ -25,31 +35,55 @@ impl Session {
         strategy: &Strategy,
         shards: &[u16],
     ) -> Result<String, QueryError> {
-        let Planned { execution, catalog, plan } = planned;
-        let Execution { statement, bind, .. } = execution;
-        if statement.adds_data() {
-            self.check_space(shards)?;
-        }
-        let description = self.describe_to_client(execution).await?;
-        let mut parts: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
-        for (row, shard) in shards.iter().enumerate() {
-            parts.entry(*shard).or_default().push(row);
-        }
+        let Execution { statement, bind, .. } = planned.execution;
+        let types = &self.describe_to_client(planned.execution).await?.parameters;
         self.begin(Kind::Statement);
-        let connections =
-            self.enter(&parts.keys().copied().collect::<Vec<_>>(), Access::Write, planned.needs()).await?;
+        let timed = self.with_shared_time(statement);
+        if let Strategy::Split(insert) = strategy {
+            let mut by_shard: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
+            shards.iter().enumerate().for_each(|(row, shard)| by_shard.entry(*shard).or_default().push(row));
+            let part = |(shard, rows): (u16, Vec<usize>)| {
+                let sql = timed(statement.depth.with_stack(|| insert.with_rows(&rows))?);
+                Ok(Part { shard, filled: Filled::new(sql, types, bind, Vec::new()), rows })
+            };
+            let parts = by_shard.into_iter().map(part).collect::<Result<_, SqlError>>()?;
+            return self.change(planned, parts).await;
+        }
+        let mut filled = Filled::new(timed(statement.text.clone()), types, bind, Vec::new());
+        if matches!(strategy, Strategy::Broadcast) && statement.scan.relations.len() > 1 {
+            if statement.scan.relations.iter().any(|(_, name)| self.temporary.contains(name)) {
+                let why = "a temporary table cannot be used in UPDATE or DELETE on multiple shards";
+                return Err(SqlError::unsupported(why, "Use a regular table.").into());
+            }
+            // Shard 0 is among them if the statement reads a table there.
+            let connections = self.enter(shards, Access::Write, planned.needs()).await?;
+            filled = self.fetch(planned, &filled.sql, types, &connections, false).await?;
+        }
+        let parts =
+            shards.iter().map(|shard| Part { shard: *shard, filled: filled.clone(), rows: Vec::new() });
+        self.change(planned, parts.collect()).await.map_err(not_rewritable)
+    }
+
+    /// Runs the parts, which must be in the order of their shards, in the current transaction.
+    pub(super) async fn change(
+        &mut self,
+        planned: Planned<'_>,
+        parts: Vec<Part>,
+    ) -> Result<String, QueryError> {
+        let Planned { execution, catalog, plan } = planned;
+        let shards: Vec<u16> = parts.iter().map(|part| part.shard).collect();
+        if execution.statement.adds_data() {
+            self.check_space(&shards)?;
+        }
+        let connections = self.enter(&shards, Access::Write, planned.needs()).await?;
         self.touch(&connections, execution, catalog, plan.effects);
-        let (timed, is_copied) = (self.with_shared_time(statement), matches!(strategy, Strategy::Identical));
+        let is_copied = matches!(plan.route, Route::AllShards(_));
         if let Some(transaction) = self.transaction.as_mut().filter(|_| is_copied) {
             transaction.copied_triggers = catalog.copied_triggers();
         }
         let (mut space_left, mut responses, mut digests) = (BUFFER_LIMIT, Vec::new(), Vec::new());
         // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
-        for (connection, rows) in connections.iter().zip(parts.values()) {
-            let sql = timed(match strategy {
-                Strategy::Split(insert) => statement.depth.with_stack(|| insert.with_rows(rows))?,
-                _ => statement.text.clone(),
-            });
+        for (connection, part) in connections.iter().zip(&parts) {
             let oids = self.oids(catalog, *connection).await?;
             self.handle.interrupts.check()?;
             let instance = self.connections.get(*connection)?;
@@ -59,9 +93,7 @@ impl Session {
                 instance.queue(BEGIN_COPIES)?;
                 space_left = BUFFER_LIMIT;
             }
-            Request { number: None, sql: &sql, types: &description.parameters, bind }
-                .send(instance, &oids, false)
-                .await?;
+            part.filled.request().send(instance, &oids, false).await?;
             let response =
                 buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
             if is_copied {
@@ -75,16 +107,15 @@ impl Session {
         if let Some(last) = connections.last().filter(|_| plan.effects.changes_session()) {
             self.share_settings(*last).await?;
         }
-        let is_ordered = matches!(strategy, Strategy::Split(insert) if insert.returns_all());
-        Ok(self.send_rows(responses, is_ordered.then(|| parts.into_values().flatten().collect())))
+        Ok(self.send_rows(responses, parts.into_iter().flat_map(|part| part.rows).collect()))
     }
 
     /// Returns the tag with the sum of the row counts. `positions`: the original position of each row.
-    fn send_rows(&mut self, responses: Vec<Buffered>, positions: Option<Vec<usize>>) -> String {
+    fn send_rows(&mut self, responses: Vec<Buffered>, positions: Vec<usize>) -> String {
         let count = responses.iter().map(|response| rows_of(&response.tag)).sum();
         let tag = with_rows(responses.first().map_or("", |response| &response.tag), count);
         let mut rows: Vec<Bytes> = responses.into_iter().flat_map(|response| response.rows).collect();
-        if let Some(positions) = positions.filter(|positions| positions.len() == rows.len()) {
+        if positions.len() == rows.len() {
             let mut sorted: Vec<_> = positions.into_iter().zip(rows).collect();
             sorted.sort_by_key(|(position, _)| *position);
             rows = sorted.into_iter().map(|(_, row)| row).collect();

@@ -63,6 +63,7 @@ pub(super) async fn start_session(
         portals: HashMap::new(),
         transaction: None,
         state: State::default(),
+        temporary: std::collections::BTreeSet::new(),
         counter: 0,
         written: HashMap::new(),
         skipping: false,

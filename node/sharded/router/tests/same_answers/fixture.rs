@@ -194,6 +194,7 @@ const SETTINGS: &str = r#"{
     {"table": "data", "column": "id", "range": [{"shard": 0, "from": 1, "to": 6}, {"shard": 1, "from": 6}]},
     {"table": "orders", "column": "customer", "hash": {}},
     {"table": "items", "column": "customer", "hash": {}},
+    {"table": "tickets", "column": "id", "hash": {}},
     {"table": "people", "column": "name", "hash": {}},
     {"table": "events", "column": "id", "hash": {}}
   ],

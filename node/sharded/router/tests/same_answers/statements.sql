@@ -71,12 +71,12 @@
 = SELECT d.id, c.name FROM data d CROSS JOIN countries c
 = SELECT d.id, c.name FROM data d LEFT JOIN countries c ON c.code = 'fr'
 = SELECT o.customer, sum(i.quantity * i.price) FROM orders o JOIN items i ON i.customer = o.customer AND i.number = o.number GROUP BY o.customer ORDER BY 1
-! SELECT c.name, d.id FROM countries c LEFT JOIN data d ON d.value = c.name
-! SELECT a.id, b.id FROM data a JOIN data b ON a.value = b.value
-! SELECT o.customer, i.sku FROM orders o JOIN items i ON i.number = o.number
-! SELECT o.customer, i.sku FROM orders o FULL JOIN items i ON i.customer = o.customer
-! SELECT d.id, o.note FROM data d JOIN orders o ON o.customer = d.id
-! SELECT d.id, p.x FROM data d JOIN plain p ON p.x = d.id
+= SELECT c.name, d.id FROM countries c LEFT JOIN data d ON d.value = c.name
+= SELECT a.id, b.id FROM data a JOIN data b ON a.value = b.value
+= SELECT o.customer, i.sku FROM orders o JOIN items i ON i.number = o.number
+= SELECT o.customer, i.sku FROM orders o FULL JOIN items i ON i.customer = o.customer
+= SELECT d.id, o.note FROM data d JOIN orders o ON o.customer = d.id
+= SELECT d.id, p.x FROM data d JOIN plain p ON p.x = d.id
 = SELECT a.id, b.id FROM data a JOIN data b ON a.id = b.id ORDER BY 1
 
 -- ORDER BY
@@ -110,8 +110,8 @@
 = SELECT id, body FROM events ORDER BY body, id
 = SELECT o.customer, o.number FROM orders o ORDER BY o.customer, o.number
 = SELECT o.customer, i.sku FROM orders o JOIN items i ON i.customer = o.customer ORDER BY i.sku, o.customer, o.number, i.number
-! SELECT tags, customer FROM orders ORDER BY customer, number
-! SELECT id FROM data ORDER BY value USING >
+= SELECT tags, customer FROM orders ORDER BY customer, number
+= SELECT id FROM data ORDER BY value USING >, id
 
 -- LIMIT and OFFSET
 = SELECT * FROM data ORDER BY id LIMIT 3
@@ -125,8 +125,8 @@
 = SELECT id FROM data WHERE id > 100 ORDER BY id LIMIT 5
 = SELECT id FROM data LIMIT 100
 = SELECT * FROM data ORDER BY id LIMIT -1
-! SELECT * FROM data ORDER BY value FETCH FIRST 2 ROWS WITH TIES
-! SELECT * FROM data ORDER BY id LIMIT 1 + 1
+= SELECT value FROM data ORDER BY value DESC FETCH FIRST 2 ROWS WITH TIES
+= SELECT * FROM data ORDER BY id LIMIT 1 + 1
 
 -- DISTINCT
 = SELECT DISTINCT value FROM data
@@ -137,7 +137,7 @@
 = SELECT DISTINCT upper(value) FROM data ORDER BY upper(value)
 = SELECT DISTINCT upper(value) FROM data ORDER BY 1 NULLS FIRST
 = SELECT DISTINCT day FROM orders ORDER BY day
-! SELECT DISTINCT ON (value) value, id FROM data ORDER BY value, id
+= SELECT DISTINCT ON (value) value, id FROM data ORDER BY value, id
 
 -- Aggregates
 = SELECT count(*) FROM data
@@ -162,13 +162,13 @@
 = SELECT sum(weight::numeric) FROM orders WHERE weight < 100
 = SELECT 'all' AS what, count(*) FROM data
 = SELECT max(weight), min(weight) FROM orders
-! SELECT sum(weight) FROM orders
-! SELECT avg(weight) FROM orders
-! SELECT count(DISTINCT value) FROM data
-! SELECT string_agg(value, ',') FROM data
-! SELECT array_agg(id) FROM data
-! SELECT stddev(id) FROM data
-! SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY id) FROM data
+= SELECT sum(weight) FROM orders
+= SELECT avg(weight) FROM orders WHERE customer IN (1, 5, 6)
+= SELECT count(DISTINCT value) FROM data
+= SELECT string_agg(value, ',' ORDER BY id) FROM data
+= SELECT array_agg(id ORDER BY id) FROM data
+= SELECT stddev(id) FROM data
+= SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY id) FROM data
 = SELECT sum(value) FROM data
 
 -- GROUP BY
@@ -193,9 +193,9 @@
 = SELECT amount, count(*) FROM orders GROUP BY amount ORDER BY amount
 = SELECT CASE WHEN id > 5 THEN 'b' ELSE 'a' END AS half, count(*) FROM data GROUP BY half ORDER BY half
 = SELECT DISTINCT count(*) FROM orders GROUP BY region ORDER BY 1
-! SELECT id, value, count(*) FROM data GROUP BY id
-! SELECT region, paid, count(*) FROM orders GROUP BY ROLLUP (region, paid)
-! SELECT region, paid, count(*) FROM orders GROUP BY GROUPING SETS ((region), (paid))
+= SELECT id, value, count(*) FROM data GROUP BY id
+= SELECT region, paid, count(*) FROM orders GROUP BY ROLLUP (region, paid)
+= SELECT region, paid, count(*) FROM orders GROUP BY GROUPING SETS ((region), (paid))
 
 -- Misleading names and conditions
 = SELECT value AS id FROM data WHERE id = 1
@@ -218,37 +218,68 @@
 = SELECT count(*) FROM data LIMIT 1
 = SELECT count(*) FROM data OFFSET 1
 = SELECT value AS v, count(*) AS c FROM data GROUP BY v HAVING count(*) > 1
-! SELECT * FROM data AS d (value, id) WHERE id = 'two'
-! SELECT d.id, o.customer FROM data d LEFT JOIN orders o ON o.customer = 1 AND d.id = 1
-! SELECT o.customer, i.sku FROM orders o LEFT JOIN items i ON i.customer = 1
-! SELECT * FROM orders o WHERE o.customer = 1 AND EXISTS (SELECT 1 FROM items o WHERE o.customer = o.customer)
-! SELECT * FROM orders o WHERE o.customer = 1 AND EXISTS (SELECT 1 FROM items i, generate_series(1, 9) AS o (customer) WHERE i.customer = o.customer)
-! SELECT * FROM (orders o JOIN items i USING (customer)) AS j WHERE customer = 1
-! SELECT (SELECT count(*) FROM data) FROM orders WHERE customer = 1
+= SELECT * FROM data AS d (value, id) WHERE id = 'two'
+= SELECT d.id, o.customer FROM data d LEFT JOIN orders o ON o.customer = 1 AND d.id = 1
+= SELECT o.customer, i.sku FROM orders o LEFT JOIN items i ON i.customer = 1
+= SELECT * FROM orders o WHERE o.customer = 1 AND EXISTS (SELECT 1 FROM items o WHERE o.customer = o.customer)
+= SELECT * FROM orders o WHERE o.customer = 1 AND EXISTS (SELECT 1 FROM items i, generate_series(1, 9) AS o (customer) WHERE i.customer = o.customer)
+= SELECT * FROM (orders o JOIN items i USING (customer)) AS j WHERE customer = 1
+= SELECT (SELECT count(*) FROM data) FROM orders WHERE customer = 1
 
--- Not supported on multiple shards
-! SELECT id, row_number() OVER (ORDER BY id) FROM data
-! SELECT id, sum(id) OVER (ORDER BY id) FROM data
-! WITH d AS (SELECT * FROM data) SELECT count(*) FROM d
-! SELECT * FROM (SELECT * FROM data) AS d
-! SELECT id FROM data UNION SELECT customer FROM orders
-! SELECT id FROM data WHERE id = (SELECT max(id) FROM data)
-! SELECT id FROM data WHERE value IN (SELECT name FROM countries)
-! SELECT * FROM data FOR UPDATE
-! SELECT unnest(tags) FROM orders
-! SELECT id, pg_backend_pid() FROM data
-! SELECT id, nextval('plain_id_seq') FROM data
+-- Rows that are fetched, and what is not supported on multiple shards
+= SELECT o.*, count(i.sku) FROM orders o LEFT JOIN items i ON i.number = o.number GROUP BY o.customer, o.number ORDER BY 1, 2
+= SELECT o.customer, o.number, o.note, count(*) FROM orders o, plain p WHERE p.x > o.number GROUP BY 1, 2 ORDER BY 1, 2
+= SELECT public.data.id, to_json(data)::text FROM public.data, plain WHERE plain.x = 1 ORDER BY 1
+= SELECT count(*) FROM ONLY (data) d, ONLY data e, data * f
+= TABLE data UNION ALL TABLE data
+= SELECT count(*) FROM data NATURAL JOIN plain
+= SELECT p.x, d.id FROM plain p LEFT JOIN data d ON d.id = p.x + 4 WHERE d.value IS NULL
+= SELECT p.x, d.id FROM plain p LEFT JOIN data d ON d.id = p.x + 4 AND p.x = 2 AND d.value > 'a'
+= SELECT p.x, d.id FROM plain p FULL JOIN data d ON d.id = p.x + 4 AND d.id > 5 WHERE coalesce(d.id, 9) > 6
+= SELECT d.id, p.x FROM data d JOIN plain p ON p.x = d.id WHERE d.id = '2'
+= SELECT d.id, (SELECT count(*) FROM orders WHERE customer < id) FROM data d
+= SELECT d.id, o.n FROM data d, LATERAL (SELECT number AS n FROM orders WHERE customer >= d.id ORDER BY customer, number LIMIT 1) o
+= WITH RECURSIVE r AS (SELECT min(id) AS id FROM data UNION ALL SELECT d.id FROM r JOIN data d ON d.id = r.id + 1) SELECT * FROM r
+= SELECT region, code, rank() OVER (ORDER BY region), note < region FROM orders
+= SELECT tags FROM orders WHERE number < 3 ORDER BY amount DESC, customer LIMIT 2 OFFSET 1
+= SELECT tags, -customer AS customer FROM orders ORDER BY customer, number LIMIT 2
+= SELECT count(*), max(id) FROM (SELECT id FROM data ORDER BY value DESC LIMIT 3) d
+= SELECT id FROM data ORDER BY id LIMIT '2'::integer OFFSET 1::integer
+= SELECT * FROM orders WHERE (customer, number) = (1, 2) FOR UPDATE OF orders
+= SELECT customer, number FROM orders WHERE (customer, number) IN ((1, 2), (4, 1), (7, 3))
+= SELECT id FROM data d WHERE id > 3 ORDER BY id DESC LIMIT 4 FOR NO KEY UPDATE OF d
+! SELECT * FROM data d, plain p FOR UPDATE
+! SELECT (SELECT ctid FROM data LIMIT 1) FROM plain
+= CREATE VIEW late AS SELECT id, upper(value) AS loud FROM data WHERE id > 2
+= CREATE VIEW totals AS SELECT customer, sum(amount) AS total, count(*) FROM orders GROUP BY customer
+= CREATE VIEW both_views AS SELECT loud, total FROM late JOIN totals ON customer = id
+= SELECT * FROM late WHERE id IN (3, 7)
+= SELECT t.total FROM public.totals t WHERE customer = 1
+= SELECT * FROM both_views ORDER BY loud
+! UPDATE late SET id = id
+! WITH orders AS (SELECT 1) SELECT * FROM totals
+= DROP VIEW late, totals CASCADE
+= SELECT id, row_number() OVER (ORDER BY id) FROM data
+= SELECT id, sum(id) OVER (ORDER BY id) FROM data
+= WITH d AS (SELECT * FROM data) SELECT count(*) FROM d
+= SELECT * FROM (SELECT * FROM data) AS d
+= SELECT id FROM data UNION SELECT customer FROM orders
+= SELECT id FROM data WHERE id = (SELECT max(id) FROM data)
+= SELECT id FROM data WHERE value IN (SELECT name FROM countries)
+= SELECT * FROM data FOR UPDATE
+= SELECT unnest(tags) FROM orders
+= SELECT count(DISTINCT pg_backend_pid()) FROM data
+= SELECT sum(nextval('plain_id_seq')), currval('plain_id_seq') FROM data
 ! SELECT * FROM data TABLESAMPLE BERNOULLI (50)
-! SELECT data FROM data, generate_series(1, 2)
-! SELECT * FROM data, pg_class
-! SELECT * FROM data WHERE id IN (SELECT customer FROM orders WHERE customer = 1)
-! EXPLAIN SELECT * FROM data
+= SELECT data FROM data, generate_series(1, 2)
+= SELECT id, relname FROM data, pg_class WHERE relname = 'plain'
+= SELECT * FROM data WHERE id IN (SELECT customer FROM orders WHERE customer = 1)
+! EXPLAIN ANALYZE SELECT * FROM data
 ! SELECT * INTO other FROM data
 ! CREATE TABLE other AS SELECT * FROM data
 ! COPY data TO STDOUT
 ! DECLARE c CURSOR FOR SELECT * FROM data
 ! CREATE TEMP TABLE t (a int)
-! CREATE VIEW all_data AS SELECT * FROM data
 ! CREATE UNIQUE INDEX ON data (value)
 ! CREATE SCHEMA more CREATE TABLE data (a int)
 ! ALTER TABLE data ADD COLUMN n serial
@@ -305,24 +336,68 @@
 = DELETE FROM countries WHERE code = 'xx'
 = INSERT INTO plain (x) VALUES (9) RETURNING id
 = INSERT INTO plain (x) SELECT x + 1 FROM plain
-! INSERT INTO data (value) VALUES ('no key')
-! INSERT INTO data SELECT x, 'y' FROM plain
-! INSERT INTO data VALUES (nextval('plain_id_seq'), 'x')
-! INSERT INTO data VALUES (1 + 1, 'x')
-! INSERT INTO data DEFAULT VALUES
-! INSERT INTO countries VALUES ('rr', random()::text)
-! UPDATE data SET id = 5 WHERE id = 1
-! UPDATE data SET value = c.name FROM countries c WHERE c.code = 'de'
-! UPDATE data SET value = (SELECT max(name) FROM people)
-! DELETE FROM data USING countries c WHERE c.name = data.value
-! INSERT INTO plain (x) SELECT id FROM data
+= INSERT INTO data (value) VALUES ('no key')
+= INSERT INTO data SELECT x, 'y' FROM plain ORDER BY x DESC ON CONFLICT DO NOTHING
+= INSERT INTO data VALUES (100 + nextval('plain_id_seq'), 'x') RETURNING id
+= INSERT INTO data VALUES (1 + 1, 'x')
+= INSERT INTO data VALUES (1 - 1, 'x'), (NULL, 'y') LIMIT 0
+= INSERT INTO people SELECT value || id FROM data WHERE value IS NOT NULL
+= INSERT INTO data DEFAULT VALUES
+= INSERT INTO countries VALUES ('rr', random()::text)
+! UPDATE countries SET name = random()::text
+= UPDATE countries SET name = (SELECT max(value) FROM data) WHERE code = 'rr'
+! UPDATE data SET id = 50 WHERE id = 2
+= UPDATE data SET id = 51 WHERE id = 21
+= UPDATE data SET id = id, value = value || '.'
+= UPDATE data SET value = c.name FROM countries c WHERE c.code = 'de' AND id % 4 = 0
+= UPDATE data SET value = (SELECT max(name) FROM people) WHERE id % 3 = 0
+= DELETE FROM data USING countries c WHERE c.name = data.value
+= INSERT INTO plain (x) SELECT id FROM data WHERE id < 100 ORDER BY id
+= DELETE FROM plain WHERE x NOT IN (SELECT customer FROM items)
 ! WITH gone AS (DELETE FROM data RETURNING *) SELECT * FROM gone
-! MERGE INTO data USING plain ON plain.x = data.id WHEN MATCHED THEN DELETE
+= MERGE INTO data USING (SELECT DISTINCT x FROM plain) p ON p.x = data.id WHEN MATCHED THEN UPDATE SET value = 'merged'
+= MERGE INTO data d USING (VALUES (70, 'new')) s (id, value) ON d.id = s.id WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.value)
+! MERGE INTO data USING plain ON plain.x = data.id WHEN NOT MATCHED THEN INSERT VALUES (x)
+= WITH gone AS (DELETE FROM data WHERE id = 70 RETURNING *) INSERT INTO data SELECT id + 1, value FROM gone RETURNING *
+! WITH gone AS (DELETE FROM data WHERE id = 71 RETURNING *) INSERT INTO data SELECT 70 - id + 2, value FROM gone
+= INSERT INTO items VALUES (1, (SELECT max(number) + 1 FROM items WHERE customer = 1)) RETURNING number
+
+-- Generated values
+= CREATE DOMAIN short AS varchar(3) NOT NULL DEFAULT 'x'
+= CREATE TABLE tickets (id serial PRIMARY KEY, n bigint GENERATED ALWAYS AS IDENTITY (START 10), code varchar(3), tag short, list int[], price numeric(4,1), twice int GENERATED ALWAYS AS (id * 2) STORED)
+= INSERT INTO tickets DEFAULT VALUES RETURNING *
+= INSERT INTO tickets (code, list, price) VALUES ('a', '{1}', 1.26), (DEFAULT, NULL, '2'), (12, ARRAY[2, 3], 3), ('d  ', '{}', NULL) RETURNING *
+= SELECT currval('tickets_id_seq'), lastval()
+= INSERT INTO tickets (code) SELECT * FROM unnest('{u,v,w,x}'::varchar[]) RETURNING id, code
+= INSERT INTO tickets (code) SELECT p0::varchar FROM (VALUES ('k', 1), ('l', 0), ('m', 2)) AS sen (p0, counter) ORDER BY counter RETURNING id, code
+= INSERT INTO tickets VALUES (100, DEFAULT, 'own'), (DEFAULT, DEFAULT, 'new') RETURNING id, n
+= INSERT INTO tickets (n) VALUES (1)
+= INSERT INTO tickets (n) OVERRIDING SYSTEM VALUE VALUES (1), (2) RETURNING id, n
+= INSERT INTO tickets (n) OVERRIDING USER VALUE VALUES (1), (2) RETURNING id, n
+= INSERT INTO tickets AS t (id) VALUES (3), (2), (1), (40) ON CONFLICT (id) DO UPDATE SET code = t.code || '+' RETURNING id, code
+= INSERT INTO tickets (code) VALUES ('too long')
+= INSERT INTO tickets (tag) VALUES ('too long')
+= SELECT setval('tickets_id_seq', 200), setval('tickets_n_seq', 300)
+= WITH codes AS (SELECT code FROM tickets WHERE id < 5) INSERT INTO tickets (code) SELECT * FROM codes ORDER BY 1 RETURNING id, n, code
+! UPDATE tickets SET n = DEFAULT
+= SELECT * FROM tickets ORDER BY id
+= TRUNCATE tickets RESTART IDENTITY
+= ALTER TABLE tickets ADD later serial
+= INSERT INTO tickets (code) VALUES ('a'), ('b'), ('c'), ('d') RETURNING *
+= ALTER TABLE events ALTER id SET DEFAULT gen_random_uuid()
+= INSERT INTO events (kind) SELECT 'made' FROM generate_series(1, 20)
+= SELECT count(*) FROM events e WHERE EXISTS (SELECT FROM events f WHERE f.id = e.id)
+= ALTER TABLE countries ADD number int, ADD token uuid
+= ALTER TABLE countries ALTER number SET DEFAULT nextval('tickets_id_seq'), ALTER token SET DEFAULT gen_random_uuid()
+= INSERT INTO countries (code) VALUES ('aa'), ('bb') RETURNING number
+= SELECT count(DISTINCT token) FROM countries CROSS JOIN data
+= ALTER TABLE countries DROP token
 
 -- Definitions
 = CREATE TABLE later (a int PRIMARY KEY, b text)
 = INSERT INTO later VALUES (1, 'x')
 = CREATE INDEX ON data (value)
+= DROP INDEX CONCURRENTLY data_value_idx
 = ALTER TABLE data ADD COLUMN more int DEFAULT 7
 = SELECT * FROM data ORDER BY id
 = CREATE TABLE later (a int)
@@ -348,19 +423,19 @@
 = INSERT INTO people VALUES ('001'::int, 1), ('0002'::int, 2), ('03'::int, 3), ('04'::int, 4)
 = SELECT age FROM people WHERE name = '1' OR name = '2'
 = SELECT age FROM people WHERE name = '3'
-! SELECT pg_try_advisory_lock(id) FROM data WHERE id = 7
+= SELECT pg_try_advisory_lock(id) FROM data WHERE id = 7
 ! ALTER TABLE data ALTER id TYPE bigint USING id + 100
 ! ALTER TABLE data DROP COLUMN id
 ! ALTER TABLE data DROP CONSTRAINT quartet_shard
 ! CREATE UNIQUE INDEX CONCURRENTLY ON data (value)
-! ALTER TABLE data ALTER value SET DEFAULT 'INV-' || nextval('plain_id_seq')
+! ALTER TABLE data ALTER value TYPE text USING nextval('plain_id_seq')
 ! ALTER TABLE data ADD x int REFERENCES plain
 = ALTER TABLE countries ADD COLUMN made timestamptz DEFAULT now()
 = SELECT count(*) FROM (SELECT DISTINCT made FROM countries) AS times
 = SELECT count(*) FROM data
 = CLOSE ALL
 = UNLISTEN *
-! SELECT 1 FROM data HAVING true
+= SELECT 1 FROM data HAVING true
 = UPDATE countries SET made = 'now'
 = BEGIN
 = UPDATE orders SET placed = now(), note = 'now'
