@@ -11,6 +11,7 @@ mod effects;
 mod evaluation;
 mod expression;
 mod fetch;
+mod foreign_key;
 mod insert;
 mod key;
 mod merge;

@@ -45,6 +45,9 @@ impl Session {
             self.router.align(&self.database, &settings, Effort::Quick).await?;
             before = self.router.reload(&self.database).await?;
         }
+        if is_checked {
+            statement.check_foreign_keys(&before.schema)?;
+        }
         self.begin(Kind::Statement);
         self.state.changes += 1;
         let time =
