@@ -198,3 +198,18 @@ async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
+    let Some(mut small) = Small::start(2).await else { return };
+    let old = small.cluster.primary(0).await;
+    small.primary().await.batch_execute("INSERT INTO data VALUES (1)").await.unwrap();
+    small.cluster.shards[0][old].kill();
+    small.cluster.until(0, "no failover", |shard| shard.primary.filter(|new| *new as usize != old)).await;
+    write_wal(&small, 16).await;
+    small.cluster.shards[0][old].start();
+    small.cluster.streaming().await;
+    assert_eq!(small.cluster.rows(0, old).await, [1].into());
+    let log = std::fs::read_to_string(small.cluster.shards[0][old].log()).unwrap();
+    assert!(log.contains("has removed WAL"), "{log}");
+}

@@ -19,6 +19,8 @@ pub(crate) struct Control {
     pub(crate) timeline: u32,
     /// The newest timeline that has changed the data.
     pub(crate) newest_timeline: u32,
+    /// A standby accepts connections when it has replayed WAL up to here.
+    pub(crate) consistent_at: u64,
 }
 
 impl Control {
@@ -39,6 +41,7 @@ impl Control {
             redo: position("Latest checkpoint's REDO location:")?,
             timeline,
             newest_timeline: timeline.max(field("Min recovery ending loc's timeline:")?.parse().ok()?),
+            consistent_at: position("Minimum recovery ending location:")?,
         })
     }
 }
@@ -55,6 +58,7 @@ mod tests {
                  Latest checkpoint location:           1/20\n\
                  Latest checkpoint's REDO location:    0/10\n\
                  Latest checkpoint's TimeLineID:       2\n\
+                 Minimum recovery ending location:     0/30\n\
                  Min recovery ending loc's timeline:   3\n"
             ))
         };
@@ -64,6 +68,7 @@ mod tests {
             redo: 0x10,
             timeline: 2,
             newest_timeline: 3,
+            consistent_at: 0x30,
         };
         assert_eq!(parse("shut down"), Some(control));
         assert_eq!(parse("in production"), Some(Control { shut_down: false, ..control }));

@@ -35,6 +35,7 @@ pub mod space;
 mod sql;
 mod tools;
 mod volume;
+mod wal;
 
 pub use inputs::Inputs;
 pub use run::{AdminOptions, Options, RunError, Supervisor, run};

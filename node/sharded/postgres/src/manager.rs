@@ -44,6 +44,8 @@ pub(crate) enum StepError {
     Exited(String),
     #[error("the lease has expired")]
     NoLease,
+    #[error("the primary has removed WAL that the rewound data needs; copying it instead")]
+    WalRemoved,
     #[error("the primary at {address} does not respond: {why}")]
     Unreachable { address: String, why: String },
 }

@@ -117,6 +117,7 @@ pub(crate) struct Probe {
     pub(crate) checkpointed: bool,
     /// Primary only: the standbys that stream, with the end of the WAL that they have acknowledged.
     pub(crate) streaming: BTreeMap<Id, u64>,
+    /// Without new connections: a standby that asks for removed WAL connects again and again.
     pub(crate) catching_up: Vec<Id>,
 }
 
@@ -147,7 +148,8 @@ const PROBE_SQL: &str = "
          (SELECT coalesce(array_agg(application_name) FILTER (WHERE state = 'streaming'), '{}') AS streaming,
                  coalesce(array_agg(coalesce(flush_lsn - '0/0', 0)::int8) FILTER (WHERE state = 'streaming'), '{}')
                      AS flushed,
-                 coalesce(array_agg(application_name) FILTER (WHERE state = 'catchup'), '{}') AS catching_up
+                 coalesce(array_agg(application_name)
+                     FILTER (WHERE state = 'catchup' AND backend_start < now() - interval '1 s'), '{}') AS catching_up
           FROM pg_stat_replication) AS standbys";
 
 impl Session {

@@ -10,7 +10,7 @@ use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
 use crate::sql::connect_to;
-use crate::{config, reserve};
+use crate::{config, reserve, wal};
 
 /// Space for the WAL that is written during a copy, in addition to the databases.
 const SPARE_BYTES: u64 = 256 << 20;
@@ -129,6 +129,10 @@ impl Manager {
         self.parts.volume.begin_rewind()?;
         self.parts.volume.save(|saved| saved.joined = false)?;
         let output = self.parts.programs.run(&self.parts.children, "pg_rewind", &arguments).await?;
+        if self.control().await.is_some_and(|control| wal::is_missing(&data, control.consistent_at)) {
+            // The rewind stays unfinished, so the next step is a copy.
+            return Err(StepError::WalRemoved);
+        }
         self.parts.volume.flush().await?;
         self.parts.volume.make_standby(&data)?;
         self.parts.volume.end_rewind()?;
@@ -199,6 +203,7 @@ mod tests {
             redo: 9,
             timeline,
             newest_timeline,
+            consistent_at: 0,
         };
         assert_eq!(repair(Data::Primary, on(1, 1), 2), Repair::Rewind);
         assert_eq!(repair(Data::Primary, on(1, 2), 3), Repair::Rewind, "its recovery makes a checkpoint");
