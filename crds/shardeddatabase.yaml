@@ -51,9 +51,23 @@ spec:
                 description: Databases to create. Removing an entry does not drop the database.
                 items:
                   properties:
+                    extensions:
+                      description: Extensions to create, such as `pg_trgm`. Removing an entry does not drop the extension.
+                      items:
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
                     initSql:
                       description: SQL that runs once on every shard, after the database was created.
                       maxLength: 32768
+                      nullable: true
+                      type: string
+                    locale:
+                      description: 'The order of text, such as `en-US` or `de_DE.UTF-8`. Default: by bytes. Immutable.'
+                      maxLength: 63
+                      minLength: 1
                       nullable: true
                       type: string
                     name:
@@ -69,6 +83,9 @@ spec:
                   required:
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: 'databases: locale is immutable: create a new database, and copy the data with pg_dump'
+                    rule: 'has(self.locale) ? has(oldSelf.locale) && self.locale == oldSelf.locale : !has(oldSelf.locale)'
                 maxItems: 16
                 type: array
                 x-kubernetes-list-map-keys:
@@ -212,6 +229,12 @@ spec:
                       rule: '!has(self.from) || self.from.all(peer, has(peer.ipBlock) || has(peer.podSelector) || has(peer.namespaceSelector))'
                     - message: 'networkPolicy.clients.from: a peer cannot have both an ipBlock and selectors; use two peers'
                       rule: '!has(self.from) || self.from.all(peer, !has(peer.ipBlock) || !(has(peer.podSelector) || has(peer.namespaceSelector)))'
+                type: object
+              parameters:
+                additionalProperties:
+                  x-kubernetes-preserve-unknown-fields: true
+                description: 'Parameters of PostgreSQL, such as `work_mem: 16MB`. Instances restart one at a time if a change needs it.'
+                maxProperties: 128
                 type: object
               paused:
                 default: false
@@ -1208,13 +1231,15 @@ spec:
                 x-kubernetes-list-type: map
               version:
                 default: '15'
-                description: 'Version of PostgreSQL: `15`.'
+                description: 'Major version of PostgreSQL: `15`, `17` or `18`. Immutable.'
                 maxLength: 16
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: 'version must be "15": no other is supported yet'
-                  rule: self == '15'
+                - message: version must be "15", "17" or "18"
+                  rule: self in ['15', '17', '18']
+                - message: 'version is immutable: create a new ShardedDatabase, and copy the data with pg_dump'
+                  rule: self == oldSelf
             type: object
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first

@@ -90,7 +90,9 @@ words! {
             => "If this lasts, the message says what it is waiting for.",
         ReplacingMember: "A member that lost its data is rejoining the cluster. It cannot vote yet.",
         ResettingMember: "A member with damaged or outdated data is deleting it, and then rejoins.",
-        RollingOut: "Members are restarting one at a time with a new pod template.",
+        RollingOut: "Members are restarting one at a time with a new pod template or new parameters.",
+        SwitchingOver: "ShardedDatabase: a replica becomes the primary, as an annotation of its pod asks."
+            => "If this lasts, the message says what it is waiting for.",
         RolloutWaiting: "The rolling update is waiting for members to become healthy."
             => "See [Rolling update does not finish](operations.md#rolling-update-does-not-finish).",
         ResizingVolumes: "The volumes are being expanded."
@@ -124,7 +126,7 @@ words! {
         SchemaPending: "GaleraCluster: databases and users do not match the spec yet."
             => "If this lasts, check that there is a Primary component. If Secrets were restored from a backup, \
                 delete the Secret `NAME-passwords`; the operator creates it again.",
-        SchemaRefused: "The database rejected a statement from the spec. ShardedDatabase: or a table cannot be \
+        SchemaRefused: "The database rejected a statement or parameter from the spec. ShardedDatabase: or a table cannot be \
                 distributed as the spec says."
             => "The message contains the statement or the table, and the cause. Correct `initSql` or the table.",
         AllMembersReady: "The spec is in effect, and all members are ready.",

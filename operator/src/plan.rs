@@ -92,6 +92,13 @@ impl<Call> Plan<Call> {
         Self { calls, ..self }
     }
 
+    /// The same plan for a kind that has further commands.
+    pub fn map_calls<Other>(self, wrap: impl Fn(Call) -> Other) -> Plan<Other> {
+        let Self { record, apply, delete, calls, taken, reason, message, recheck_after } = self;
+        let calls = calls.into_iter().map(wrap).collect();
+        Plan { record, apply, delete, calls, taken, reason, message, recheck_after }
+    }
+
     #[must_use]
     pub fn deleting(self, delete: Vec<Deletion>) -> Self {
         Self { delete, ..self }

@@ -99,6 +99,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::ResettingMember
             | Reason::ResizingVolumes
             | Reason::RollingOut
+            | Reason::SwitchingOver
             | Reason::RolloutWaiting
             | Reason::SchemaPending
             | Reason::Shrinking

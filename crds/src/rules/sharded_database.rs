@@ -73,3 +73,15 @@ fn users_and_databases_have_names_that_postgresql_takes() {
 fn synchronous_replication_needs_a_replica() {
     KIND.refuses(&json!({"replicasPerShard": 0, "replication": {"mode": "sync"}}), "needs replicasPerShard");
 }
+
+#[test]
+fn the_version_and_the_locale_stay() {
+    KIND.accepts(&json!({"version": "18"}));
+    KIND.refuses_update(&json!({"version": "17"}), &json!({"version": "15"}), "version is immutable");
+    let (plain, german) =
+        (json!({"databases": [{"name": "app"}]}), json!({"databases": [{"name": "app", "locale": "de"}]}));
+    KIND.accepts_update(&german, &json!({}));
+    KIND.accepts_update(&german, &german);
+    KIND.refuses_update(&german, &plain, "locale is immutable");
+    KIND.refuses_update(&plain, &german, "locale is immutable");
+}

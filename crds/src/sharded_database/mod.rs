@@ -3,8 +3,10 @@
 mod sharding;
 mod status;
 
+use std::collections::BTreeMap;
+
 use kube::{CustomResource, KubeSchema};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -57,10 +59,14 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
         .message("sharding: a table cannot be removed from the list: its rows on other shards would not be found"),
 )]
 pub struct ShardedDatabaseSpec {
-    /// Version of PostgreSQL: `15`.
+    /// Major version of PostgreSQL: `15`, `17` or `18`. Immutable.
     #[serde(default = "default_version")]
     #[schemars(length(min = 1, max = 16))]
-    #[x_kube(validation = Rule::new("self == '15'").message("version must be \"15\": no other is supported yet"))]
+    #[x_kube(
+        validation = Rule::new("self in ['15', '17', '18']").message("version must be \"15\", \"17\" or \"18\""),
+        validation = Rule::new("self == oldSelf")
+            .message("version is immutable: create a new ShardedDatabase, and copy the data with pg_dump"),
+    )]
     pub version: String,
     /// Number of shards, 1 to 16. Immutable: rows are not moved between shards yet.
     #[serde(default = "default_shards")]
@@ -104,6 +110,10 @@ pub struct ShardedDatabaseSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub users: Vec<User>,
+    /// Parameters of PostgreSQL, such as `work_mem: 16MB`. Instances restart one at a time if a change needs it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "parameters")]
+    pub parameters: BTreeMap<String, serde_json::Value>,
     /// Image of PostgreSQL. Default: the operator's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
@@ -113,6 +123,15 @@ pub struct ShardedDatabaseSpec {
     pub resources: Resources,
     #[serde(flatten)]
     pub common: CommonSpec,
+}
+
+/// Values have no type, because YAML makes numbers and booleans of some. The operator checks them.
+fn parameters(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "maxProperties": 128,
+        "additionalProperties": {"x-kubernetes-preserve-unknown-fields": true},
+    })
 }
 
 fn default_version() -> String {
@@ -145,6 +164,7 @@ impl Default for ShardedDatabaseSpec {
             reference_tables: Vec::new(),
             reads: ReadsSpec::default(),
             users: Vec::new(),
+            parameters: BTreeMap::new(),
             image: None,
             resources: Resources::default(),
             common: CommonSpec::default(),
@@ -263,6 +283,10 @@ pub enum ReadsFrom {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
+#[x_kube(
+    validation = Rule::new("has(self.locale) ? has(oldSelf.locale) && self.locale == oldSelf.locale : !has(oldSelf.locale)")
+        .message("databases: locale is immutable: create a new database, and copy the data with pg_dump"),
+)]
 pub struct Database {
     /// Lower-case letters, digits and `_`.
     #[schemars(length(min = 1, max = 63))]
@@ -281,6 +305,14 @@ pub struct Database {
     )]
     #[schemars(length(max = 32768))]
     pub init_sql: Option<String>,
+    /// Extensions to create, such as `pg_trgm`. Removing an entry does not drop the extension.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 63)))]
+    pub extensions: Vec<String>,
+    /// The order of text, such as `en-US` or `de_DE.UTF-8`. Default: by bytes. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub locale: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]

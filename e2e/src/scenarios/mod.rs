@@ -45,6 +45,7 @@ mod quickstart;
 mod recovery;
 mod rest;
 mod sharded;
+mod sharded_settings;
 mod specs;
 mod steady;
 mod storage;
@@ -140,6 +141,10 @@ const ALL: &[Scenario] = scenarios! {
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = sharded::primaries_lost, on_kind, exclusive, by_default:
         "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
+    "sharded-postgres-17" = sharded_settings::with_17, on_kind:
+        "PostgreSQL 17 with extensions and a locale; switchovers and changed parameters lose no confirmed row";
+    "sharded-postgres-18" = sharded_settings::with_18, on_kind:
+        "the same with PostgreSQL 18";
     "admission-rules" = admission::rules, by_default:
         "each validation rule of the CRDs rejects what it should, and nothing else";
     "admission-kubectl" = admission::kubectl_applies:

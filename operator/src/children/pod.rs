@@ -284,14 +284,25 @@ pub fn changed_metadata(
 /// Annotates running pods with a hash of the files that they mount. A change of a pod makes the kubelet refresh them at
 /// once, so all pods get a new password at nearly the same time. Pods whose labels must be restored are left out.
 pub fn refresh_mounts(set: &Set, members: &Members, mounted: &str) -> Vec<Child> {
+    refresh_mounts_with(set, members, mounted, |_| None)
+}
+
+/// `also`: a further annotation for the pod with this ordinal.
+pub fn refresh_mounts_with(
+    set: &Set,
+    members: &Members,
+    mounted: &str,
+    also: impl Fn(u16) -> Option<(String, String)>,
+) -> Vec<Child> {
     let labels = set.labels();
-    let has_labels = |live: &&Pod| {
+    let has_labels = |(_, live): &(&u16, &Pod)| {
         labels
             .iter()
             .all(|(key, value)| live.metadata.labels.as_ref().and_then(|it| it.get(key)) == Some(value))
     };
-    let annotated = members.pods.values().filter(has_labels).filter_map(|live| {
-        let annotations = [(names::MOUNTED_HASH.to_owned(), mounted.to_owned())].into();
+    let annotated = members.pods.iter().filter(has_labels).filter_map(|(ordinal, live)| {
+        let hash = (names::MOUNTED_HASH.to_owned(), mounted.to_owned());
+        let annotations = [hash].into_iter().chain(also(*ordinal)).collect();
         Some(Child::existing(
             changed_metadata(labels.clone(), annotations, live)?,
             live.metadata.uid.clone()?,

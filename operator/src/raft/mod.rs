@@ -144,7 +144,7 @@ pub fn plan(view: &ClusterView<'_>) -> Plan {
 }
 
 /// Adds all children to a plan, and the deletion of those that the spec no longer needs.
-pub fn children(view: &ClusterView<'_>, plan: &mut Plan) {
+pub fn children<Call>(view: &ClusterView<'_>, plan: &mut crate::plan::Plan<Call>) {
     let (desired, members, inputs) = (view.desired, &view.seen.members, view.inputs);
     let (set, pods) = (&desired.set, view.pods_wanted());
     plan.apply.extend([

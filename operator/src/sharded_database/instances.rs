@@ -5,7 +5,10 @@ use k8s_openapi::api::{
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
-use quartet_client::{admin, database::CHECK_PORT};
+use quartet_client::{
+    admin,
+    database::{self, CHECK_PORT, VERSIONS},
+};
 use quartet_crds::{common::Resources, quantity};
 
 use super::{PASSWORDS, POSTGRES_PORT, SETTINGS, TOPOLOGY_PORT, settings, validate::Valid};
@@ -38,12 +41,18 @@ pub fn template<'a>(valid: &'a Valid, set: &'a Set, number: u16) -> Template<'a>
     Template { set, pod: pod(valid, set, number), storage, policy }
 }
 
-/// PostgreSQL's cache: a quarter of the memory limit, or else of the request.
-pub fn shared_buffers(resources: &Resources) -> String {
+/// Shares of the memory limit, or else of the request.
+pub fn memory_parameters(resources: &Resources) -> [(String, String); 4] {
     let mut given = [&resources.limits, &resources.requests].into_iter().flatten();
     let memory = given.find_map(|amounts| amounts.memory.as_ref()).map_or(MEMORY, |memory| &memory.0);
     let mebibytes = (quantity::milli(memory).unwrap_or(0) / 1000) >> 20;
-    format!("{}MB", (mebibytes / 4).max(16))
+    [
+        ("shared_buffers", (mebibytes / 4).max(16)),
+        ("effective_cache_size", (mebibytes * 3 / 4).max(16)),
+        ("maintenance_work_mem", (mebibytes / 16).clamp(16, 2048)),
+        ("work_mem", (mebibytes / 256).clamp(4, 256)),
+    ]
+    .map(|(name, mebibytes)| (name.to_owned(), format!("{mebibytes}MB")))
 }
 
 /// Parallel queries need more than the 64 MB that a container has. This counts towards the memory limit.
@@ -79,7 +88,7 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
         image: Some(valid.postgres_image.clone()),
         image_pull_policy: pod::pull_policy(&valid.routers.pull_policy),
         command: Some(vec![format!("{NODE}/quartet-node"), "postgres".to_owned()]),
-        env: Some(environment(set, number)),
+        env: Some(environment(set, number).into_iter().chain(programs(valid)).collect()),
         ports: Some(vec![
             port("postgres", POSTGRES_PORT),
             port("checks", CHECK_PORT),
@@ -103,6 +112,12 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
         ]),
         ..Container::default()
     }
+}
+
+/// The default version is in the `PATH` of the image.
+fn programs(valid: &Valid) -> Option<EnvVar> {
+    let version = &valid.spec.version;
+    (version != VERSIONS[0]).then(|| variable("QUARTET_POSTGRES_BIN", database::programs(version)))
 }
 
 fn environment(set: &Set, number: u16) -> Vec<EnvVar> {

@@ -3,6 +3,7 @@
 //! It has one StatefulSet of routers and one StatefulSet of PostgreSQL instances for each shard. The first three
 //! routers are the members of the topology's Raft group, which decides which instance is the primary of a shard.
 
+pub mod call;
 pub mod instances;
 pub mod observe;
 pub mod plan;
@@ -10,10 +11,12 @@ pub mod routers;
 pub mod secrets;
 pub mod settings;
 pub mod status;
+pub mod switchover;
 pub mod validate;
 
 use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseStatus};
 
+pub use call::Call;
 pub use observe::{Observed, Shard};
 pub use validate::Valid;
 
@@ -21,9 +24,11 @@ use crate::{
     children::{Parent, Set},
     failure::Failure,
     kube::Context,
-    raft::{self, Call, Plan, Recorded},
+    raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
 };
+
+pub type Plan = crate::plan::Plan<Call>;
 
 /// Value of `app.kubernetes.io/name` on every child.
 pub const LABEL: &str = "shardeddatabase";
@@ -76,7 +81,7 @@ impl Kind for ShardedDatabases {
     }
 
     async fn call(ctx: &Context, _: &ShardedDatabase, seen: &Observed, call: &Call) -> Result<(), Failure> {
-        raft::call(ctx, &seen.routers, call).await
+        call::call(ctx, seen, call).await
     }
 
     fn status(obj: &ShardedDatabase, seen: &Observed, verdict: &Verdict<'_, Self>) -> ShardedDatabaseStatus {
@@ -84,7 +89,7 @@ impl Kind for ShardedDatabases {
     }
 
     fn is_disruptive(call: &Call) -> bool {
-        raft::is_disruptive(call)
+        matches!(call, Call::Router(call) if raft::is_disruptive(call))
     }
 }
 

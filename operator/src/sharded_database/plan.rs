@@ -6,11 +6,14 @@
 use k8s_openapi::api::core::v1::Pod;
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
-use super::{Observed, Shard, instances, recorded, routers, secrets, settings, shard, validate::Valid};
+use super::{
+    Call, Observed, Plan, Shard, instances, recorded, routers, secrets, settings, shard, switchover,
+    validate::Valid,
+};
 use crate::{
     children::{
         hash,
-        pod::{refresh_mounts, restore_labels},
+        pod::{refresh_mounts, refresh_mounts_with, restore_labels},
     },
     members::{
         hibernate,
@@ -20,7 +23,7 @@ use crate::{
     },
     names,
     plan::{Child, Deletion, Grounds, IDLE, ObjectKind, list},
-    raft::{self, ClusterView, Desired, Plan},
+    raft::{self, ClusterView, Desired},
     reconcile::Inputs,
 };
 
@@ -57,21 +60,30 @@ fn step(valid: &Valid, seen: &Observed, view: &ClusterView<'_>) -> Plan {
     {
         return hibernate::step(&shard.members);
     }
-    let routers = raft::step(view);
+    let routers = raft::step(view).map_calls(Call::Router);
     if routers.reason != Reason::Settled {
         return routers;
     }
+    let switchover =
+        |(number, seen)| switchover::step(&shard(&valid.parent, number), number, seen, view.inputs.ids[0]);
     of_shards(|valid, _, _, shard| volumes::wait_for_deletion(&valid.parent, &shard.members))
         .or_else(|| of_shards(roll))
+        .or_else(|| numbered(seen).find_map(switchover))
         .or_else(|| of_shards(|_, _, _, shard| rollout::wait_for_controller(&shard.members)))
         .or_else(|| of_shards(|valid, _, _, shard| volumes::resizing(&shard.members, valid.instances)))
         .or_else(|| of_shards(settle))
         .unwrap_or(routers)
 }
 
-/// Restarts one instance at a time in the whole resource, and the primary of a shard last.
+/// For a new template or new parameters: restarts one instance at a time in the whole resource, and the primary of a
+/// shard last.
 fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan> {
-    let old = outdated(&shard.members);
+    let mut old = outdated(&shard.members);
+    if old.is_empty() {
+        let is_pending = |ordinal: u16| shard.report(ordinal).is_some_and(|report| report.pending_restart);
+        let pods = shard.members.pods.iter().map(|(ordinal, pod)| (*ordinal, pod));
+        old.extend(pods.filter(|(ordinal, _)| is_pending(*ordinal)));
+    }
     if old.is_empty() {
         return None;
     }
@@ -179,7 +191,9 @@ fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut P
             volumes::retained(members, view.recorded.cluster.is_some(), view.recorded.created_at.as_ref());
         let template = instances::template(valid, &set, number);
         template.apply(plan, members, pods_wanted(valid, shard), &kept);
-        plan.apply.extend(restore_labels(&set, members).chain(refresh_mounts(&set, members, &mounted)));
+        plan.apply.extend(restore_labels(&set, members));
+        plan.apply
+            .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));
     }
     plan.delete.extend(left_over(valid, seen));
 }

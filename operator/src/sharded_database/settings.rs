@@ -9,7 +9,7 @@ use quartet_crds::sharded_database::ReplicationMode;
 
 use super::{
     TOPOLOGY_PORT,
-    instances::shared_buffers,
+    instances::memory_parameters,
     validate::{Valid, milliseconds},
 };
 use crate::{console::access::USER, names};
@@ -45,7 +45,12 @@ fn instances(valid: &Valid) -> Settings {
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),
         topology: topology(valid),
         databases: databases
-            .map(|database| Database { name: database.name.clone(), init_sql: database.init_sql.clone() })
+            .map(|database| Database {
+                name: database.name.clone(),
+                init_sql: database.init_sql.clone(),
+                extensions: database.extensions.clone(),
+                locale: database.locale.clone(),
+            })
             .collect(),
         users: users
             .map(|user| User {
@@ -55,7 +60,7 @@ fn instances(valid: &Valid) -> Settings {
             })
             .chain(console(valid))
             .collect(),
-        parameters: [("shared_buffers".to_owned(), shared_buffers(&spec.resources))].into(),
+        parameters: memory_parameters(&spec.resources).into_iter().chain(valid.parameters.clone()).collect(),
     }
 }
 

@@ -22,13 +22,13 @@ use quartet_crds::{
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Observed, Shard, ShardedDatabases};
+use super::{Call, Observed, Plan, Shard, ShardedDatabases};
 use crate::{
     fixture::{settings, storage_class},
     members::Members,
     names,
     plan::{Guard, Object, ObjectKind},
-    raft::{self, Plan},
+    raft,
     reconcile::{Inputs, Kind, Outcome, Verdict},
     storage_cluster,
 };
@@ -103,6 +103,7 @@ fn instance(ordinal: u16, state: InstanceState, lsn: u64) -> InstanceReport {
         draining: false,
         schema_error: None,
         volume: VolumeReport::default(),
+        pending_restart: false,
     }
 }
 
@@ -218,6 +219,7 @@ fn invalid_specs_are_rejected_with_the_field() {
         (json!({"users": named}), "spec.users[0].passwordSecretRef"),
         (json!({"sharding": overlap}), "spec.sharding"),
         (json!({"image": "a b"}), "spec.image"),
+        (json!({"parameters": {"work_mem": "8MB", "Fsync": false}}), "spec.parameters.Fsync"),
         (json!({"storage": {"size": "2Gi", "storageClassName": "none"}}), "spec.storage.storageClassName"),
     ] {
         let faults = ShardedDatabases::validate(&store(&spec), &nothing(2), &inputs(100)).err().unwrap();
@@ -250,6 +252,42 @@ fn a_new_template_restarts_one_instance_at_a_time_and_the_primary_last() {
     assert!(deleted(&seen).is_empty(), "the replica is not ready yet");
     seen.shards[1] = shard("store-shard-1", ["new", "old"], true);
     assert_eq!(deleted(&seen), ["store-shard-1-1"]);
+}
+
+#[test]
+fn instances_restart_for_a_parameter_that_needs_it() {
+    let (store, mut seen) = running();
+    seen.shards[1].reports.values_mut().for_each(|report| report.pending_restart = true);
+    for ordinal in [0, 1] {
+        let deleted: Vec<_> =
+            planned(&store, &seen).delete.into_iter().map(|deletion| deletion.name).collect();
+        assert_eq!(deleted, [names::member("store-shard-1", ordinal)]);
+        seen.shards[1].reports.get_mut(&ordinal).unwrap().pending_restart = false;
+    }
+    assert_eq!(planned(&store, &seen).reason, Reason::Settled);
+}
+
+#[test]
+fn a_switchover_drains_the_other_replicas_and_then_the_primary() {
+    let (mut store, mut seen) = running();
+    store.spec.replicas_per_shard = 2;
+    let drained = |seen: &Observed| -> Vec<u16> {
+        let plan = planned(&store, seen);
+        assert_eq!(plan.reason, Reason::SwitchingOver);
+        let ordinal =
+            |call| if let Call::Drain { shard: 0, ordinal, .. } = call { ordinal } else { panic!("{call}") };
+        plan.calls.into_iter().map(ordinal).collect()
+    };
+    let mut chosen = pod("store-shard-0-2", "new", true);
+    chosen.metadata.annotations = Some([(super::switchover::PROMOTE.into(), "True".into())].into());
+    seen.shards[0].members.pods.insert(2, chosen);
+    assert!(drained(&seen).is_empty(), "it does not follow the primary");
+    seen.shards[0].reports.insert(2, instance(2, InstanceState::Standby, 100));
+    assert_eq!(drained(&seen), [0]);
+    seen.shards[0].reports.get_mut(&0).unwrap().draining = true;
+    assert_eq!((drained(&seen), super::switchover::done(&seen.shards[0], 2)), (vec![0, 1], None));
+    seen.shards[0].reports.insert(2, InstanceReport { term: 4, ..instance(2, InstanceState::Primary, 100) });
+    assert!(drained(&seen).is_empty() && super::switchover::done(&seen.shards[0], 2).is_some());
 }
 
 #[test]

@@ -2,7 +2,9 @@
 //!
 //! This checks only what the schema cannot: syntax, and whether other objects exist.
 
-use quartet_client::sharding;
+use std::collections::BTreeMap;
+
+use quartet_client::{database::VERSIONS, parameters, sharding};
 use quartet_console::fleet::Kind;
 use quartet_crds::{
     conditions::Reason,
@@ -33,6 +35,8 @@ pub struct Valid {
     pub instances: u16,
     /// The routers' settings for tables.
     pub sharding: sharding::Settings,
+    /// Those of the spec, for `postgresql.conf`.
+    pub parameters: BTreeMap<String, String>,
     pub postgres_image: String,
     pub console: Option<User>,
     pub spec: ShardedDatabaseSpec,
@@ -60,7 +64,10 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     if let Err(why) = sharding(spec).check() {
         found.push(fault("spec.sharding", Reason::SpecInvalid, why));
     }
-    let allowed = "version must be \"15\", shards between 1 and 16, replicasPerShard between 0 and 4, and \
+    if let Err((name, why)) = parameters::read(&spec.parameters) {
+        found.push(fault(format!("spec.parameters.{name}"), Reason::SpecInvalid, why));
+    }
+    let allowed = "version must be 15, 17 or 18, shards between 1 and 16, replicasPerShard between 0 and 4, and \
                    router.replicas 1 or 3 to 16";
     faults::valid_or_faults(restore(obj, inputs), found, "spec", allowed)
 }
@@ -93,7 +100,7 @@ pub fn restore(obj: &ShardedDatabase, inputs: &Inputs) -> Option<Valid> {
     let routers = within(spec.router.replicas, 1, 16).filter(|routers| *routers != 2)?;
     let shards = within(spec.shards, 1, 16)?;
     let parent = Parent::of(obj, LABEL);
-    (spec.version == "15").then_some(())?;
+    VERSIONS.contains(&spec.version.as_str()).then_some(())?;
     Some(Valid {
         routers: routers::desired(spec, &parent, settings, routers, shards),
         console: settings.console(Kind::Sharded, &parent),
@@ -101,6 +108,7 @@ pub fn restore(obj: &ShardedDatabase, inputs: &Inputs) -> Option<Valid> {
         shards,
         instances: within(spec.replicas_per_shard, 0, 4)? + 1,
         sharding: sharding(spec),
+        parameters: parameters::read(&spec.parameters).unwrap_or_default(),
         postgres_image: spec.image.clone().unwrap_or_else(|| settings.postgres_image.clone()),
         spec: spec.clone(),
     })

@@ -205,9 +205,12 @@ pub(super) fn sharded_database() -> Cases {
             by(&json!({"range": [{"shard": 0, "from": 1, "to": 6}, {"shard": 1, "from": 6}]})),
             json!({"router": {"replicas": 1}, "replicasPerShard": 0}),
             user("my-app", "app"),
+            json!({"version": "18", "parameters": {"jit": false, "random_page_cost": 1.1, "work_mem": "8MB"}}),
         ],
-        changed: by(&json!({"hash": {}})),
+        changed: json!({"databases": [{"name": "app"}], "sharding": by(&json!({"hash": {}}))["sharding"]}),
         refused_changes: vec![
+            (json!({"version": "17"}), "version is immutable"),
+            (json!({"databases": [{"name": "app", "locale": "de"}]}), "databases: locale is immutable"),
             (json!({"shards": 4}), "shards is immutable"),
             (json!({"sharding": []}), "sharding: a table cannot be removed from the list"),
             (by(&json!({"range": [{"shard": 0}]})), "sharding: the rule of a table is immutable"),

@@ -211,7 +211,11 @@ fn write_settings(folder: &Path, layout: &Layout, topology: &[String]) {
         mode: layout.mode,
         apply_delay_ms: layout.apply_delay.as_millis().try_into().unwrap(),
         topology: topology.to_vec(),
-        databases: vec![Database { name: "app".into(), init_sql: Some(layout.init_sql.into()) }],
+        databases: vec![Database {
+            name: "app".into(),
+            init_sql: Some(layout.init_sql.into()),
+            ..Database::default()
+        }],
         users: vec![User { name: "app".into(), database: Some("app".into()), reads_only: false }],
         parameters: BTreeMap::from([("shared_buffers".into(), "16MB".into())]),
     };

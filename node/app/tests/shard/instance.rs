@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quartet_client::admin::AdminClient;
-use quartet_client::database::{Drain, InstanceClient};
+use quartet_client::database::{Drain, InstanceClient, InstanceReport};
 use tokio_postgres::Client;
 
 use super::cluster::{connect, connect_as};
@@ -96,6 +96,11 @@ impl Instance {
     fn admin(&self) -> InstanceClient {
         let client = AdminClient::new(Duration::from_secs(5)).unwrap();
         InstanceClient::new(client.member(SocketAddr::from(([127, 0, 0, 1], self.admin)), "token"))
+    }
+
+    /// None if the manager does not answer.
+    pub(crate) async fn report(&self) -> Option<InstanceReport> {
+        self.admin().report().await.ok()
     }
 
     /// Requests a switchover, as the operator does. False if the manager does not answer.

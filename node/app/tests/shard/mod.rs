@@ -9,6 +9,7 @@ mod elections;
 mod faults;
 mod instance;
 mod operation;
+mod parameters;
 mod router;
 mod space;
 mod writer;

@@ -3,7 +3,7 @@
 //! | request | port | |
 //! |---|---|---|
 //! | `GET /v1/instance` | 8199 of an instance, token | [`InstanceReport`] |
-//! | `POST /v1/drain` [`Drain`] | 8199 of an instance, token | another instance becomes the primary. Expires after 20 s unless repeated |
+//! | `POST /v1/drain` [`Drain`] | 8199 of an instance, token | another instance becomes the primary. Ends with the next primary, or after 20 s unless repeated |
 //! | `GET /topology` | the routers' HTTP port | [`Topology`] |
 
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
@@ -23,6 +23,14 @@ pub const NEW_DATABASE: &str = "quartet.new";
 pub const NEW_DATABASE_READY: &str = "ready";
 /// Setting of a database on shard 0: what the routers want the resource's status to say about its tables.
 pub const PROBLEM: &str = "quartet.problem";
+
+/// Major versions of PostgreSQL. The first is the default.
+pub const VERSIONS: [&str; 3] = ["15", "17", "18"];
+
+/// Where Debian's packages and Quartet's image have the programs of a major version.
+pub fn programs(version: &str) -> String {
+    format!("/usr/lib/postgresql/{version}/bin")
+}
 
 /// `settings.json`: settings that can change without a restart. Written by the operator, and watched by the managers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,13 +64,19 @@ pub enum Mode {
     Sync,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Database {
     pub name: String,
     /// Runs once, in one transaction, when the database is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub init_sql: Option<String>,
+    /// Created before `init_sql` runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extensions: Vec<String>,
+    /// The order of text, such as `de-DE` or `de_DE.UTF-8`. By default, that of its bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
 }
 
 /// The password is in a file with the user's name, in the folder of passwords.
@@ -159,11 +173,14 @@ pub struct InstanceReport {
     /// It is shutting down, or another instance is to become the primary.
     #[serde(default)]
     pub draining: bool,
-    /// Error while applying databases and users. Only the primary reports it.
+    /// Error while applying parameters, databases and users. The operator shows that of the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_error: Option<String>,
     #[serde(default)]
     pub volume: VolumeReport,
+    /// A changed parameter takes effect only when the instance is restarted.
+    #[serde(default)]
+    pub pending_restart: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

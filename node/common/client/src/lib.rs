@@ -10,6 +10,7 @@ mod error;
 pub mod galera;
 pub mod lock;
 pub mod manager;
+pub mod parameters;
 mod placement;
 pub mod queue;
 mod request;

@@ -39,6 +39,10 @@ pub struct Config<'a> {
     pub standbys: &'a [Id],
 }
 
+/// Limits that a standby needs at least as high as its primary, with their defaults.
+pub const LIMITS: [(&str, u32); 3] =
+    [("max_connections", 300), ("max_worker_processes", 8), ("max_locks_per_transaction", 64)];
+
 const MIB: u64 = 1 << 20;
 
 impl Config<'_> {
@@ -48,7 +52,9 @@ impl Config<'_> {
             // Writing to a String never fails.
             let _ = writeln!(text, "{name} = {}", quoted(value));
         };
-        set("max_connections", "300");
+        for (name, default) in LIMITS {
+            set(name, &default.to_string());
+        }
         set("cluster_name", self.name);
         set("shared_buffers", "128MB");
         // On a full primary, `VACUUM` must free deleted rows at once.
@@ -116,6 +122,11 @@ impl Config<'_> {
         let password = self.run_dir.join(PASSWORD_FILE);
         format!("{} application_name={}", connection(host, port, &password), self.own)
     }
+}
+
+/// A configuration file with only these parameters.
+pub fn lines(parameters: &BTreeMap<String, String>) -> String {
+    parameters.iter().fold(String::new(), |text, (name, value)| text + name + " = " + &quoted(value) + "\n")
 }
 
 /// A `libpq` connection string with timeouts that detect a lost host within seconds.

@@ -21,6 +21,8 @@ pub(crate) struct Control {
     pub(crate) newest_timeline: u32,
     /// A standby accepts connections when it has replayed WAL up to here.
     pub(crate) consistent_at: u64,
+    /// The primary's values of [`crate::config::LIMITS`].
+    pub(crate) limits: [u32; 3],
 }
 
 impl Control {
@@ -34,6 +36,7 @@ impl Control {
     fn parse(output: &str) -> Option<Self> {
         let field = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
         let position = |name: &str| Some(field(name)?.parse::<Lsn>().ok()?.0);
+        let limit = |name: &str| field(&format!("{name} setting:"))?.parse().ok();
         let timeline: u32 = field("Latest checkpoint's TimeLineID:")?.parse().ok()?;
         Some(Self {
             shut_down: field("Database cluster state:")? == "shut down",
@@ -42,6 +45,7 @@ impl Control {
             timeline,
             newest_timeline: timeline.max(field("Min recovery ending loc's timeline:")?.parse().ok()?),
             consistent_at: position("Minimum recovery ending location:")?,
+            limits: [limit("max_connections")?, limit("max_worker_processes")?, limit("max_locks_per_xact")?],
         })
     }
 }
@@ -59,7 +63,10 @@ mod tests {
                  Latest checkpoint's REDO location:    0/10\n\
                  Latest checkpoint's TimeLineID:       2\n\
                  Minimum recovery ending location:     0/30\n\
-                 Min recovery ending loc's timeline:   3\n"
+                 Min recovery ending loc's timeline:   3\n\
+                 max_connections setting:              300\n\
+                 max_worker_processes setting:         8\n\
+                 max_locks_per_xact setting:           64\n"
             ))
         };
         let control = Control {
@@ -69,6 +76,7 @@ mod tests {
             timeline: 2,
             newest_timeline: 3,
             consistent_at: 0x30,
+            limits: [300, 8, 64],
         };
         assert_eq!(parse("shut down"), Some(control));
         assert_eq!(parse("in production"), Some(Control { shut_down: false, ..control }));

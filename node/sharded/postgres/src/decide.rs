@@ -24,6 +24,7 @@ pub enum Server {
     Primary,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Situation {
     pub duty: Duty,
@@ -36,6 +37,8 @@ pub struct Situation {
     pub stuck: bool,
     /// A rewind does not help: the data was rewound since it last streamed, or has another history.
     pub rewound: bool,
+    /// The server runs with higher limits than its parameters have now. Standbys can follow only after the primary.
+    pub lowers_limits: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub enum Step {
     Promote,
     /// Shut down and release the lease.
     Release,
+    /// Shut down and keep the lease, to start again with new parameters.
+    Restart,
     /// Kill PostgreSQL at once.
     Kill,
     Rewind,
@@ -55,7 +60,7 @@ pub enum Step {
 }
 
 pub fn decide(situation: &Situation) -> Step {
-    let Situation { duty, data, server, rewindable, stuck, rewound } = *situation;
+    let Situation { duty, data, server, rewindable, stuck, rewound, lowers_limits } = *situation;
     match (duty, server) {
         (Duty::Found, Server::Down) if data == Data::Empty => Step::Initialise,
         (Duty::Lead, Server::Down) => match data {
@@ -65,6 +70,7 @@ pub fn decide(situation: &Situation) -> Step {
             Data::Empty | Data::Broken => Step::Wait,
         },
         (Duty::Lead, Server::Standby) => Step::Promote,
+        (Duty::Lead, Server::Primary) if lowers_limits => Step::Restart,
         (Duty::Yield, _) => Step::Release,
         (Duty::Follow, Server::Primary) => Step::Kill,
         (Duty::Follow, Server::Starting) if data != Data::Standby => Step::Kill,
@@ -97,7 +103,15 @@ mod tests {
     const SERVERS: [Server; 4] = [Server::Down, Server::Starting, Server::Standby, Server::Primary];
 
     fn follows(data: Data, server: Server) -> Situation {
-        Situation { duty: Duty::Follow, data, server, rewindable: true, stuck: false, rewound: false }
+        Situation {
+            duty: Duty::Follow,
+            data,
+            server,
+            rewindable: true,
+            stuck: false,
+            rewound: false,
+            lowers_limits: false,
+        }
     }
 
     fn all() -> impl Iterator<Item = Situation> {
@@ -105,9 +119,17 @@ mod tests {
         DUTIES.into_iter().flat_map(move |duty| {
             DATA.into_iter().flat_map(move |data| {
                 SERVERS.into_iter().flat_map(move |server| {
-                    (0..8).map(move |n| {
+                    (0..16).map(move |n| {
                         let (rewindable, stuck, rewound) = flags(n);
-                        Situation { duty, data, server, rewindable, stuck, rewound }
+                        Situation {
+                            duty,
+                            data,
+                            server,
+                            rewindable,
+                            stuck,
+                            rewound,
+                            lowers_limits: n & 8 != 0,
+                        }
                     })
                 })
             })

@@ -2,6 +2,7 @@
 
 mod copy;
 mod jobs;
+mod parameters;
 mod room;
 mod state;
 mod steps;
@@ -27,6 +28,7 @@ use crate::sql::{Local, SqlError};
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
 use jobs::Jobs;
+use parameters::Parameters;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
@@ -93,6 +95,9 @@ pub(crate) struct Manager {
     running_step: Option<Step>,
     message: Option<String>,
     jobs: Jobs,
+    parameters: Parameters,
+    /// The value of `drain_until` when the primary last changed. That request is fulfilled.
+    drained: Option<Instant>,
 }
 
 /// A standby that is disconnected for longer has diverged from the primary, or needs WAL that is no longer kept.
@@ -125,6 +130,8 @@ impl Manager {
             running_step: None,
             message: None,
             jobs: Jobs::default(),
+            parameters: Parameters::default(),
+            drained: None,
         };
         // The first report must already contain the facts.
         manager.update_facts();
@@ -153,6 +160,7 @@ impl Manager {
         let status = self.parts.status.borrow_and_update().clone();
         self.check_space(&status).await;
         self.check_server(&status)?;
+        self.check_parameters().await?;
         self.configure(&status)?;
         self.update_facts();
         self.run_jobs(&status);
@@ -239,9 +247,12 @@ impl Manager {
                 .volume
                 .save(|saved| (saved.joined, saved.followed) = (true, followed.or(saved.followed)))?;
         }
+        let is_new = self.following.is_none_or(|(id, _)| id != primary.id);
+        if is_new {
+            self.drained = *self.parts.drain_until.borrow();
+        }
         // The time in which the primary is not ready does not count.
-        if primary.connected || primary.timeline == 0 || self.following.is_none_or(|(id, _)| id != primary.id)
-        {
+        if primary.connected || primary.timeline == 0 || is_new {
             self.following = Some((primary.id, Instant::now()));
         }
         Ok(())
@@ -272,7 +283,7 @@ impl Manager {
             run_dir: &self.parts.options.run_dir,
             volume_bytes: self.space.total,
             pressure: self.space.pressure(),
-            parameters: &inputs.settings.parameters,
+            parameters: &self.parameters.values(self.parts.volume.data()),
             own: self.id,
             upstream: primary.map(|primary| primary.address.as_str()),
             upstream_is_full: primary.is_some_and(|primary| primary.full),
@@ -342,13 +353,15 @@ impl Manager {
             // The last assignment may be outdated while the topology cannot be reached.
             stuck: status.error.is_none() && (disconnected || fails || foreign),
             rewound: self.rewound || foreign,
+            lowers_limits: status.probe.pending_restart && self.parameters.lowers_limits(),
         }
     }
 
     /// Updates the facts for the next reports.
     fn update_facts(&self) {
         let saved = self.parts.volume.saved();
-        let draining = self.parts.drain_until.borrow().is_some_and(|until| Instant::now() < until);
+        let until = *self.parts.drain_until.borrow();
+        let draining = until != self.drained && until.is_some_and(|until| Instant::now() < until);
         let stopping = *self.parts.stops.borrow() > 0;
         let (system, synced) = (self.parts.volume.system(), self.jobs.synced);
         self.parts.facts.send_if_modified(|facts| {

@@ -186,6 +186,7 @@ fn initial_report(options: &Options) -> InstanceReport {
         message: None,
         draining: false,
         schema_error: None,
+        pending_restart: false,
         volume: VolumeReport::default(),
     }
 }

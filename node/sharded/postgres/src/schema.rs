@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use postgres_protocol::escape::escape_identifier;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::{Database, INTERNAL_USER, NEW_DATABASE, NEW_DATABASE_READY, PROBLEM, User};
 use tokio::sync::watch;
 
@@ -47,7 +47,8 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         let mut members = members.into_iter();
         let owner = members.next().map_or(INTERNAL_USER, |user| user.name.as_str());
         let what = format!("database {}", database.name);
-        ensure_database(&session, &database.name, owner).await.map_err(failed(&what))?;
+        let locale = icu_locale(&session, database).await.map_err(failed(&what))?;
+        ensure_database(&session, &database.name, owner, locale.as_deref()).await.map_err(failed(&what))?;
         for member in members {
             // Objects created by one of the users belong to all of them.
             let (owner, member) = (escape_identifier(owner), escape_identifier(&member.name));
@@ -67,6 +68,12 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             );
             session.batch_execute(&read).await.map_err(failed(&what))?;
         }
+        for extension in &database.extensions {
+            let what = format!("extension {extension} of database {}", database.name);
+            let create = format!("CREATE EXTENSION IF NOT EXISTS {} CASCADE", escape_identifier(extension));
+            let inside = local.connect(&database.name).await.map_err(failed(&what))?;
+            inside.batch_execute(&create).await.map_err(failed(&what))?;
+        }
         let what = format!("initSql of database {}", database.name);
         initialise(local, database, owner).await.map_err(failed(&what))?;
         hand_over(&session, &database.name).await.map_err(failed(&what))?;
@@ -74,20 +81,35 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
     Ok(())
 }
 
-async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<(), SqlError> {
+/// The database's locale as ICU names it. None for the order of bytes. ICU itself accepts any name.
+async fn icu_locale(session: &Session, database: &Database) -> Result<Option<String>, SqlError> {
+    let Some(written) = &database.locale else { return Ok(None) };
+    let tag = written.trim().split('.').next().unwrap_or_default().replace('_', "-").to_lowercase();
+    if matches!(tag.as_str(), "c" | "posix") {
+        return Ok(None);
+    }
+    let known = "SELECT left(collname, -6) FROM pg_collation WHERE collprovider = 'i' AND lower(collname) = $1 || '-x-icu'";
+    let row = session.query_opt(known, &[&tag]).await?.ok_or_else(|| SqlError::Locale(written.clone()))?;
+    Ok(Some(row.try_get(0)?))
+}
+
+async fn ensure_database(
+    session: &Session,
+    name: &str,
+    owner: &str,
+    locale: Option<&str>,
+) -> Result<(), SqlError> {
     let found = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = $1";
     let known = session.query_opt(found, &[&name]).await?;
     let (name, quoted) = (escape_identifier(name), escape_identifier(owner));
     match known.map(|row| row.try_get::<_, String>(0)).transpose()? {
         None => {
             // A database cannot be created with a setting, so it gets its name when it has one.
-            if session.query_opt(found, &[&UNNAMED]).await?.is_none() {
-                session
-                    .batch_execute(&format!(
-                        "CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0"
-                    ))
-                    .await?;
-            }
+            session.batch_execute(&format!("DROP DATABASE IF EXISTS \"{UNNAMED}\"")).await?;
+            let locale =
+                locale.map(|locale| format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(locale)));
+            let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0");
+            session.batch_execute(&(create + &locale.unwrap_or_default())).await?;
             let changes = [
                 format!("OWNER TO {quoted}"),
                 format!("SET {NEW_DATABASE} = 'empty'"),

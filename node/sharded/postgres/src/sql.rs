@@ -17,6 +17,8 @@ pub(crate) enum SqlError {
     Address { address: String },
     #[error(transparent)]
     Postgres(#[from] tokio_postgres::Error),
+    #[error("locale {0:?} is unknown; use a language with an optional region, such as de or en-US, or C")]
+    Locale(String),
     #[error("PostgreSQL does not respond")]
     Timeout,
 }
@@ -59,6 +61,11 @@ impl std::ops::Deref for Session {
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Writes of managers need no synchronous standby, because the next primary repeats them. The other options undo
+/// parameters that are meant for applications.
+const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeout=0 -c lock_timeout=0 \
+    -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed";
+
 impl Local {
     pub(crate) async fn connect(&self, database: &str) -> Result<Session, SqlError> {
         let mut config = Config::new();
@@ -90,8 +97,7 @@ async fn connect(mut config: Config, database: &str) -> Result<Session, SqlError
         .dbname(database)
         .application_name("quartet")
         .connect_timeout(CONNECT_TIMEOUT)
-        // Writes of managers need no synchronous standby, because the next primary repeats them.
-        .options("-c synchronous_commit=local");
+        .options(OPTIONS);
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, config.connect(NoTls));
     let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
     let mut task = JoinSet::new();
@@ -103,6 +109,7 @@ async fn connect(mut config: Config, database: &str) -> Result<Session, SqlError
 }
 
 /// State of a server.
+#[expect(clippy::struct_excessive_bools, reason = "columns of a query")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Probe {
     pub(crate) role: Role,
@@ -119,6 +126,8 @@ pub(crate) struct Probe {
     pub(crate) streaming: BTreeMap<Id, u64>,
     /// Without new connections: a standby that asks for removed WAL connects again and again.
     pub(crate) catching_up: Vec<Id>,
+    /// A changed parameter needs a restart.
+    pub(crate) pending_restart: bool,
 }
 
 impl Probe {
@@ -136,7 +145,8 @@ const PROBE_SQL: &str = "
     SELECT standby, ('x' || left(segment, 8))::bit(32)::int8, (received - '0/0'::pg_lsn)::int8,
            (coalesce(replayed, received) - '0/0'::pg_lsn)::int8, complete,
            (SELECT timeline_id::int8 FROM pg_control_checkpoint()), streaming, flushed, catching_up,
-           EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
+           EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+           EXISTS (SELECT FROM pg_settings WHERE pending_restart)
     FROM (SELECT true AS standby, segment,
                  greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) AS received,
                  pg_last_wal_replay_lsn() AS replayed, pg_last_wal_receive_lsn() IS NOT NULL AS complete
@@ -181,6 +191,7 @@ impl Session {
             streaming,
             catching_up: instances(&row, 8)?.flatten().collect(),
             receiving: row.try_get(9)?,
+            pending_restart: row.try_get(10)?,
         })
     }
 }

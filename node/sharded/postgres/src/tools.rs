@@ -14,6 +14,8 @@ use tokio::process::Command;
 pub enum ToolError {
     #[error("PostgreSQL is not installed: {program} not found in {directories}")]
     NotFound { program: &'static str, directories: String },
+    #[error("PostgreSQL {0} is not installed")]
+    Version(String),
     #[error("PostgreSQL cannot run as root, and the users postgres and nobody do not exist")]
     NoUser,
     #[error("cannot run {program}: {source}")]
@@ -48,6 +50,17 @@ impl Programs {
         let user =
             if geteuid().is_root() { Some(unprivileged_user().ok_or(ToolError::NoUser)?) } else { None };
         Ok(Self { folder, user })
+    }
+
+    /// The first directory with the programs of this major version. `folder`: as for [`Self::find`].
+    pub fn of_version(folder: Option<&Path>, major: &str) -> Result<PathBuf, ToolError> {
+        let has_it = |directory: &PathBuf| {
+            let output = std::process::Command::new(directory.join("postgres")).arg("--version").output();
+            output
+                .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(&format!(") {major}.")))
+        };
+        let directories = folder.map_or_else(directories, |folder| vec![folder.to_owned()]);
+        directories.into_iter().find(has_it).ok_or_else(|| ToolError::Version(major.to_owned()))
     }
 
     pub(crate) fn path(&self, program: &str) -> PathBuf {

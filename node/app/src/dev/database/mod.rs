@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use super::console::Shown;
 use super::{DRAIN, POLL, Started, folder, peers, settings, token};
 use crate::router::{PRIMARY_WITHIN, client_threads};
+use quartet_postgres::Programs;
 use spec::{Login, Spec};
 
 /// Creating and copying the databases takes most of this time.
@@ -43,12 +44,16 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    pub(super) async fn start(self, started: &mut Started) -> anyhow::Result<()> {
+    pub(super) async fn start(mut self, started: &mut Started) -> anyhow::Result<()> {
         let Some(address) = self.database else { return Ok(()) };
         let spec = match &self.database_spec {
             Some(file) => Spec::read(file).with_context(|| format!("--database-spec {}", file.display()))?,
             None => Spec::sample()?,
         };
+        if let Some(version) = &spec.version {
+            let programs = Programs::of_version(self.postgres_bin.as_deref(), version);
+            self.postgres_bin = Some(programs.context("spec.version; --postgres-bin names another folder")?);
+        }
         let listener = TcpListener::bind(address).await.with_context(|| format!("--database {address}"))?;
         reachable(&started.data)?;
         let data = folder(started.data.join("database"))?;

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use base64::Engine;
-use quartet_client::database::{self, INTERNAL_USER, Mode};
+use quartet_client::database::{self, INTERNAL_USER, Mode, VERSIONS};
+use quartet_client::parameters;
 use quartet_client::sharding::{self, Reads, Source, Table};
 use quartet_input::choice::any_case;
 use quartet_input::text::{self, in_url};
@@ -34,6 +35,8 @@ pub(in crate::dev) struct Spec {
     /// Name of the resource.
     #[serde(skip)]
     pub(in crate::dev) name: String,
+    #[serde(deserialize_with = "version")]
+    pub(super) version: Option<String>,
     pub(in crate::dev) shards: u16,
     replicas_per_shard: u16,
     replication: Replication,
@@ -42,12 +45,22 @@ pub(in crate::dev) struct Spec {
     reference_tables: Vec<String>,
     reads: ReadsSpec,
     users: Vec<User>,
+    parameters: BTreeMap<String, serde_json::Value>,
+}
+
+fn version<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let version = serde_json::Value::deserialize(deserializer)?.to_string().replace('"', "");
+    if !VERSIONS.contains(&version.as_str()) {
+        return Err(serde::de::Error::custom(format!("must be one of {}", VERSIONS.join(", "))));
+    }
+    Ok(Some(version))
 }
 
 impl Default for Spec {
     fn default() -> Self {
         Self {
             name: String::new(),
+            version: None,
             shards: 2,
             replicas_per_shard: 1,
             replication: Replication::default(),
@@ -56,6 +69,7 @@ impl Default for Spec {
             reference_tables: Vec::new(),
             reads: ReadsSpec::default(),
             users: Vec::new(),
+            parameters: BTreeMap::new(),
         }
     }
 }
@@ -175,6 +189,8 @@ impl Spec {
             bail!("at most 16 shards and 4 replicasPerShard");
         }
         spec.settings().check().map_err(|why| anyhow::anyhow!("spec.{why}"))?;
+        parameters::read(&spec.parameters)
+            .map_err(|(name, why)| anyhow::anyhow!("spec.parameters.{name} {why}"))?;
         Ok(spec)
     }
 
@@ -224,7 +240,7 @@ impl Spec {
             topology: access.members.clone(),
             databases: self.databases.clone(),
             users: self.users.iter().map(user).collect(),
-            parameters: BTreeMap::new(),
+            parameters: parameters::read(&self.parameters).unwrap_or_default(),
         };
         let passwords = self.users.iter().map(|user| (user.name.clone(), user.password.clone()));
         // Only used within this process.

@@ -204,6 +204,7 @@ mod tests {
             timeline,
             newest_timeline,
             consistent_at: 0,
+            limits: [0; 3],
         };
         assert_eq!(repair(Data::Primary, on(1, 1), 2), Repair::Rewind);
         assert_eq!(repair(Data::Primary, on(1, 2), 3), Repair::Rewind, "its recovery makes a checkpoint");

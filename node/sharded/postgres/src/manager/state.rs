@@ -11,6 +11,7 @@ impl Manager {
     pub(super) fn publish(&self, status: &Status) {
         let options = &self.parts.options;
         let reason = Some(status.assignment.reason.clone()).filter(|reason| !reason.is_empty());
+        let refused = self.parameters.error.clone().or_else(|| self.jobs.schema_error.clone());
         let report = InstanceReport {
             shard: options.shard,
             ordinal: options.ordinal,
@@ -23,7 +24,10 @@ impl Manager {
             replayed: Lsn(status.probe.replayed),
             message: self.message.clone().or_else(|| status.error.clone()).or(reason),
             draining: self.parts.facts.borrow().leaving,
-            schema_error: self.jobs.schema_error.clone().or_else(|| self.jobs.problem.borrow().clone()),
+            schema_error: refused.or_else(|| self.jobs.problem.borrow().clone()),
+            pending_restart: status.probe.pending_restart
+                && status.server == self.current_server()
+                && !(status.probe.role == Role::Primary && self.parameters.lowers_limits()),
             volume: VolumeReport {
                 size_bytes: self.space.total,
                 free_bytes: self.space.free,

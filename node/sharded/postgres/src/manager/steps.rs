@@ -31,6 +31,10 @@ impl Manager {
                 self.release(assignment.term).await;
                 Ok(())
             }
+            (Step::Restart, _) => {
+                self.stop().await;
+                Ok(())
+            }
             (Step::Kill, _) => {
                 self.stop_server(false).await;
                 Ok(())

@@ -27,7 +27,10 @@ pub(crate) const DURABLE: &str = "SELECT pg_catalog.set_config('synchronous_comm
     THEN pg_catalog.set_config('client_min_messages', 'warning', true) END";
 
 /// A transaction can be made read-only after its writes. Only a reset, without a value, lets it write its decision.
-const HAS_WRITTEN: &str = "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL transaction_read_only TO DEFAULT; \
+/// Newer servers do not allow that, and such a transaction fails.
+const HAS_WRITTEN: &str = "SET CONSTRAINTS ALL IMMEDIATE; \
+    SELECT WHERE CASE WHEN pg_catalog.current_setting('server_version_num')::int < 160000 \
+    THEN pg_catalog.set_config('transaction_read_only', NULL, true) IS NULL END; \
     SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
 
 /// A router that hangs must not keep the transaction undecided and the gate locked.

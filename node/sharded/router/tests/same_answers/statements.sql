@@ -430,6 +430,7 @@
 ! CREATE UNIQUE INDEX CONCURRENTLY ON data (value)
 ! ALTER TABLE data ALTER value TYPE text USING nextval('plain_id_seq')
 ! ALTER TABLE data ADD x int REFERENCES plain
+! ALTER TABLE items ADD FOREIGN KEY (number) REFERENCES data
 = ALTER TABLE countries ADD COLUMN made timestamptz DEFAULT now()
 = SELECT count(*) FROM (SELECT DISTINCT made FROM countries) AS times
 = SELECT count(*) FROM data
