@@ -1,6 +1,7 @@
 //! Tests of the validation rules, evaluated as the API server does.
 
 mod common;
+mod examples;
 mod galera_cluster;
 mod sharded_database;
 mod spellings;

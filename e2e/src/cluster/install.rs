@@ -63,13 +63,13 @@ async fn helm(paths: &Paths, images: &Images) -> Result<()> {
     Ok(())
 }
 
-/// Applies e2e/samples/*.yaml in `default` and waits until each is Ready.
+/// Applies examples/samples/*.yaml in `default` and waits until each is Ready.
 pub async fn samples(paths: &Paths, progress: &Progress, client: &Client) -> Result<()> {
     progress
         .step("samples", async {
             let started = Instant::now();
             let mut samples = Vec::new();
-            for file in sample_files(&paths.checkout().join("e2e/samples"))? {
+            for file in sample_files(&paths.checkout().join("examples/samples"))? {
                 let text =
                     std::fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
                 samples.extend(objects::apply(client, "default", &text).await?);
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn each_kind_has_one_sample() {
-        let files = sample_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("samples")).unwrap();
+        let files = sample_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/samples")).unwrap();
         let texts = files.iter().map(|file| std::fs::read_to_string(file).unwrap());
         let samples: Vec<_> = texts.flat_map(|text| objects::documents(&text).unwrap()).collect();
         let kinds: BTreeSet<_> =

@@ -1,0 +1,38 @@
+# Survives the loss of a zone. Applications that update the same rows concurrently connect to shop-writer.
+apiVersion: quartet.dev/v1alpha1
+kind: GaleraCluster
+metadata:
+  name: shop
+spec:
+  replicas: 3
+  storage:
+    size: 50Gi
+    # storageClassName: one that allows expansion
+  server:
+    bufferPoolSize: 2Gi
+    gcacheSize: 1Gi # a member that has missed less than this needs no full copy
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  proxy:
+    replicas: 2
+    resources:
+      requests: {cpu: 100m, memory: 256Mi}
+      limits: {memory: 256Mi}
+  databases: [{name: app}]
+  users: [{name: app, database: app}]
+  scheduling:
+    # priorityClassName: databases
+    # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
+    topologySpread:
+      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+  networkPolicy:
+    clients:
+      from:
+        - podSelector: {matchLabels: {shop-client: "true"}}
+        # Prometheus and the console.
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: quartet-system}}
+          podSelector: {matchLabels: {app.kubernetes.io/name: quartet-console}}
+  deletionPolicy: Retain

@@ -1,0 +1,47 @@
+# Survives the loss of a zone without losing a confirmed write.
+apiVersion: quartet.dev/v1alpha1
+kind: ShardedDatabase
+metadata:
+  name: store
+spec:
+  shards: 4 # cannot be changed
+  replicasPerShard: 2
+  replication: {mode: sync}
+  storage:
+    size: 50Gi
+    # storageClassName: one that allows expansion
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  router:
+    replicas: 3
+    resources:
+      requests: {cpu: 500m, memory: 1Gi}
+      limits: {memory: 1Gi}
+  databases:
+    - name: app
+      initSql: |
+        CREATE TABLE countries (code text PRIMARY KEY, name text NOT NULL);
+        CREATE TABLE customers (id bigint PRIMARY KEY, name text NOT NULL, country text REFERENCES countries);
+        CREATE TABLE orders (customer bigint REFERENCES customers, id uuid, total numeric, PRIMARY KEY (customer, id));
+  # A customer and their orders are on the same shard.
+  sharding:
+    - {table: customers, column: id, hash: {}}
+    - {table: orders, column: customer, hash: {}}
+  referenceTables: [countries]
+  users: [{name: app, database: app}]
+  scheduling:
+    # priorityClassName: databases
+    # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
+    topologySpread:
+      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+  networkPolicy:
+    clients:
+      from:
+        - podSelector: {matchLabels: {store-client: "true"}}
+        # Prometheus and the console.
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: quartet-system}}
+          podSelector: {matchLabels: {app.kubernetes.io/name: quartet-console}}
+  deletionPolicy: Retain

@@ -1,0 +1,31 @@
+# Survives the loss of a zone, or of any two members. Holds a backlog of about 1 GiB.
+apiVersion: quartet.dev/v1alpha1
+kind: SyncCluster
+metadata:
+  name: demo
+spec:
+  replicas: 5
+  partitions: 16 # cannot be changed
+  storage:
+    size: 5Gi
+    # storageClassName: one that allows expansion
+  queue: {maxBytes: 512Mi}
+  cache: {maxBytes: 256Mi}
+  resources:
+    requests: {cpu: "1", memory: 4Gi}
+    limits: {memory: 4Gi}
+  scheduling:
+    # priorityClassName: databases
+    # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
+    topologySpread:
+      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+  networkPolicy:
+    clients:
+      from:
+        - podSelector: {matchLabels: {demo-client: "true"}}
+        # Prometheus and the console.
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: quartet-system}}
+          podSelector: {matchLabels: {app.kubernetes.io/name: quartet-console}}
+  deletionPolicy: Retain
