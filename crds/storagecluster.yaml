@@ -106,6 +106,7 @@ spec:
               networkPolicy:
                 default:
                   clients: {}
+                  enabled: true
                 description: Settings of the NetworkPolicies that the operator creates.
                 properties:
                   clients:
@@ -207,7 +208,16 @@ spec:
                       rule: '!has(self.from) || self.from.all(peer, has(peer.ipBlock) || has(peer.podSelector) || has(peer.namespaceSelector))'
                     - message: 'networkPolicy.clients.from: a peer cannot have both an ipBlock and selectors; use two peers'
                       rule: '!has(self.from) || self.from.all(peer, !has(peer.ipBlock) || !(has(peer.podSelector) || has(peer.namespaceSelector)))'
+                  enabled:
+                    default: true
+                    description: |-
+                      If false, there are no NetworkPolicies: every pod can reach the ports between members, unless your own policies
+                      prevent it.
+                    type: boolean
                 type: object
+                x-kubernetes-validations:
+                - message: networkPolicy.clients.from has no effect while networkPolicy.enabled is false; remove one of them
+                  rule: self.enabled || !has(self.clients.from)
               paused:
                 default: false
                 description: If true, the operator updates only the status.
@@ -328,7 +338,7 @@ spec:
                 description: Scheduling of the members.
                 properties:
                   affinity:
-                    description: 'Default: members prefer different nodes.'
+                    description: Without a podAntiAffinity, members prefer different nodes and zones.
                     nullable: true
                     properties:
                       nodeAffinity:
@@ -835,6 +845,12 @@ spec:
                       type: string
                     maxProperties: 32
                     type: object
+                  priorityClassName:
+                    description: PriorityClass of all pods. It must exist.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                   tolerations:
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
@@ -859,7 +875,7 @@ spec:
                     maxItems: 32
                     type: array
                   topologySpread:
-                    description: 'Default: members are spread over nodes. A constraint without a labelSelector applies to this cluster''s members.'
+                    description: 'Default: the scheduler''s own spreading over nodes and zones. A constraint without a labelSelector applies to this cluster''s members.'
                     items:
                       description: TopologySpreadConstraint specifies how to spread matching pods among the given topology.
                       properties:
@@ -941,6 +957,65 @@ spec:
                       type: object
                     maxItems: 8
                     type: array
+                type: object
+              securityContext:
+                default: {}
+                description: 'User and groups of all pods. Default: the user of the image; on OpenShift, the IDs that it assigns. Immutable.'
+                properties:
+                  fsGroup:
+                    description: 'The group that owns the volumes. Default: the same number as the user.'
+                    format: int64
+                    maximum: 2147483647.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  runAsGroup:
+                    description: 'Default: the same number as the user.'
+                    format: int64
+                    maximum: 2147483647.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  runAsUser:
+                    description: Any user ID except 0. The images do not need to know it.
+                    format: int64
+                    maximum: 2147483647.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
+                x-kubernetes-validations:
+                - message: 'securityContext is immutable: the files on the volumes belong to its user'
+                  rule: self == oldSelf
+              service:
+                description: The Service for clients, `NAME`.
+                nullable: true
+                properties:
+                  metadata:
+                    description: Extra labels and annotations.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          maxLength: 4096
+                          type: string
+                        maxProperties: 32
+                        type: object
+                      labels:
+                        additionalProperties:
+                          maxLength: 63
+                          type: string
+                        maxProperties: 32
+                        type: object
+                    type: object
+                  type:
+                    default: ClusterIP
+                    description: One of ClusterIP, NodePort, LoadBalancer, in any case.
+                    maxLength: 32
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'Unsupported value: must be one of ClusterIP, NodePort, LoadBalancer'
+                      rule: self.lowerAscii() in ['clusterip', 'nodeport', 'loadbalancer']
                 type: object
               storage:
                 default:

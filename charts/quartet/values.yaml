@@ -87,11 +87,15 @@ podAnnotations: {}
 # -- Scheduling of the operator's pods.
 nodeSelector: {}
 tolerations: []
-# -- Default: the replicas prefer different nodes.
+# -- Default: the replicas prefer different nodes and zones.
 affinity: {}
 
-# -- Priority class of the operator's pods.
+# -- Priority class of the pods of the operator and the console.
 priorityClassName: ""
+
+# -- User and group IDs of pods. image: those of the images. platform: none, because the platform assigns them, as OpenShift does.
+# auto: platform on OpenShift, otherwise image. A resource's spec.securityContext takes precedence.
+userIds: auto
 
 podDisruptionBudget:
   # -- Keep one replica running while nodes are drained. Not created for a single replica, because it would block every drain.
@@ -99,6 +103,7 @@ podDisruptionBudget:
 
 networkPolicy:
   # -- Restrict the operator's traffic to what it needs. Requires a network plugin that enforces NetworkPolicy.
+  # Resources have their own spec.networkPolicy.enabled.
   enabled: true
   metrics:
     # -- Who can read /metrics, as NetworkPolicy peers. Default: pods with the label of Prometheus in all namespaces. [] = nobody.
@@ -113,12 +118,10 @@ networkPolicy:
     # -- Ports of the API server behind the Service `kubernetes`: usually 6443; 8443 in minikube, 16443 in MicroK8s.
     ports: [443, 6443, 8443, 16443]
   dns:
-    # -- The cluster's DNS, as NetworkPolicy peers.
-    to:
-      - namespaceSelector:
-          matchLabels: {kubernetes.io/metadata.name: kube-system}
-        podSelector:
-          matchLabels: {k8s-app: kube-dns}
+    # -- Address of the cluster's DNS, as NetworkPolicy peers. [] = everywhere: it can be a pod, the node or a service of the cloud.
+    to: []
+    # -- Ports of the DNS server behind its Service: 53; 5353 on OpenShift.
+    ports: [53, 5353]
 
 metrics:
   service:

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{self, CommonSpec, Resources, StorageSpec},
+    common::{self, CommonSpec, OuterService, Resources, StorageSpec},
     conditions::Type,
     duration::Duration,
     quantity::Bytes,
@@ -87,6 +87,9 @@ pub struct StorageClusterSpec {
     pub image: Option<String>,
     #[serde(default)]
     pub resources: Resources,
+    /// The Service for clients, `NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<OuterService>,
     #[serde(flatten)]
     pub common: CommonSpec,
 }
@@ -109,6 +112,7 @@ impl Default for StorageClusterSpec {
             metadata: MetadataSpec::default(),
             image: None,
             resources: Resources::default(),
+            service: None,
             common: CommonSpec::default(),
         }
     }

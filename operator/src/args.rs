@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use quartet_console::fleet::Kind;
 use quartet_crds::common::PullPolicy;
 
@@ -64,6 +64,10 @@ pub struct Settings {
     #[arg(long, env = "QUARTET_IMAGE_PULL_POLICY", value_parser = pull_policy, default_value = "IfNotPresent")]
     pub image_pull_policy: String,
 
+    /// User and group IDs of pods whose resource sets none
+    #[arg(long, env = "QUARTET_USER_IDS", value_enum, ignore_case = true, default_value = "auto")]
+    pub user_ids: UserIds,
+
     /// Namespace of the operator
     #[arg(
         id = "pod_namespace",
@@ -80,6 +84,16 @@ pub struct Settings {
     /// Whether the console's database users may write
     #[arg(long, env = "QUARTET_CONSOLE_WRITE", action = clap::ArgAction::Set, default_value_t = false)]
     pub console_write: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum UserIds {
+    /// `platform` on OpenShift, otherwise `image`
+    Auto,
+    /// Those of the images
+    Image,
+    /// None: the platform assigns them
+    Platform,
 }
 
 impl Settings {

@@ -36,6 +36,8 @@ pub struct Plan<Call> {
     /// Written to the status before anything else is done, with the observed resourceVersion as precondition.
     pub record: Option<Record>,
     pub apply: Vec<Child>,
+    /// Children that must not exist. Those that do are added to `delete` before the plan is executed.
+    pub unwanted: Vec<Child>,
     pub delete: Vec<Deletion>,
     pub calls: Vec<Call>,
     /// Children that cannot be created because other objects have their names. These are reported and never changed.
@@ -55,6 +57,7 @@ impl<Call> Plan<Call> {
         Self {
             record: None,
             apply: Vec::new(),
+            unwanted: Vec::new(),
             delete: Vec::new(),
             calls: Vec::new(),
             taken: Vec::new(),
@@ -94,9 +97,9 @@ impl<Call> Plan<Call> {
 
     /// The same plan for a kind that has further commands.
     pub fn map_calls<Other>(self, wrap: impl Fn(Call) -> Other) -> Plan<Other> {
-        let Self { record, apply, delete, calls, taken, reason, message, recheck_after } = self;
+        let Self { record, apply, unwanted, delete, calls, taken, reason, message, recheck_after } = self;
         let calls = calls.into_iter().map(wrap).collect();
-        Plan { record, apply, delete, calls, taken, reason, message, recheck_after }
+        Plan { record, apply, unwanted, delete, calls, taken, reason, message, recheck_after }
     }
 
     #[must_use]

@@ -28,6 +28,7 @@ use crate::{
 };
 
 mod drive;
+mod dry_run;
 #[cfg(test)]
 mod tests;
 pub use crate::args::Settings;
@@ -123,7 +124,13 @@ pub fn plan<K: Kind>(
     seen: &K::Observed,
     inputs: &Inputs,
 ) -> Plan<K::Call> {
-    if common::<K>(obj).paused { Plan::paused() } else { K::plan(obj, valid, seen, inputs) }
+    let common = common::<K>(obj);
+    let mut plan = if common.paused { Plan::paused() } else { K::plan(obj, valid, seen, inputs) };
+    if !common.network_policy.enabled {
+        let policies = plan.apply.extract_if(.., |child| child.object.kind() == ObjectKind::NetworkPolicy);
+        plan.unwanted.extend(policies);
+    }
+    plan
 }
 
 /// The accepted spec with those fields of the current one that take effect even if the rest is rejected.

@@ -28,6 +28,7 @@ use crate::{
         Context,
         events::Events,
         leader::Election,
+        platform,
         watch::{self as watches, Routes},
     },
     metrics::Metrics,
@@ -60,7 +61,6 @@ async fn run(options: Run) -> anyhow::Result<()> {
     let client = client().await?;
     let metrics = Arc::<Metrics>::default();
     let me = if options.pod_name.is_empty() { Uuid::new_v4().to_string() } else { options.pod_name.clone() };
-    let context = context(client.clone(), &options.settings, me.clone(), Arc::clone(&metrics))?;
 
     let (attempts, last_attempt) = watch::channel(Instant::now());
     let api_responded = Arc::<AtomicBool>::default();
@@ -73,10 +73,12 @@ async fn run(options: Run) -> anyhow::Result<()> {
     let server = tokio::spawn(admin::serve(listener, health, last_answer.clone()));
 
     let namespace = &options.settings.namespace;
-    let mut election = Election::new(client, namespace, &options.lease, me.as_str(), attempts, api_responded);
+    let mut election =
+        Election::new(client.clone(), namespace, &options.lease, me.as_str(), attempts, api_responded);
     tracing::info!(me, "waiting for the Lease");
     if election.acquire(&stop).await {
-        tracing::info!(me, "leading");
+        let context = context(client, &options.settings, me.clone(), Arc::clone(&metrics)).await?;
+        tracing::info!(me, user_ids = ?context.settings.user_ids, "leading");
         metrics.set_leader(true);
         lead(&options, context, &mut election, &stop).await?;
         metrics.set_leader(false);
@@ -155,16 +157,17 @@ async fn client() -> anyhow::Result<Client> {
     Client::try_from(config).context("create the Kubernetes client")
 }
 
-fn context(
+async fn context(
     client: Client,
     settings: &Settings,
     me: String,
     metrics: Arc<Metrics>,
 ) -> anyhow::Result<Context> {
+    let user_ids = platform::user_ids(&client, settings.user_ids).await?;
     Ok(Context {
         events: Arc::new(Events::new(client.clone(), me)),
         client,
-        settings: settings.clone(),
+        settings: Settings { user_ids, ..settings.clone() },
         metrics,
         members: AdminClient::new(MEMBER_TIMEOUT)?,
         written: Arc::default(),
@@ -191,7 +194,7 @@ async fn plan(options: Plan) -> anyhow::Result<()> {
     let Some((kind, name)) = options.resource.split_once('/') else {
         bail!("the resource must be KIND/NAME, for example synccluster/demo")
     };
-    let context = context(client().await?, &options.settings, "plan".to_owned(), Arc::default())?;
+    let context = context(client().await?, &options.settings, "plan".to_owned(), Arc::default()).await?;
     let Some(kind) = kinds::find(kind) else {
         bail!("unknown kind {kind}; use one of {}", kinds::ALL.map(|kind| kind.label).join(", "))
     };

@@ -105,3 +105,25 @@ The kinds as RBAC resources with a suffix: (list . "/status"). Kinds without thi
 {{- end -}}
 {{- join ", " $all -}}
 {{- end -}}
+
+{{/* Security context of the chart's pods. Without IDs they run as the image's user, or as the one that the platform assigns. */}}
+{{- define "quartet.podSecurity" -}}
+runAsNonRoot: true
+{{- if eq (.Values.userIds | default "auto") "image" }}
+runAsUser: 65532
+runAsGroup: 65532
+{{- end }}
+seccompProfile: {type: RuntimeDefault}
+{{- end -}}
+
+{{/* Egress rule for DNS. After `helm upgrade --reuse-values` there may be no ports. */}}
+{{- define "quartet.dnsRule" -}}
+- ports:
+    {{- range .Values.networkPolicy.dns.ports | default (list 53 5353) }}
+    - {port: {{ . }}, protocol: UDP}
+    - {port: {{ . }}, protocol: TCP}
+    {{- end }}
+  {{- with .Values.networkPolicy.dns.to }}
+  to: {{- toYaml . | nindent 4 }}
+  {{- end }}
+{{- end -}}

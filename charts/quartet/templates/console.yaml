@@ -59,18 +59,16 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- include "quartet.podSecurity" . | nindent 8 }}
       containers:
         - name: console
           image: {{ include "quartet.image" (list . .Values.image.operator) }}
@@ -163,10 +161,7 @@ spec:
         {{- range .Values.networkPolicy.apiServer.ports }}
         - {port: {{ . }}, protocol: TCP}
         {{- end }}
-    - to: {{- toYaml .Values.networkPolicy.dns.to | nindent 8 }}
-      ports:
-        - {port: 53, protocol: UDP}
-        - {port: 53, protocol: TCP}
+    {{- include "quartet.dnsRule" . | nindent 4 }}
     # Ports for clients of members, proxies and routers.
     - to:
         - namespaceSelector: {}

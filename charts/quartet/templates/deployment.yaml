@@ -56,12 +56,13 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {{- include "quartet.selectorLabels" . | nindent 20 }}
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {{- include "quartet.selectorLabels" . | nindent 20 }}
         {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- include "quartet.podSecurity" . | nindent 8 }}
       containers:
         - name: operator
           image: {{ include "quartet.image" (list . .Values.image.operator) }}
@@ -82,6 +83,8 @@ spec:
               value: {{ include "quartet.image" (list . .Values.image.postgres) | quote }}
             - name: QUARTET_IMAGE_PULL_POLICY
               value: {{ .Values.image.pullPolicy }}
+            - name: QUARTET_USER_IDS
+              value: {{ .Values.userIds | default "auto" }}
             - name: QUARTET_CONCURRENCY
               value: {{ .Values.concurrency | quote }}
             - name: QUARTET_LOG_FORMAT

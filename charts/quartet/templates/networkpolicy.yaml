@@ -26,10 +26,7 @@ spec:
         {{- range .Values.networkPolicy.apiServer.ports }}
         - {port: {{ . }}, protocol: TCP}
         {{- end }}
-    - to: {{- toYaml .Values.networkPolicy.dns.to | nindent 8 }}
-      ports:
-        - {port: 53, protocol: UDP}
-        - {port: 53, protocol: TCP}
+    {{- include "quartet.dnsRule" . | nindent 4 }}
     # The members' port for the operator, in all watched namespaces.
     - to:
         - namespaceSelector:

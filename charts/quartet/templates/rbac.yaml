@@ -44,6 +44,10 @@
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
   verbs: [list]
+# To check that a PriorityClass exists.
+- apiGroups: [scheduling.k8s.io]
+  resources: [priorityclasses]
+  verbs: [get]
 {{- end -}}
 {{- if .Values.rbac.create }}
 {{- $name := include "quartet.name" . }}

@@ -102,3 +102,24 @@ fn a_peer_of_clients_is_addresses_or_selectors() {
         }
     }
 }
+
+#[test]
+fn the_user_never_changes() {
+    let user = |id: u32| json!({"securityContext": {"runAsUser": id}});
+    for kind in KINDS {
+        kind.accepts_update(&user(5000), &user(5000));
+        kind.accepts_update(&json!({}), &json!({}));
+        for (new, old) in [(user(5000), user(5001)), (user(5000), json!({})), (json!({}), user(5000))] {
+            kind.refuses_update(&new, &old, "securityContext is immutable");
+        }
+    }
+}
+
+#[test]
+fn clients_cannot_be_restricted_without_policies() {
+    for kind in KINDS {
+        kind.accepts(&json!({"networkPolicy": {"enabled": false}}));
+        let both = json!({"networkPolicy": {"enabled": false, "clients": {"from": []}}});
+        kind.refuses(&both, "networkPolicy.clients.from has no effect");
+    }
+}

@@ -10,7 +10,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{self, CommonSpec, Resources, SecretKeyRef, StorageSpec},
+    common::{self, CommonSpec, OuterService, Resources, SecretKeyRef, StorageSpec},
     duration::Duration,
     quantity::Bytes,
 };
@@ -121,6 +121,9 @@ pub struct ShardedDatabaseSpec {
     /// Requests and limits of each instance.
     #[serde(default)]
     pub resources: Resources,
+    /// The Service for clients, `NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<OuterService>,
     #[serde(flatten)]
     pub common: CommonSpec,
 }
@@ -167,6 +170,7 @@ impl Default for ShardedDatabaseSpec {
             parameters: BTreeMap::new(),
             image: None,
             resources: Resources::default(),
+            service: None,
             common: CommonSpec::default(),
         }
     }

@@ -59,6 +59,9 @@ pub(crate) enum Command {
     Install {
         /// Target folder, which other containers of the pod mount
         folder: PathBuf,
+        /// Also writes a file `passwd` there, in which the current user has this name
+        #[arg(long, env = "QUARTET_USER_NAME")]
+        user_name: Option<String>,
     },
 }
 

@@ -183,6 +183,21 @@ pub(crate) fn install(folder: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot write {}", target.display()))
 }
 
+/// Writes the file `passwd` into a folder. It gives the user of this process a name, for an image that does not know it.
+pub(crate) fn name_user(folder: &Path, name: &str) -> anyhow::Result<()> {
+    let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ['_', '-'].contains(&c);
+    anyhow::ensure!(
+        (1..=32).contains(&name.len()) && name.chars().all(is_name),
+        "--user-name must have 1 to 32 lower-case letters, digits, '_' or '-'"
+    );
+    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let entries = format!(
+        "{name}:x:{user}:{group}::/nonexistent:/usr/sbin/nologin\nroot:x:0:0::/root:/usr/sbin/nologin\n"
+    );
+    let path = folder.join("passwd");
+    std::fs::write(&path, entries).with_context(|| format!("cannot write {}", path.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -221,6 +236,17 @@ mod tests {
         assert_eq!(installed.len(), own.len());
         assert_eq!(installed.permissions().mode() & 0o777, 0o755);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn the_user_that_creates_files_gets_the_name() {
+        use std::os::unix::fs::MetadataExt;
+        let folder = tempfile::tempdir().unwrap();
+        name_user(folder.path(), "mysql").unwrap();
+        let path = folder.path().join("passwd");
+        let (file, entries) = (std::fs::metadata(&path).unwrap(), std::fs::read_to_string(&path).unwrap());
+        assert!(entries.starts_with(&format!("mysql:x:{}:", file.uid())), "{entries}");
+        assert!(name_user(folder.path(), "a:b").is_err());
     }
 
     #[test]

@@ -36,7 +36,8 @@ async fn main() -> ExitCode {
         args::Command::GaleraProxy(proxy) => galera::run_proxy(proxy).await,
         args::Command::GaleraNotified(news) => galera::notified(news).await,
         args::Command::Postgres(instance) => postgres::run(*instance).await,
-        args::Command::Install { folder } => galera::install(&folder),
+        args::Command::Install { folder, user_name } => galera::install(&folder)
+            .and_then(|()| user_name.map_or(Ok(()), |name| galera::name_user(&folder, &name))),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,

@@ -6,7 +6,9 @@ pub mod network;
 pub mod pod;
 pub mod secrets;
 pub mod services;
+mod spread;
 pub mod stateful_set;
+pub mod user;
 
 use std::{collections::BTreeMap, fmt::Write};
 

@@ -14,9 +14,11 @@ use quartet_crds::common::CommonSpec;
 use super::Parent;
 use crate::names;
 
-const DNS: u16 = 53;
+/// Policies apply to the port behind a Service, and the DNS pods of OpenShift listen on 5353.
+const DNS: [u16; 2] = [53, 5353];
 
-/// A policy with these rules for the selected pods. They may also reach the cluster's DNS.
+/// A policy with these rules for the selected pods. They may also reach DNS at any address: it can be a pod, the
+/// host or a service of the cloud.
 pub fn policy(
     parent: &Parent,
     name: String,
@@ -24,7 +26,7 @@ pub fn policy(
     ingress: Vec<NetworkPolicyIngressRule>,
     mut egress: Vec<NetworkPolicyEgressRule>,
 ) -> NetworkPolicy {
-    egress.push(allow_to(None, vec![port("UDP", DNS), port("TCP", DNS)]));
+    egress.push(allow_to(None, DNS.into_iter().flat_map(|number| [udp(number), tcp(number)]).collect()));
     NetworkPolicy {
         metadata: parent.metadata(name),
         spec: Some(NetworkPolicySpec {

@@ -1,14 +1,13 @@
-//! Parts of pod templates: security, scheduling, containers and volumes.
+//! Parts of pod templates: containers and volumes.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::{
     api::core::v1::{
-        Affinity, Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource,
-        EnvVar, EnvVarSource, HTTPGetAction, LocalObjectReference, ObjectFieldSelector, Pod, PodAffinityTerm,
-        PodAntiAffinity, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements,
-        SeccompProfile, SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
-        WeightedPodAffinityTerm,
+        Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, EnvVar,
+        EnvVarSource, HTTPGetAction, LocalObjectReference, ObjectFieldSelector, Pod, PodSpec,
+        PodTemplateSpec, Probe, ResourceRequirements, SecretVolumeSource, SecurityContext, Volume,
+        VolumeMount,
     },
     apimachinery::pkg::{
         api::resource::Quantity,
@@ -17,16 +16,15 @@ use k8s_openapi::{
     },
 };
 use quartet_crds::{
-    common::{CommonSpec, ResourceAmounts, Resources, Scheduling},
+    common::{CommonSpec, ResourceAmounts, Resources},
     quantity,
 };
 
-use super::Set;
+use super::{Set, spread, user::User};
 use crate::{members::Members, names, plan::Child};
 
 /// Folder of `quartet-node` in containers with another image.
 pub const NODE: &str = "/node";
-const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// `settings`: hash of all settings that need a restart when they change.
 pub fn template(
@@ -55,32 +53,23 @@ pub fn pull_policy(policy: &str) -> Option<String> {
     (!policy.is_empty()).then(|| policy.to_owned())
 }
 
-/// A pod without containers, the same for all kinds: not root, spread over hosts, without access to the Kubernetes API.
-pub fn spec(user: i64, pods: &LabelSelector, common: &CommonSpec, grace_seconds: i64) -> PodSpec {
+/// A pod without containers, the same for all kinds: not root, spread over hosts and zones, without access to the
+/// Kubernetes API.
+pub fn spec(user: User, pods: &LabelSelector, common: &CommonSpec, grace_seconds: i64) -> PodSpec {
     let (scheduling, secrets) = (&common.scheduling, &common.image_pull_secrets);
     PodSpec {
-        affinity: Some(scheduling.affinity.clone().unwrap_or_else(|| anti_affinity(pods))),
+        affinity: Some(spread::affinity(pods, scheduling)),
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         image_pull_secrets: non_empty(
             secrets.iter().map(|name| LocalObjectReference { name: name.clone() }).collect(),
         ),
         node_selector: Some(scheduling.node_selector.clone()).filter(|selector| !selector.is_empty()),
-        security_context: Some(PodSecurityContext {
-            fs_group: Some(user),
-            fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-            run_as_group: Some(user),
-            run_as_non_root: Some(true),
-            run_as_user: Some(user),
-            seccomp_profile: Some(SeccompProfile {
-                type_: "RuntimeDefault".to_owned(),
-                localhost_profile: None,
-            }),
-            ..PodSecurityContext::default()
-        }),
+        priority_class_name: scheduling.priority_class_name.clone(),
+        security_context: Some(user.security_context()),
         termination_grace_period_seconds: Some(grace_seconds),
         tolerations: non_empty(scheduling.tolerations.clone()),
-        topology_spread_constraints: Some(spread(pods, scheduling)),
+        topology_spread_constraints: non_empty(spread::constraints(pods, scheduling)),
         ..PodSpec::default()
     }
 }
@@ -109,45 +98,6 @@ pub fn restricted() -> SecurityContext {
         read_only_root_filesystem: Some(true),
         ..SecurityContext::default()
     }
-}
-
-/// Members on the same host fail together. Other hosts are preferred, not required, so that small clusters work too.
-fn anti_affinity(pods: &LabelSelector) -> Affinity {
-    Affinity {
-        pod_anti_affinity: Some(PodAntiAffinity {
-            preferred_during_scheduling_ignored_during_execution: Some(vec![WeightedPodAffinityTerm {
-                weight: 100,
-                pod_affinity_term: PodAffinityTerm {
-                    label_selector: Some(pods.clone()),
-                    topology_key: HOSTNAME.to_owned(),
-                    ..PodAffinityTerm::default()
-                },
-            }]),
-            ..PodAntiAffinity::default()
-        }),
-        ..Affinity::default()
-    }
-}
-
-fn spread(pods: &LabelSelector, scheduling: &Scheduling) -> Vec<TopologySpreadConstraint> {
-    let given = &scheduling.topology_spread;
-    if given.is_empty() {
-        return vec![TopologySpreadConstraint {
-            max_skew: 1,
-            topology_key: HOSTNAME.to_owned(),
-            when_unsatisfiable: "ScheduleAnyway".to_owned(),
-            label_selector: Some(pods.clone()),
-            ..TopologySpreadConstraint::default()
-        }];
-    }
-    given
-        .iter()
-        .cloned()
-        .map(|mut constraint| {
-            constraint.label_selector.get_or_insert_with(|| pods.clone());
-            constraint
-        })
-        .collect()
 }
 
 /// Adds small default requests, never above a limit that the user has set.

@@ -6,6 +6,7 @@ use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::util::intstr::IntOrString,
 };
+use quartet_crds::common::OuterService;
 
 use super::{Parent, Set};
 use crate::names;
@@ -22,6 +23,18 @@ pub fn service(
         spec: Some(ServiceSpec { selector: Some(selector), ports: Some(ports), ..ServiceSpec::default() }),
         ..Service::default()
     }
+}
+
+/// Adds what the spec says about a Service for clients. Addresses and node ports are left to the API server and the
+/// cloud. Without `asked`, so is the type.
+pub fn exposed(mut service: Service, asked: Option<&OuterService>) -> Service {
+    let Some(asked) = asked else { return service };
+    service.spec.get_or_insert_default().type_ = Some(asked.r#type.as_str().to_owned());
+    let extra = asked.metadata.clone().unwrap_or_default();
+    let ours = service.metadata.labels.take().unwrap_or_default();
+    service.metadata.labels = Some(extra.labels.into_iter().chain(ours).collect());
+    service.metadata.annotations = Some(extra.annotations).filter(|annotations| !annotations.is_empty());
+    service
 }
 
 /// DNS names for the members, even before they are ready, because they need each other to become ready. Only this

@@ -6,13 +6,13 @@
 use quartet_client::galera::Position;
 use quartet_console::fleet::Kind;
 use quartet_crds::{
-    common::{CommonSpec, OuterService, PodTemplate},
     conditions::Reason,
     galera_cluster::{GaleraCluster, GaleraClusterSpec},
 };
 
 use super::{LABEL, LiveCluster, config};
 use crate::{
+    args::UserIds,
     children::Parent,
     console::access::User,
     names,
@@ -31,6 +31,7 @@ pub struct Valid {
     pub haproxy_image: String,
     pub node_image: String,
     pub pull_policy: String,
+    pub user_ids: UserIds,
     /// `spec.recovery.bootstrapFrom`: the member and its position.
     pub bootstrap_from: Option<(u16, Position)>,
     /// `spec.config` as the server reads it.
@@ -54,7 +55,7 @@ pub fn validate(obj: &GaleraCluster, seen: &LiveCluster, inputs: &Inputs) -> Res
     let wrong = config::parse(&spec.config).err().unwrap_or_default();
     all.extend(wrong.into_iter().map(|why| fault("spec.config", Reason::SpecInvalid, why)));
     let outer = [("spec.service", &spec.service), ("spec.writerService", &spec.writer_service)];
-    all.extend(outer.into_iter().flat_map(|(field, service)| of_service(field, service)));
+    all.extend(outer.into_iter().flat_map(|(field, service)| faults::of_service(field, Some(service))));
     let Some(valid) = restore(obj, inputs) else {
         let allowed = "replicas must be 1, 3, 5 or 7, and proxy.replicas between 1 and 8";
         all.push(fault("spec", Reason::SpecInvalid, allowed));
@@ -68,14 +69,6 @@ pub fn validate(obj: &GaleraCluster, seen: &LiveCluster, inputs: &Inputs) -> Res
         all.push(fault("spec.recovery.bootstrapFrom.member", Reason::SpecInvalid, message));
     }
     if all.is_empty() { Ok(valid) } else { Err(all) }
-}
-
-/// The metadata of a Service has the same rules as that of pods.
-fn of_service(field: &str, service: &OuterService) -> Vec<Fault> {
-    let pod_template = PodTemplate { metadata: service.metadata.clone() };
-    let faults = faults::of_pods(&CommonSpec { pod_template, ..CommonSpec::default() });
-    let named = |fault: Fault| Fault { field: fault.field.replacen("spec.podTemplate", field, 1), ..fault };
-    faults.into_iter().map(named).collect()
 }
 
 /// Names of generated Secrets contain the user's name with `-` for `_`, so they may collide.
@@ -106,6 +99,7 @@ pub fn restore(obj: &GaleraCluster, inputs: &Inputs) -> Option<Valid> {
         haproxy_image: spec.proxy.image.clone().unwrap_or_else(|| settings.haproxy_image.clone()),
         node_image: settings.node_image.clone(),
         pull_policy: settings.pull_policy(spec.common.image_pull_policy),
+        user_ids: settings.user_ids,
         bootstrap_from: bootstrap_from(obj),
         server_config: config::parse(&spec.config).unwrap_or_default(),
         spec: spec.clone(),
@@ -130,7 +124,7 @@ pub fn field(child: ObjectKind, path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use quartet_crds::{
-        common::PodMetadata,
+        common::{OuterService, PodMetadata},
         galera_cluster::{BootstrapFrom, User},
     };
 

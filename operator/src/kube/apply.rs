@@ -20,7 +20,7 @@ use super::{Context, FIELD_MANAGER, Refusal, fields, request, request_optional, 
 use crate::{
     children::Parent,
     failure::{Class, Failure},
-    plan::{Child, Deletion},
+    plan::{Child, Deletion, Grounds},
 };
 
 /// Annotation of objects that the operator changes but did not create.
@@ -195,6 +195,12 @@ impl Found<'_> {
         let owners = self.live.as_ref()?.metadata.owner_references.iter().flatten();
         let is_quartets = |owner: &&OwnerReference| owner.api_version.starts_with("quartet.dev/");
         owners.filter(|_| self.ownership == Ownership::Foreign).find(is_quartets)
+    }
+
+    /// The deletion of the live object, if it belongs to the resource.
+    pub fn obsolete(&self) -> Option<Deletion> {
+        let live = self.live.as_ref().filter(|_| self.ownership == Ownership::Owned)?;
+        Deletion::new(self.child.object.kind(), &live.metadata, Grounds::Obsolete)
     }
 
     /// Creates or changes the object, unless it belongs to somebody else.

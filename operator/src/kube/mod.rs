@@ -17,6 +17,7 @@ pub mod backoff;
 pub mod events;
 mod fields;
 pub mod leader;
+pub mod platform;
 pub mod status;
 pub mod store;
 pub mod watch;

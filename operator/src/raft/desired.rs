@@ -13,18 +13,20 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
 };
 use quartet_client::admin;
-use quartet_crds::common::{CommonSpec, Resources, StorageSpec};
+use quartet_crds::common::{CommonSpec, OuterService, Resources, StorageSpec};
 
 use super::quorum;
 use crate::{
+    args::UserIds,
     children::{
         Set,
         disruption_budget::{max_unavailable, min_available},
         hash,
         network::{allow_from, allow_to, clients, operator, pods, policy, tcp},
         pod::{self, mount, ordinal, probe, read_only, variable},
-        services::{self, headless, service},
+        services::{self, exposed, headless, service},
         stateful_set::Template,
+        user::User,
     },
     members::observe::TOKEN,
     names,
@@ -55,7 +57,10 @@ pub struct Desired {
     pub subcommand: &'static str,
     pub image: String,
     pub pull_policy: String,
+    pub user_ids: UserIds,
     pub common: CommonSpec,
+    /// Settings of the Service for clients.
+    pub service: Option<OuterService>,
     pub storage: StorageSpec,
     pub resources: Resources,
     /// Default requests: CPU and memory.
@@ -88,7 +93,8 @@ impl Desired {
     /// The Service for clients. Any ready member handles any request.
     pub fn clients_service(&self) -> Service {
         let ports = numbered(&self.client_ports).collect();
-        service(&self.set.parent, self.set.name.clone(), self.set.selector_labels(), ports)
+        let service = service(&self.set.parent, self.set.name.clone(), self.set.selector_labels(), ports);
+        exposed(service, self.service.as_ref())
     }
 
     pub fn members_service(&self) -> Service {
@@ -136,10 +142,11 @@ impl Desired {
     fn pod(&self) -> PodTemplateSpec {
         let mut volumes = vec![pod::secret("admin", names::admin(&self.set.parent.name))];
         volumes.extend(self.files.iter().cloned());
+        let user = User::new(USER, &self.common, self.user_ids);
         let pod = PodSpec {
             containers: vec![self.container()],
             volumes: Some(volumes),
-            ..pod::spec(USER, &self.set.selector(), &self.common, GRACE_SECONDS)
+            ..pod::spec(user, &self.set.selector(), &self.common, GRACE_SECONDS)
         };
         // A change of the settings changes the template, and so restarts the members.
         let settings = hash(self.settings.iter().map(|(name, value)| format!("{name}={value}")));

@@ -6,33 +6,31 @@ use futures::future;
 use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::ObjectReference,
-    apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, Time},
+    apimachinery::pkg::apis::meta::v1::{Condition, Time},
 };
 use kube::{Resource, api::DynamicObject, core::ApiResource, runtime::events::EventType};
 use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Fault, Inputs, Kind, Outcome, Verdict, common, effective_spec, guard, plan, status_of};
+use super::{Fault, Inputs, Kind, Outcome, Verdict, common, dry_run, effective_spec, guard, plan, status_of};
 use crate::{
     children::Parent,
     failure::{Class, Failure},
     kube::{
-        Context, Refusal,
+        Context,
         accepted::{self, Accepted},
         apply::{self, Applied},
         status, store,
     },
     names,
-    plan::{Child, Grounds, ObjectKind, Plan},
+    plan::{Grounds, ObjectKind, Plan},
     spec::faults::fault,
     status::{describe, name_taken},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
 const RECHECK_FAULT: Duration = Duration::from_secs(30);
-/// Maximum number of reported faults per child.
-const MAX_FAULTS: usize = 4;
 
 /// The result of a reconciliation.
 #[derive(Debug, Default)]
@@ -135,7 +133,8 @@ pub async fn prepare<K: Kind>(
         Ok(valid) => {
             let plan = plan::<K>(&obj, &valid, &seen, &inputs);
             if !common::<K>(&obj).paused && !accepted::is_kept(&kept, spec_of(&live)) {
-                faults.extend(dry_run::<K>(ctx, &parent, &plan).await);
+                faults.extend(dry_run::children::<K>(ctx, &parent, &plan).await);
+                faults.extend(dry_run::priority_class(ctx, common::<K>(&obj)).await);
             }
             decided = faults.is_empty().then_some((valid, plan));
         }
@@ -150,61 +149,16 @@ pub async fn prepare<K: Kind>(
             (valid, plan)
         });
     }
-    let (valid, plan) = if let Some((valid, plan)) = decided {
+    let (valid, mut plan) = if let Some((valid, plan)) = decided {
         (Some(valid), plan)
     } else {
         let reason = faults.first().map_or(Reason::SpecInvalid, |fault| fault.reason);
         (None, Plan::idle(reason, describe(&faults)))
     };
+    for child in std::mem::take(&mut plan.unwanted) {
+        plan.delete.extend(apply::find(ctx, &parent, &child).await?.obsolete());
+    }
     Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, inputs }))
-}
-
-/// Applies the children of a new spec as a dry run, because a spec that the API server rejects must not become the
-/// accepted one. Other errors are ignored: the real apply reports them.
-async fn dry_run<K: Kind>(ctx: &Context, parent: &Parent, plan: &Plan<K::Call>) -> Vec<Fault> {
-    let mut faults = Vec::new();
-    for child in &plan.apply {
-        let Ok(found) = apply::find(ctx, parent, child).await else { continue };
-        if let Some(rival) = found.rival() {
-            return vec![name_conflict(rival, child)];
-        }
-        if let Err(failure) = found.dry_run().await
-            && failure.class.is_refusal()
-        {
-            faults.extend(rejected::<K>(child, &failure));
-        }
-    }
-    faults
-}
-
-/// Two resources of different kinds cannot have the same name if they need objects of the same names: half of the
-/// objects of the second one would never be created.
-fn name_conflict(rival: &OwnerReference, child: &Child) -> Fault {
-    let rival = format!("{} {}", rival.kind, rival.name);
-    let message = format!(
-        "{child} already exists and belongs to {rival}. Create this resource under another name, or delete {rival}."
-    );
-    fault("metadata.name", Reason::NameTaken, message)
-}
-
-fn rejected<K: Kind>(child: &Child, failure: &Failure) -> Vec<Fault> {
-    let fault = |path: &str, why: &str| {
-        let message = format!("the API server rejects {child}: {why}");
-        fault(K::field(child.object.kind(), path), Reason::SpecInvalid, message)
-    };
-    let fields = Refusal::of(failure).map_or(&[][..], |refusal| &refusal.fields);
-    if fields.is_empty() {
-        return vec![fault("", &failure.chain())];
-    }
-    // Several fields of the child may be derived from the same field of the spec.
-    let mut faults = Vec::new();
-    for (path, why) in fields {
-        let fault = fault(path, why);
-        if faults.len() < MAX_FAULTS && !faults.contains(&fault) {
-            faults.push(fault);
-        }
-    }
-    faults
 }
 
 async fn execute<K: Kind>(ctx: &Context, situation: &mut Situation<K>) -> Outcome {

@@ -2,6 +2,7 @@
 //! at every single request. The resource still reaches its desired state, and no operation runs twice.
 
 pub(crate) mod api;
+mod common_fields;
 mod convergence;
 mod foreign_objects;
 mod refusals;

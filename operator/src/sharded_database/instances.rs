@@ -21,6 +21,7 @@ use crate::{
         pod::{self, NODE, field, mount, ordinal, port, read_only, variable},
         services::{self, headless},
         stateful_set::Template,
+        user::User,
     },
     members::observe::TOKEN,
     names,
@@ -63,9 +64,10 @@ fn shared_memory() -> Volume {
 
 fn pod(valid: &Valid, set: &Set, number: u16) -> PodTemplateSpec {
     let (parent, common) = (&valid.parent, &valid.spec.common);
-    let main = instance(valid, set, number);
+    let mut main = instance(valid, set, number);
+    let user = User::new(USER, common, valid.routers.user_ids);
     let spec = PodSpec {
-        init_containers: Some(vec![pod::installer(&valid.routers.image, &main)]),
+        init_containers: Some(vec![user.installer("postgres", &valid.routers.image, &mut main)]),
         containers: vec![main],
         volumes: Some(vec![
             pod::empty_dir("node"),
@@ -76,7 +78,7 @@ fn pod(valid: &Valid, set: &Set, number: u16) -> PodTemplateSpec {
             pod::secret("passwords", names::passwords(&parent.name)),
             pod::secret("admin", names::admin(&parent.name)),
         ]),
-        ..pod::spec(USER, &set.selector(), common, GRACE_SECONDS)
+        ..pod::spec(user, &set.selector(), common, GRACE_SECONDS)
     };
     // Instances watch their settings, so changes do not need a restart.
     pod::template(common, set.labels(), hash([number.to_string()]), spec)

@@ -13,7 +13,7 @@ use crate::{
         Parent,
         network::{allow_from, allow_to, pods, policy, tcp},
         pod,
-        services::{port, service, to},
+        services::{exposed, port, service, to},
     },
     names,
     raft::Desired,
@@ -46,7 +46,10 @@ pub fn desired(
         subcommand: "router",
         image: spec.router.image.clone().unwrap_or_else(|| defaults.node_image.clone()),
         pull_policy: defaults.pull_policy(spec.common.image_pull_policy),
+        user_ids: defaults.user_ids,
         common: spec.common.clone(),
+        // That Service has all ports of the routers. `spec.service` is for `clients_service`.
+        service: None,
         storage: storage(spec),
         resources: spec.router.resources.clone(),
         requests: ("100m", "128Mi"),
@@ -85,7 +88,9 @@ pub fn network_policy(valid: &Valid) -> NetworkPolicy {
 /// The Service for the whole database. Routers know the primaries.
 pub fn clients_service(valid: &Valid) -> Service {
     let ports = vec![port("postgres", POSTGRES_PORT)];
-    service(&valid.parent, valid.parent.name.clone(), valid.routers.set.selector_labels(), ports)
+    let service =
+        service(&valid.parent, valid.parent.name.clone(), valid.routers.set.selector_labels(), ports);
+    exposed(service, valid.spec.service.as_ref())
 }
 
 /// The Service for the primary of one shard.

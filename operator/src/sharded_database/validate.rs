@@ -52,6 +52,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     }
     all.extend(faults::of_resources("spec.router.resources", &spec.router.resources));
     all.extend(faults::of_image("spec.router.image", spec.router.image.as_deref()));
+    all.extend(faults::of_service("spec.service", spec.service.as_ref()));
     all.extend(of_users(spec));
     all.extend(of_secrets(spec, seen));
     let mut found = Vec::new();

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
 use kube::core::object::HasSpec;
 use quartet_crds::{
-    common::{CommonSpec, ResourceAmounts, Resources, StorageSpec},
+    common::{CommonSpec, OuterService, PodMetadata, ResourceAmounts, Resources, StorageSpec},
     conditions::Reason,
     quantity,
 };
@@ -154,29 +154,55 @@ pub fn of_image(field: &str, image: Option<&str>) -> Option<Fault> {
 }
 
 pub fn of_pods(common: &CommonSpec) -> Vec<Fault> {
+    let scheduling = &common.scheduling;
+    let mut faults = of_metadata("spec.podTemplate", common.pod_template.metadata.as_ref());
+    let selector = scheduling.node_selector.iter();
+    faults.extend(selector.filter_map(|pair| of_pair("spec.scheduling.nodeSelector", pair, true)));
+    if let Some(name) =
+        scheduling.priority_class_name.as_ref().filter(|name| !grammar::is_dns_subdomain(name))
+    {
+        let message = format!("\"{name}\" is not a name: use lower-case letters, digits, '-' and '.'");
+        faults.push(fault(PRIORITY_CLASS, Reason::SpecInvalid, message));
+    }
+    faults
+}
+
+pub fn priority_class_not_found(name: &str) -> Fault {
+    let message =
+        format!("PriorityClass \"{name}\" not found; `kubectl get priorityclass` lists the existing ones");
+    fault(PRIORITY_CLASS, Reason::SpecInvalid, message)
+}
+
+/// `field`: its path, for example `spec.service`.
+pub fn of_service(field: &str, service: Option<&OuterService>) -> Vec<Fault> {
+    of_metadata(field, service.and_then(|service| service.metadata.as_ref()))
+}
+
+fn of_metadata(parent: &str, metadata: Option<&PodMetadata>) -> Vec<Fault> {
+    let Some(metadata) = metadata else { return Vec::new() };
     let mut faults = Vec::new();
-    let metadata = common.pod_template.metadata.clone().unwrap_or_default();
-    for (field, pairs, labels) in [
-        ("spec.podTemplate.metadata.labels", &metadata.labels, true),
-        ("spec.podTemplate.metadata.annotations", &metadata.annotations, false),
-        ("spec.scheduling.nodeSelector", &common.scheduling.node_selector, true),
-    ] {
-        let ours = field.starts_with("spec.podTemplate");
+    for (part, pairs) in [("labels", &metadata.labels), ("annotations", &metadata.annotations)] {
+        let field = format!("{parent}.metadata.{part}");
         for (key, value) in pairs {
-            if ours
-                && (names::RESERVED.iter().any(|prefix| key.starts_with(prefix)) || key == names::REVISION)
-            {
+            if names::RESERVED.iter().any(|prefix| key.starts_with(prefix)) || key == names::REVISION {
                 let message =
                     format!("\"{key}\" is reserved for the operator or Kubernetes; use another key");
-                faults.push(fault(field, Reason::ReservedKey, message));
-            } else if !grammar::is_qualified_name(key) || (labels && !grammar::is_label_value(value)) {
-                let message = format!("\"{key}: {value}\" is not a valid key and value");
-                faults.push(fault(field, Reason::SpecInvalid, message));
+                faults.push(fault(&field, Reason::ReservedKey, message));
+            } else {
+                faults.extend(of_pair(&field, (key, value), part == "labels"));
             }
         }
     }
     faults
 }
+
+fn of_pair(field: &str, (key, value): (&String, &String), is_label: bool) -> Option<Fault> {
+    let is_valid = grammar::is_qualified_name(key) && (!is_label || grammar::is_label_value(value));
+    let message = format!("\"{key}: {value}\" is not a valid key and value");
+    (!is_valid).then(|| fault(field, Reason::SpecInvalid, message))
+}
+
+const PRIORITY_CLASS: &str = "spec.scheduling.priorityClassName";
 
 /// Fields of the members' children, and the fields of the spec that they are derived from. The same for every kind.
 const ORIGINS: [(&str, &str); 11] = [

@@ -11,17 +11,18 @@ pub(crate) fn is_dns_label(text: &str) -> bool {
         && is_word(text, |c| is_lower(c) || c == '-', is_lower)
 }
 
+/// The name of most objects: labels joined by `.`.
+pub(crate) fn is_dns_subdomain(text: &str) -> bool {
+    text.len() <= 253 && text.split('.').all(|part| is_word(part, |c| is_lower(c) || c == '-', is_lower))
+}
+
 /// A key of a label or annotation: `name`, or `domain/name`.
 pub(crate) fn is_qualified_name(text: &str) -> bool {
     let (domain, name) = match text.split_once('/') {
         Some((domain, name)) => (Some(domain), name),
         None => (None, text),
     };
-    let domain_is_valid = domain.is_none_or(|domain| {
-        domain.len() <= 253
-            && domain.split('.').all(|part| is_word(part, |c| is_lower(c) || c == '-', is_lower))
-    });
-    domain_is_valid && !name.is_empty() && is_label_value(name)
+    domain.is_none_or(is_dns_subdomain) && !name.is_empty() && is_label_value(name)
 }
 
 pub(crate) fn is_label_value(text: &str) -> bool {

@@ -18,7 +18,7 @@ use crate::{
         status::{Member, Members, Membership, observations},
     },
     reconcile::{Fault, Inputs, Kind, Verdict},
-    spec::faults::{odd_replicas, of_members, valid_or_faults},
+    spec::faults::{odd_replicas, of_members, of_service, valid_or_faults},
 };
 
 /// Value of `app.kubernetes.io/name` on every child.
@@ -57,7 +57,8 @@ impl Kind for StorageClusters {
     fn validate(obj: &StorageCluster, seen: &Observed, inputs: &Inputs) -> Result<Desired, Vec<Fault>> {
         let spec = &obj.spec;
         let (resources, image) = (&spec.resources, spec.image.as_deref());
-        let found = of_members(obj, &spec.storage, spec.replicas, resources, image, &seen.members);
+        let mut found = of_members(obj, &spec.storage, spec.replicas, resources, image, &seen.members);
+        found.extend(of_service("spec.service", spec.service.as_ref()));
         let allowed = "replicas must be 1, 3, 5 or 7, and copies at most as many";
         valid_or_faults(Self::restore(obj, inputs), found, "spec.replicas", allowed)
     }
@@ -82,7 +83,9 @@ impl Kind for StorageClusters {
             subcommand: "storage",
             image: spec.image.clone().unwrap_or_else(|| inputs.settings.node_image.clone()),
             pull_policy: inputs.settings.pull_policy(spec.common.image_pull_policy),
+            user_ids: inputs.settings.user_ids,
             common: spec.common.clone(),
+            service: spec.service.clone(),
             storage: spec.storage.clone(),
             resources: spec.resources.clone(),
             requests: ("100m", MEMORY),

@@ -18,12 +18,28 @@ const API: Port = Port("TCP", 6443);
 const API_SERVICE: Port = Port("TCP", 443);
 const DNS: Port = Port("UDP", 53);
 const DNS_TCP: Port = Port("TCP", 53);
+const OPENSHIFT_DNS: Port = Port("UDP", 5353);
 const METRICS: Port = Port("TCP", 8080);
 const CLIENT: Port = Port("TCP", 8100);
 const PEER: Port = Port("TCP", 8101);
 const ADMIN: Port = Port("TCP", 8199);
-const PORTS: [Port; 10] =
-    [API, API_SERVICE, DNS, DNS_TCP, METRICS, CLIENT, PEER, ADMIN, Port("TCP", 22), Port("UDP", 8199)];
+const PORTS: [Port; 11] = [
+    API,
+    API_SERVICE,
+    DNS,
+    DNS_TCP,
+    OPENSHIFT_DNS,
+    METRICS,
+    CLIENT,
+    PEER,
+    ADMIN,
+    Port("TCP", 22),
+    Port("UDP", 8199),
+];
+
+const KUBE_DNS: &str = r#"networkPolicy.dns={"ports": [53], "to": [{
+    "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
+    "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}}]}"#;
 
 /// The clusters of the test, with their number of members.
 const CLUSTERS: [(&str, &str, u8); 3] = [("apps", "demo", 2), ("apps", "rival", 1), ("other", "demo", 1)];
@@ -121,7 +137,7 @@ fn check_chart(
                 }
             }
             // The address of the DNS server differs between clusters, so members may reach every address on its ports.
-            (Some(_), None) => vec![DNS, DNS_TCP],
+            (Some(_), None) => vec![DNS, DNS_TCP, OPENSHIFT_DNS],
             (None, None) => operator_out(to),
         };
         wanted.contains(&port)
@@ -132,19 +148,17 @@ fn check_chart(
 
 #[test]
 fn by_default_only_intended_connections_are_allowed() {
-    // The address of the API server differs between clusters, so every address is allowed on its ports.
-    let out = |to: &str| match to {
-        "dns" => vec![DNS, DNS_TCP, API, API_SERVICE],
-        _ => vec![API, API_SERVICE],
-    };
+    // The addresses of the API server and of DNS differ between clusters, so every address is allowed on their ports.
+    let out = |_: &str| vec![DNS, DNS_TCP, OPENSHIFT_DNS, API, API_SERVICE];
     check_chart(&render(&[]), out, &["prometheus"], &["apps/", "other/"]);
 }
 
 #[test]
-fn with_the_api_servers_address_all_others_are_blocked() {
+fn with_the_addresses_of_the_api_server_and_dns_all_others_are_blocked() {
     let chart = render(&[
         r#"networkPolicy.apiServer={"to": [{"ipBlock": {"cidr": "172.18.0.2/32"}}], "ports": [6443]}"#,
         "networkPolicy.metrics.from=[]",
+        KUBE_DNS,
     ]);
     let out = |to: &str| match to {
         "api" => vec![API],
@@ -156,7 +170,11 @@ fn with_the_api_servers_address_all_others_are_blocked() {
 
 #[test]
 fn an_operator_for_one_namespace_reaches_no_members_in_others() {
-    let chart = render(&[r#"watchNamespace="apps""#, r#"networkPolicy.apiServer.to=[{"podSelector": {}}]"#]);
+    let chart = render(&[
+        r#"watchNamespace="apps""#,
+        r#"networkPolicy.apiServer.to=[{"podSelector": {}}]"#,
+        KUBE_DNS,
+    ]);
     let out = |to: &str| match to {
         "dns" => vec![DNS, DNS_TCP],
         "neighbour" => vec![API, API_SERVICE],

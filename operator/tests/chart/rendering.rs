@@ -150,6 +150,8 @@ fn the_operator_has_exactly_the_permissions_that_it_needs() {
     assert_eq!(granted(&rules(&render(&[r#"watchNamespace="apps""#]), "Role", "quartet-operator")), needed);
     let classes = ("storage.k8s.io".to_owned(), "storageclasses".to_owned());
     needed.insert(classes, BTreeSet::from(["list".to_owned()]));
+    let priorities = ("scheduling.k8s.io".to_owned(), "priorityclasses".to_owned());
+    needed.insert(priorities, BTreeSet::from(["get".to_owned()]));
     assert_eq!(granted(&rules(&render(&[]), "ClusterRole", "quartet-operator")), needed);
 }
 
@@ -193,13 +195,26 @@ fn pods_meet_the_restricted_pod_security_standard() {
     for name in ["quartet-operator", "quartet-console"] {
         let template = &chart.named("Deployment", name).unwrap()["spec"]["template"]["spec"];
         let of_pod = &template["securityContext"];
-        assert_eq!((&of_pod["runAsNonRoot"], &of_pod["runAsUser"]), (&json!(true), &json!(65532)), "{name}");
+        assert_eq!(of_pod["runAsNonRoot"], true, "{name}");
         assert_eq!(of_pod["seccompProfile"]["type"], "RuntimeDefault", "{name}");
         let own = &template["containers"][0]["securityContext"];
         assert_eq!(own["allowPrivilegeEscalation"], false, "{name}");
         assert_eq!(own["readOnlyRootFilesystem"], true, "{name}");
         assert_eq!(own["capabilities"]["drop"], json!(["ALL"]), "{name}");
     }
+}
+
+#[test]
+fn pods_name_ids_only_on_request_because_openshift_rejects_them() {
+    for (setting, id) in [("auto", Value::Null), ("platform", Value::Null), ("image", json!(65532))] {
+        let chart = render(&["console.enabled=true", &format!(r#"userIds="{setting}""#)]);
+        for deployment in chart.of_kind("Deployment") {
+            let of_pod = &deployment["spec"]["template"]["spec"]["securityContext"];
+            let ids = ["runAsUser", "runAsGroup", "fsGroup"].map(|field| &of_pod[field]);
+            assert_eq!(ids, [&id, &id, &Value::Null], "{setting}");
+        }
+    }
+    assert_eq!(env(&operator(&render(&[r#"userIds="platform""#])), "QUARTET_USER_IDS"), Some("platform"));
 }
 
 #[test]

@@ -20,12 +20,20 @@ pub(super) fn common() -> Cases {
                 peers(json!([{"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}])),
                 "networkPolicy.clients.from: a peer cannot have both an ipBlock and selectors",
             ),
+            (
+                json!({"networkPolicy": {"enabled": false, "clients": {"from": []}}}),
+                "networkPolicy.clients.from has no effect",
+            ),
+            (json!({"securityContext": {"runAsUser": 0}}), "spec.securityContext.runAsUser"),
+            (json!({"service": {"type": "ExternalName"}}), "one of ClusterIP, NodePort, LoadBalancer"),
             (json!({"deletionPolicy": "Sometimes"}), "one of Retain, Delete"),
             (json!({"imagePullPolicy": "Sometimes"}), "one of Always, IfNotPresent, Never"),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
         ],
         accepted: vec![
             json!({"tls": {"enabled": false}}),
+            json!({"networkPolicy": {"enabled": false}, "service": {"type": "loadbalancer"}}),
+            json!({"securityContext": {"runAsUser": 1_000_680_000, "runAsGroup": 0}}),
             peers(json!([{"podSelector": {}}, block])),
             json!({"storage": {"size": "2.5 GiB"}, "resources": {"limits": {"memory": "1GiB"}}}),
             json!({"deletionPolicy": "delete", "imagePullPolicy": "NEVER"}),
@@ -33,6 +41,7 @@ pub(super) fn common() -> Cases {
         refused_changes: vec![
             (json!({"storage": {"size": "1000Mi"}}), "storage.size may not shrink"),
             (json!({"storage": {"storageClassName": "standard"}}), IMMUTABLE_CLASS),
+            (json!({"securityContext": {"runAsUser": 5000}}), "securityContext is immutable"),
             (json!({"hibernated": true}), "hibernated cannot change while paused"),
         ],
         accepted_changes: vec![

@@ -8,7 +8,7 @@ use quartet_client::{admin, galera::CHECK_PORT};
 
 use super::{
     super::{CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, validate::Valid},
-    SETTINGS, USER, settings,
+    SETTINGS, settings, user,
 };
 use crate::{
     children::{
@@ -33,9 +33,9 @@ pub fn stateful_set(valid: &Valid, replicas: u16, seen: &LiveCluster) -> Statefu
 
 fn template(valid: &Valid) -> PodTemplateSpec {
     let parent = &valid.parent;
-    let main = member(valid);
+    let (mut main, user) = (member(valid), user(valid));
     let spec = PodSpec {
-        init_containers: Some(vec![pod::installer(&valid.node_image, &main)]),
+        init_containers: Some(vec![user.installer("mysql", &valid.node_image, &mut main)]),
         containers: vec![main],
         volumes: Some(vec![
             pod::empty_dir("node"),
@@ -45,7 +45,7 @@ fn template(valid: &Valid) -> PodTemplateSpec {
             pod::secret("passwords", names::passwords(&parent.name)),
             pod::secret("admin", names::admin(&parent.name)),
         ]),
-        ..pod::spec(USER, &parent.selector(Some(MEMBER)), &valid.spec.common, GRACE_SECONDS)
+        ..pod::spec(user, &parent.selector(Some(MEMBER)), &valid.spec.common, GRACE_SECONDS)
     };
     pod::template(&valid.spec.common, parent.labels(Some(MEMBER)), settings::restart_hash(valid), spec)
 }

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 
 use super::{LiveCluster, validate::Valid};
 use crate::{
-    children::{hash, pod},
+    children::{hash, pod, user::User},
     names,
 };
 
@@ -44,4 +44,8 @@ pub fn pod_annotations(
             pod::changed_metadata(valid.parent.labels(Some(component)), annotations, live)
         })
         .collect()
+}
+
+fn user(valid: &Valid) -> User {
+    User::new(USER, &valid.spec.common, valid.user_ids)
 }

@@ -11,7 +11,7 @@ use quartet_client::galera::CHECK_PORT;
 
 use super::{
     super::{CLIENT_PORT, PROXY, STATS_PORT, WRITER_PORT, validate::Valid},
-    SETTINGS, USER,
+    SETTINGS, user,
 };
 use crate::{
     children::pod::{self, NODE, mount, port, read_only, variable},
@@ -61,7 +61,7 @@ fn template(valid: &Valid) -> PodTemplateSpec {
             pod::config("settings", names::settings(&parent.name)),
             pod::secret("stats", names::proxy_stats(&parent.name)),
         ]),
-        ..pod::spec(USER, &parent.selector(Some(PROXY)), &valid.spec.common, GRACE_SECONDS)
+        ..pod::spec(user(valid), &parent.selector(Some(PROXY)), &valid.spec.common, GRACE_SECONDS)
     };
     // A proxy applies new settings without a restart, so the restart hash is constant.
     pod::template(&valid.spec.common, parent.labels(Some(PROXY)), "none".to_owned(), spec)

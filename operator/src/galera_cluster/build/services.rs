@@ -3,33 +3,20 @@
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use quartet_client::{admin, galera::CHECK_PORT};
-use quartet_crds::common::{OuterService, ServiceType};
+use quartet_crds::common::OuterService;
 
 use super::super::{
     CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LEGACY_PORT, MEMBER, PROXY, STATS_PORT, WRITER_PORT,
     validate::Valid,
 };
 use crate::{
-    children::services::{headless, port, service, to},
+    children::services::{exposed, headless, port, service, to},
     names,
 };
 
 /// A Service for clients, which may be outside of the Kubernetes cluster.
 fn outer(valid: &Valid, name: String, ports: Vec<ServicePort>, asked: &OuterService) -> Service {
-    let mut service = service(&valid.parent, name, valid.parent.selector_labels(Some(PROXY)), ports);
-    if let Some(spec) = &mut service.spec {
-        let kind = match asked.r#type {
-            ServiceType::ClusterIP => "ClusterIP",
-            ServiceType::NodePort => "NodePort",
-            ServiceType::LoadBalancer => "LoadBalancer",
-        };
-        spec.type_ = Some(kind.to_owned());
-    }
-    let extra = asked.metadata.clone().unwrap_or_default();
-    let ours = service.metadata.labels.take().unwrap_or_default();
-    service.metadata.labels = Some(extra.labels.into_iter().chain(ours).collect());
-    service.metadata.annotations = Some(extra.annotations).filter(|annotations| !annotations.is_empty());
-    service
+    exposed(service(&valid.parent, name, valid.parent.selector_labels(Some(PROXY)), ports), Some(asked))
 }
 
 pub fn clients(valid: &Valid) -> Service {

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use k8s_openapi::{
-    api::core::v1::{ConfigMap, Secret},
+    api::{
+        core::v1::{ConfigMap, Secret},
+        networking::v1::NetworkPolicy,
+    },
     apimachinery::pkg::apis::meta::v1::Condition,
 };
 use kube::{CustomResource, ResourceExt};
@@ -34,6 +37,8 @@ use crate::{
 )]
 pub(crate) struct ToySpec {
     pub(crate) size: u32,
+    #[serde(default, rename = "hasPolicy")]
+    pub(crate) has_policy: bool,
     #[serde(flatten)]
     pub(crate) common: CommonSpec,
 }
@@ -121,6 +126,10 @@ impl Kind for ToyKind {
         let parent = Parent::of(obj, Self::LABEL);
         plan.apply.push(Child::new(child(&parent, *size)));
         plan.apply.push(Child::new(secrets::admin(&parent, seen.secret.as_ref(), &inputs.secret)));
+        if obj.spec.has_policy {
+            let metadata = parent.metadata(parent.name.clone());
+            plan.apply.push(Child::new(NetworkPolicy { metadata, spec: None }));
+        }
         let open = obj.status.as_ref().and_then(|status| status.operation.clone());
         match open {
             Some(open) if seen.member_size == open.size => {

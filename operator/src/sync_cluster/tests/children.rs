@@ -78,11 +78,23 @@ fn labels_of_the_user_do_not_replace_ours() {
 }
 
 #[test]
-fn members_prefer_different_hosts_by_default() {
+fn members_prefer_different_hosts_and_zones_unless_the_spec_has_its_own_anti_affinity() {
+    let avoided = |affinity: Value| {
+        let pod = pod(json!({"scheduling": {"affinity": affinity}}));
+        let terms = &pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+        let terms = terms.as_array().into_iter().flatten();
+        terms.map(|term| term["podAffinityTerm"]["topologyKey"].clone()).collect::<Vec<_>>()
+    };
+    for affinity in [json!(null), json!({"nodeAffinity": {}})] {
+        assert_eq!(avoided(affinity), ["kubernetes.io/hostname", "topology.kubernetes.io/zone"]);
+    }
+    assert!(avoided(json!({"podAntiAffinity": {}})).is_empty());
+}
+
+#[test]
+fn the_schedulers_own_spreading_is_replaced_only_by_that_of_the_spec() {
     let spread = |spec| pod(spec)["topologySpreadConstraints"].take();
-    let default = spread(json!({}));
-    assert_eq!(default[0]["topologyKey"], "kubernetes.io/hostname");
-    assert_eq!(default[0]["whenUnsatisfiable"], "ScheduleAnyway");
+    assert!(spread(json!({})).is_null());
     let own = json!({"maxSkew": 2, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"});
     let own = spread(json!({"scheduling": {"topologySpread": [own]}}));
     assert_eq!(own.as_array().unwrap().len(), 1);

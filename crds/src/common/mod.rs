@@ -1,15 +1,16 @@
 //! Fields and rules of all kinds.
 
+mod network;
+
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::{
-    core::v1::{Affinity, Toleration, TopologySpreadConstraint},
-    networking::v1::NetworkPolicyPeer,
-};
+use k8s_openapi::api::core::v1::{Affinity, Toleration, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use kube::{KubeSchema, core::Rule};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+
+pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 
 use crate::quantity::Bytes;
 
@@ -80,6 +81,8 @@ pub struct CommonSpec {
     pub scheduling: Scheduling,
     #[serde(default)]
     pub pod_template: PodTemplate,
+    #[serde(default)]
+    pub security_context: SecurityContext,
     #[serde(default)]
     pub network_policy: NetworkPolicy,
     #[serde(default)]
@@ -206,16 +209,43 @@ pub struct Scheduling {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "short_values")]
     pub node_selector: BTreeMap<String, String>,
-    /// Default: members prefer different nodes.
+    /// Without a podAntiAffinity, members prefer different nodes and zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
-    /// Default: members are spread over nodes. A constraint without a labelSelector applies to this cluster's members.
+    /// Default: the scheduler's own spreading over nodes and zones. A constraint without a labelSelector applies to this cluster's members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub topology_spread: Vec<TopologySpreadConstraint>,
+    /// PriorityClass of all pods. It must exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub priority_class_name: Option<String>,
+}
+
+/// User and groups of all pods. Default: the user of the image; on OpenShift, the IDs that it assigns. Immutable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(test, x_kube(cel))]
+#[x_kube(
+    validation = Rule::new("self == oldSelf")
+        .message("securityContext is immutable: the files on the volumes belong to its user"),
+)]
+pub struct SecurityContext {
+    /// Any user ID except 0. The images do not need to know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 2_147_483_647))]
+    pub run_as_user: Option<i64>,
+    /// Default: the same number as the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
+    pub run_as_group: Option<i64>,
+    /// The group that owns the volumes. Default: the same number as the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
+    pub fs_group: Option<i64>,
 }
 
 /// A member that an operation concerns, as it was when the operation was recorded.
@@ -258,28 +288,6 @@ impl<Kind, Own: Default> Operation<Kind, Own> {
     }
 }
 
-/// A Service for clients.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct OuterService {
-    #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
-    pub r#type: ServiceType,
-    /// Extra labels and annotations.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<PodMetadata>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum ServiceType {
-    /// Reachable within the Kubernetes cluster.
-    #[default]
-    ClusterIP,
-    /// Also by a port of every node.
-    NodePort,
-    /// Also by a load balancer of the cloud.
-    LoadBalancer,
-}
-
 /// Extra labels and annotations of the pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -297,37 +305,6 @@ pub struct PodMetadata {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "long_values")]
     pub annotations: BTreeMap<String, String>,
-}
-
-/// Settings of the NetworkPolicies that the operator creates.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NetworkPolicy {
-    #[serde(default)]
-    pub clients: Clients,
-}
-
-/// Who can connect to the client ports.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-#[cfg_attr(test, x_kube(cel))]
-#[x_kube(
-    validation = Rule::new(
-        "!has(self.from) || self.from.all(peer, \
-         has(peer.ipBlock) || has(peer.podSelector) || has(peer.namespaceSelector))"
-    ).message(
-        "networkPolicy.clients.from: each peer needs an ipBlock, a podSelector or a namespaceSelector; a selector {} selects all"
-    ),
-    validation = Rule::new(
-        "!has(self.from) || self.from.all(peer, \
-         !has(peer.ipBlock) || !(has(peer.podSelector) || has(peer.namespaceSelector)))"
-    ).message("networkPolicy.clients.from: a peer cannot have both an ipBlock and selectors; use two peers"),
-)]
-pub struct Clients {
-    /// Peers as in a NetworkPolicy. Default: everybody can connect. Empty: nobody can.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 32))]
-    pub from: Option<Vec<NetworkPolicyPeer>>,
 }
 
 /// Encryption. Not available yet.

@@ -1,0 +1,72 @@
+//! Asks the API server whether a new spec can take effect.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use quartet_crds::{common::CommonSpec, conditions::Reason};
+
+use super::{Fault, Kind};
+use crate::{
+    children::Parent,
+    failure::Failure,
+    kube::{Context, Refusal, apply, platform},
+    plan::{Child, Plan},
+    spec::faults::{fault, priority_class_not_found},
+};
+
+/// Maximum number of reported faults per child.
+const MAX_FAULTS: usize = 4;
+
+/// The API server accepts a StatefulSet with an unknown PriorityClass, but not its pods: a restart would lose a member.
+/// Errors are ignored, because the operator's role may lack this permission.
+pub(super) async fn priority_class(ctx: &Context, common: &CommonSpec) -> Option<Fault> {
+    let name = common.scheduling.priority_class_name.as_deref()?;
+    let exists = platform::has_priority_class(&ctx.client, name).await.ok()?;
+    (!exists).then(|| priority_class_not_found(name))
+}
+
+/// Applies the children of a new spec as a dry run, because a spec that the API server rejects must not become the
+/// accepted one. Other errors are ignored: the real apply reports them.
+pub(super) async fn children<K: Kind>(ctx: &Context, parent: &Parent, plan: &Plan<K::Call>) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for child in &plan.apply {
+        let Ok(found) = apply::find(ctx, parent, child).await else { continue };
+        if let Some(rival) = found.rival() {
+            return vec![name_conflict(rival, child)];
+        }
+        if let Err(failure) = found.dry_run().await
+            && failure.class.is_refusal()
+        {
+            faults.extend(rejected::<K>(child, &failure));
+        }
+    }
+    faults
+}
+
+/// Two resources of different kinds cannot have the same name if they need objects of the same names: half of the
+/// objects of the second one would never be created.
+fn name_conflict(rival: &OwnerReference, child: &Child) -> Fault {
+    let rival = format!("{} {}", rival.kind, rival.name);
+    let message = format!(
+        "{child} already exists and belongs to {rival}. Create this resource under another name, or delete {rival}."
+    );
+    fault("metadata.name", Reason::NameTaken, message)
+}
+
+fn rejected<K: Kind>(child: &Child, failure: &Failure) -> Vec<Fault> {
+    let fault = |path: &str, why: &str| {
+        let message = format!("the API server rejects {child}: {why}");
+        fault(K::field(child.object.kind(), path), Reason::SpecInvalid, message)
+    };
+    let fields = Refusal::of(failure).map_or(&[][..], |refusal| &refusal.fields);
+    if fields.is_empty() {
+        return vec![fault("", &failure.chain())];
+    }
+    // Several fields of the child may be derived from the same field of the spec.
+    let mut faults = Vec::new();
+    for (path, why) in fields {
+        let fault = fault(path, why);
+        if faults.len() < MAX_FAULTS && !faults.contains(&fault) {
+            faults.push(fault);
+        }
+    }
+    faults
+}
