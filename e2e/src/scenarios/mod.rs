@@ -25,6 +25,7 @@ mod console;
 mod convergence;
 mod damage;
 mod deletion;
+mod examples;
 mod failover;
 mod faults;
 mod file_faults;
@@ -36,6 +37,7 @@ mod growth;
 mod image_change;
 mod limits;
 mod loaded;
+mod managed;
 mod members_lost;
 mod monitoring;
 mod name_taken;
@@ -99,7 +101,7 @@ impl Scenario {
 
 /// All scenarios. A kind with a folder has its list there.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    [ALL, galera::SCENARIOS, limits::SCENARIOS].into_iter().flatten()
+    [ALL, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS].into_iter().flatten()
 }
 
 const ALL: &[Scenario] = scenarios! {
@@ -147,6 +149,8 @@ const ALL: &[Scenario] = scenarios! {
         "the same with PostgreSQL 18";
     "admission-rules" = admission::rules, by_default:
         "each validation rule of the CRDs rejects what it should, and nothing else";
+    "examples" = examples::accepted:
+        "the API server and the operator accept every manifest in examples/";
     "admission-kubectl" = admission::kubectl_applies:
         "kubectl apply -f crds/ installs the CRDs";
     "chart-defaults" = chart::installs_by_default, on_kind:

@@ -1,0 +1,25 @@
+//! What clusters of other people need: their user IDs, Services and zones, and upgrades.
+
+mod all_kinds;
+mod earlier;
+mod settings;
+mod tables;
+mod upgrade;
+mod user;
+mod writes;
+mod zones;
+
+use std::time::Duration;
+
+use super::Scenario;
+
+pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "managed-user" = user::unknown, within_mins(20):
+        "all kinds run, copy their data and restart with a user ID that no image knows";
+    "managed-settings" = settings::changed_and_removed, within_mins(15):
+        "Service types and annotations, priority and network policies of all kinds can be set, changed and removed";
+    "managed-zones" = zones::spread, on_kind, exclusive:
+        "members are spread over hosts without zones, and over zones of different sizes";
+    "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120):
+        "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write";
+};

@@ -1,0 +1,92 @@
+//! `helm upgrade` from an earlier commit: CRDs, operator, and then every pod of every kind.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::all_kinds::{AllKinds, Data};
+use super::earlier::Earlier;
+use crate::cluster::images::Images;
+use crate::cluster::{CONTEXT, OPERATOR_NAMESPACE, install};
+use crate::command::Command;
+use crate::machine::tools;
+use crate::paths::Paths;
+use crate::progress::Progress;
+use crate::stage::Stage;
+use crate::wait::until;
+
+/// The last release.
+const FROM: &str = "60c9354";
+const ROLLOUT_DEADLINE: Duration = Duration::from_mins(15);
+
+pub(super) async fn under_load(stage: Stage) -> Result<()> {
+    let paths = Paths::find()?;
+    let images = stage.images.as_ref().context("needs the images of a kind cluster")?;
+    let from = std::env::var("QUARTET_UPGRADE_FROM").unwrap_or_else(|_| FROM.to_owned());
+    let earlier = Earlier::build(&paths, &from).await?;
+    let [operator, node] = earlier.images(&paths).await?;
+    // The images of the databases contain nothing of Quartet.
+    let old_images = Images { operator, node, ..images.clone() };
+    let install_current =
+        async || install::operator(&paths, &Progress::default(), &stage.client, images).await;
+    let filled = async {
+        install_earlier(&paths, &stage, &earlier, &old_images).await?;
+        let all = AllKinds::apply(&stage, &json!({})).await?;
+        let data = Data::fill(&all).await?;
+        all_pods_run(&stage, &old_images.node.to_string()).await?;
+        anyhow::Ok((all, data))
+    };
+    let upgraded = async {
+        let (all, mut data) = Box::pin(filled).await.with_context(|| format!("with commit {from}"))?;
+        let upgrade = async {
+            let started = Instant::now();
+            install_current().await?;
+            let image = images.node.to_string();
+            until("all pods to be upgraded", ROLLOUT_DEADLINE, async || all_pods_run(&stage, &image).await)
+                .await?;
+            all.ready().await?;
+            println!("    upgraded and Ready after {:.0?}", started.elapsed());
+            Ok(())
+        };
+        data.write_during(upgrade).await?;
+        data.check().await?;
+        // Routers report rows on wrong shards in the status.
+        all.ready().await
+    };
+    let upgraded = Box::pin(upgraded).await;
+    if upgraded.is_err() {
+        // Later scenarios need it.
+        install_current().await.context("install the current operator again")?;
+    }
+    upgraded
+}
+
+/// It watches only the scenario's namespace, so that it does not downgrade other resources.
+async fn install_earlier(paths: &Paths, stage: &Stage, earlier: &Earlier, images: &Images) -> Result<()> {
+    let mut values = json!({"watchNamespace": stage.namespace, "console": {"write": true}});
+    for (name, image) in images.of_chart() {
+        values["image"][name] = json!({"repository": image.repository, "tag": image.tag});
+    }
+    Command::new(tools::path(paths, "helm"))
+        .args(["upgrade", "quartet"])
+        .arg(earlier.chart())
+        .args(["--kube-context", CONTEXT, "-n", OPERATOR_NAMESPACE, "--set-json", &values.to_string()])
+        .args(["--force-conflicts", "--wait", "--timeout", "150s"])
+        .deadline(Duration::from_mins(3))
+        .logged(&paths.logs().join("helm.log"))
+        .await?;
+    Ok(())
+}
+
+/// Every pod has this image of `quartet-node`, as its container or to install the program.
+async fn all_pods_run(stage: &Stage, image: &str) -> Result<()> {
+    for pod in stage.pods("").await? {
+        let spec = pod.spec.as_ref().context("a pod has no spec")?;
+        let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+        let has_it = containers.any(|container| container.image.as_deref() == Some(image));
+        ensure!(has_it, "{} does not have the image {image}", pod.name_any());
+    }
+    Ok(())
+}
