@@ -2,12 +2,15 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use quartet_router::inputs::Sources;
 use quartet_supervise::files;
+use quartet_topology::MoreMetrics;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
@@ -44,7 +47,7 @@ pub(crate) struct Router {
     #[arg(long, env = "QUARTET_SHARD_BASE")]
     shard_base: Option<u16>,
     /// Maximum number of client connections
-    #[arg(long, env = "QUARTET_MAX_CONNECTIONS", default_value_t = 500)]
+    #[arg(long, env = "QUARTET_MAX_CONNECTIONS", default_value_t = 5000)]
     max_connections: usize,
 }
 
@@ -63,12 +66,20 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let stops = stops()?;
     // Other routers are only clients of the topology.
     let votes = usize::from(member.ordinal) < settings.borrow().topology.len();
-    let member =
-        if votes { Some(quartet_topology::start(member, router.topology_token_file).await?) } else { None };
-    let probes = if votes { None } else { Some(quartet_topology::serve_probes(router.http).await?) };
     let view = quartet_topology::follow(access)?;
     let (shards, is_alone) = (settings.borrow().shards, settings.borrow().topology.len() == 1);
     let (proxy, late_stops) = (quartet_router::Router::new(options, settings, view), delayed(stops.clone()));
+    let measured = proxy.clone();
+    let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
+    let (member, probes) = if votes {
+        (Some(quartet_topology::start_with(member, router.topology_token_file, metrics).await?), None)
+    } else {
+        (None, Some(quartet_topology::serve_probes_with(router.http, metrics).await?))
+    };
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
     let listen = async |address: SocketAddr| {
         TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
     };

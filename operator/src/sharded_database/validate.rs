@@ -126,6 +126,7 @@ fn sharding(spec: &ShardedDatabaseSpec) -> sharding::Settings {
         shards: u16::try_from(spec.shards).unwrap_or(0),
         users: spec.users.iter().map(|user| user.name.clone()).collect(),
         topology: Vec::new(),
+        routers: u16::try_from(spec.router.replicas).unwrap_or(0),
         tables,
         reference_tables: spec.reference_tables.clone(),
         reads: sharding::Reads {

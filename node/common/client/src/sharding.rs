@@ -14,6 +14,9 @@ pub struct Settings {
     /// `HOST:PORT` of each member of the topology, which elects the primaries.
     #[serde(default)]
     pub topology: Vec<String>,
+    /// Number of routers. They divide the connections of an instance among them.
+    #[serde(default = "usual_routers")]
+    pub routers: u16,
     /// Users that can log in. The password is in a file with the user's name, in the folder of passwords.
     pub users: Vec<String>,
     #[serde(default)]
@@ -23,6 +26,10 @@ pub struct Settings {
     pub reference_tables: Vec<String>,
     #[serde(default)]
     pub reads: Reads,
+}
+
+fn usual_routers() -> u16 {
+    3
 }
 
 /// One entry of `spec.sharding`. Exactly one of `range`, `list` and `hash` is given.

@@ -5,7 +5,7 @@
 //! | `wire` | reads and writes protocol messages |
 //! | `plan` | decides which shards run a statement, and how their results are combined. Pure |
 //! | `session` | serves one client |
-//! | `instance`, `shards` | a connection to one PostgreSQL; the router's own connections |
+//! | `instance`, `shards` | a connection to one PostgreSQL; the pool of sessions, and the router's own connections |
 //! | `catalog`, `guard` | what a database contains; what makes its shards reject misplaced rows |
 //! | `commit` | two-phase commit, its recovery, and reads that never see half of it |
 //! | `deadlock`, `broadcast`, `sessions` | what concerns sessions of several routers |
@@ -19,6 +19,7 @@ mod deadlock;
 mod guard;
 pub mod inputs;
 mod instance;
+mod metrics;
 mod plan;
 mod server;
 mod session;

@@ -15,14 +15,17 @@ use crate::broadcast::{self, Message};
 use crate::catalog::{self, Catalogs};
 use crate::commit::{gate, recovery};
 use crate::deadlock::{self, Waiters};
-use crate::session;
+use crate::metrics::Metrics;
+use crate::session::{self, SequenceReaders};
 use crate::sessions::{CancelKey, Sessions};
-use crate::shards::{Shards, Topology};
+use crate::shards::{Pool, Shards, Topology, pool};
 use crate::users::Users;
 
 /// Requests to cancel that are passed on to other routers at the same time. They need no password.
 const CANCELS: usize = 2;
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
+/// Logins that use one of the router's own connections at the same time.
+const LOGINS: usize = 2;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -30,7 +33,7 @@ pub struct Options {
     pub passwords: PathBuf,
     /// More clients of one listener are rejected with the same error as PostgreSQL returns.
     pub max_connections: usize,
-    /// How long a statement waits for a primary.
+    /// How long a statement waits for a primary, and for a free connection.
     pub primary_within: Duration,
 }
 
@@ -40,6 +43,10 @@ pub struct Router {
     pub(crate) id: u64,
     pub(crate) settings: watch::Receiver<Arc<Settings>>,
     pub(crate) shards: Shards,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) metrics: Metrics,
+    pub(crate) sequence_readers: SequenceReaders,
+    pub(crate) login_turns: Semaphore,
     pub(crate) catalogs: Catalogs,
     pub(crate) sessions: Sessions,
     pub(crate) waiters: Waiters,
@@ -59,10 +66,16 @@ impl Router {
         view: watch::Receiver<View>,
     ) -> Arc<Self> {
         let topology = Topology { view, patience: options.primary_within };
+        let (shards, pool) = (settings.borrow().shards, Pool::default());
+        pool.resize(None, settings.borrow().routers);
         Arc::new(Self {
             id: uuid::Uuid::new_v4().as_u64_pair().1,
             settings,
-            shards: Shards::new(topology, Users::new(options.passwords)),
+            shards: Shards::new(topology, Users::new(options.passwords), shards),
+            pool: Arc::new(pool),
+            metrics: Metrics::default(),
+            sequence_readers: SequenceReaders::default(),
+            login_turns: Semaphore::new(LOGINS),
             catalogs: Catalogs::default(),
             sessions: Sessions::default(),
             waiters: Waiters::default(),
@@ -82,6 +95,7 @@ impl Router {
     ) -> io::Result<()> {
         let (mut tasks, shards) = (JoinSet::new(), self.settings.borrow().shards);
         tasks.spawn(catalog::maintain(self.clone()));
+        tasks.spawn(pool::maintain(self.clone()));
         for shard in 0..shards {
             tasks.spawn(broadcast::listen(self.clone(), shard));
         }

@@ -92,7 +92,7 @@ impl Sessions {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Also removes the sessions that have ended.
+    /// Also removes the sessions that have ended, before the map would grow.
     pub(crate) fn register(&self) -> Arc<Handle> {
         let random = uuid::Uuid::new_v4().into_bytes();
         let number =
@@ -100,7 +100,9 @@ impl Sessions {
         // The process ID must be positive.
         let handle = Arc::new(Handle { key: (number(0) >> 1, number(12)), ..Handle::default() });
         let mut all = self.all();
-        all.retain(|_, handle| handle.strong_count() > 0);
+        if all.len() == all.capacity() {
+            all.retain(|_, handle| handle.strong_count() > 0);
+        }
         all.insert(handle.key, Arc::downgrade(&handle));
         handle
     }

@@ -30,8 +30,9 @@ mod tests;
 pub mod view;
 
 pub use follow::follow;
-pub use probes::serve_probes;
-pub use service::start;
+pub use metrics::MoreMetrics;
+pub use probes::{serve_probes, serve_probes_with};
+pub use service::{start, start_with};
 
 /// How long an instance remains the primary without renewing its lease.
 ///

@@ -6,6 +6,9 @@ use prometheus_client::registry::Registry;
 
 use crate::message::Overview;
 
+/// Adds the metrics of the router that runs in the same process.
+pub type MoreMetrics = std::sync::Arc<dyn Fn(&mut Registry) + Send + Sync>;
+
 type OfShard = [(&'static str, String); 1];
 type OfInstance = [(&'static str, String); 2];
 

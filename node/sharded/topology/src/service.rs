@@ -31,7 +31,7 @@ use crate::message::{
     AcceptLoss, Answer, Command, InstanceOverview, Kind, Outcome, Overview, Report, Role as ServerRole,
     ShardOverview,
 };
-use crate::metrics;
+use crate::metrics::{self, MoreMetrics};
 
 /// One Raft group contains all shards.
 const GROUP: GroupId = GroupId(0);
@@ -45,16 +45,26 @@ struct Service {
     token_file: PathBuf,
     /// For metrics. Empty if this member is not the leader.
     overview: Mutex<Overview>,
+    more_metrics: MoreMetrics,
 }
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts a member of the topology. `token_file` contains the resource's token, which managers and routers also use.
 pub async fn start(settings: Settings, token_file: PathBuf) -> Result<quartet_member::Running, StartError> {
+    start_with(settings, token_file, Arc::new(|_| {})).await
+}
+
+/// Like [`start`], with more metrics.
+pub async fn start_with(
+    settings: Settings,
+    token_file: PathBuf,
+    more_metrics: MoreMetrics,
+) -> Result<quartet_member::Running, StartError> {
     let settings = Settings { groups: 1, ..settings };
     let tune =
         |engine: &mut quartet_replica::engine::EngineSettings| engine.raft.election_ticks = ELECTION_TICKS;
-    let role = |shell| Arc::new(Service { shell, token_file, overview: Mutex::default() });
+    let role = |shell| Arc::new(Service { shell, token_file, overview: Mutex::default(), more_metrics });
     quartet_member::start_tuned(settings, tune, |_| Topology::default(), role).await
 }
 
@@ -77,6 +87,7 @@ impl Role for Service {
 
     fn register(&self, _: &quartet_replica::engine::Report, registry: &mut Registry) {
         metrics::register(&self.overview.lock().unwrap_or_else(PoisonError::into_inner), registry);
+        (self.more_metrics)(registry);
     }
 
     async fn work(self: Arc<Self>) {

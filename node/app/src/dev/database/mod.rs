@@ -27,7 +27,7 @@ use spec::{Login, Spec};
 
 /// Creating and copying the databases takes most of this time.
 const READY_WITHIN: Duration = Duration::from_secs(90);
-const CONNECTIONS_MAX: usize = 100;
+const CONNECTIONS_MAX: usize = 5000;
 
 #[derive(Debug, Args)]
 #[allow(clippy::struct_field_names, reason = "they are named as their options")]

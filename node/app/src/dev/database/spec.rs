@@ -214,6 +214,7 @@ impl Spec {
         sharding::Settings {
             shards: self.shards,
             topology: Vec::new(),
+            routers: 1,
             users: self.users.iter().map(|user| user.name.clone()).collect(),
             tables: self.sharding.clone(),
             reference_tables: self.reference_tables.clone(),

@@ -19,6 +19,8 @@ use crate::wire::SqlState;
 /// How often routers look for new databases, and for changes of known ones.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a session waits for another one that reads a catalog.
+const RELOAD_WAIT: Duration = Duration::from_secs(2);
 
 const DATABASES: &str =
     "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
@@ -26,6 +28,7 @@ const DATABASES: &str =
 #[derive(Default)]
 pub(crate) struct Catalogs {
     known: Mutex<Known>,
+    reloading: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -53,10 +56,15 @@ impl Catalogs {
 
 impl Router {
     pub(crate) async fn catalog(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
-        let known = self.catalogs.known().catalogs.get(database).cloned();
-        match known {
+        let known = || self.catalogs.known().catalogs.get(database).cloned();
+        if let Some(catalog) = known() {
+            return Ok(catalog);
+        }
+        // After DDL, all sessions need it at once.
+        let _turn = tokio::time::timeout(RELOAD_WAIT, self.catalogs.reloading.lock()).await;
+        match known() {
             Some(catalog) => Ok(catalog),
-            None => self.reload(database).await,
+            None => Box::pin(self.reload(database)).await,
         }
     }
 

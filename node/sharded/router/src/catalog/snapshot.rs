@@ -132,6 +132,8 @@ pub(crate) enum Part {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Function {
+    /// The OID of its return type.
+    pub(crate) result: u32,
     pub(crate) name: String,
     pub(crate) body: String,
 }

@@ -17,6 +17,7 @@ use std::time::Instant;
 use recovery::Prepared;
 
 use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
+use crate::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
 use crate::wire::SqlState;
 
@@ -92,6 +93,8 @@ impl Committer<'_> {
         decider: &mut Instance,
         others: &mut [&mut Instance],
     ) -> Result<(), QueryError> {
+        self.shards.commits.inc();
+        let _open = Counted::new(&self.shards.open_commits);
         let prepared = Prepared { decider: decider.target.shard, id: uuid::Uuid::now_v7() };
         decider
             .query(&format!("{ENTER}; INSERT INTO quartet.decisions (id) VALUES ('{}')", prepared.id))

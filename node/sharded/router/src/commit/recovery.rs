@@ -62,6 +62,7 @@ pub(crate) async fn watch(router: Arc<Router>, shard: u16) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(open) = open(&router.shards, shard).await else { continue };
+        router.metrics.set_unfinished(shard, open.intersection(&earlier).count());
         let can_ask =
             |(_, prepared): &&(String, Prepared)| router.shards.topology.primary(prepared.decider).is_some();
         let left: Vec<_> = open.intersection(&earlier).filter(can_ask).collect();
@@ -97,6 +98,7 @@ async fn recover(router: &Router, database: &str, shard: u16, prepared: Prepared
     await_replica(&mut decider).await?;
     drop(decider);
     finish(&mut *router.shards.admin(database, shard).await?, prepared, committed).await?;
+    router.metrics.recovered.inc();
     tracing::info!(shard, %prepared, committed, "finished a prepared transaction");
     // It may have been DDL.
     router.definitions_changed(database).await;

@@ -25,6 +25,7 @@ use crate::wire::{Backend, Field, Frame, Frames, Reader, Subject, TransactionSta
 /// How often a wait checks the topology, and repeats a request to cancel.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+const PREPARED_LIMIT: usize = 500;
 const NOTICES_LIMIT: usize = 1000;
 
 pub(crate) struct Instance {
@@ -176,6 +177,19 @@ impl Instance {
     /// Whether the connection is still open, as far as this side knows.
     pub(crate) fn is_open(&mut self) -> bool {
         !self.broken && self.frames.is_open()
+    }
+
+    /// Whether another session can use it. A request to cancel may still be on its way.
+    pub(crate) fn can_be_shared(&self) -> bool {
+        !self.broken && !self.is_busy() && self.canceled.is_none()
+    }
+
+    /// Closes a prepared statement if there are too many, because each needs memory in the server.
+    pub(crate) fn make_room(&mut self) {
+        let any = self.prepared.iter().copied().find(|number| *number != 0);
+        if let Some(number) = any.filter(|_| self.prepared.len() >= PREPARED_LIMIT) {
+            self.close(number);
+        }
     }
 
     /// Whether a transaction may be open.

@@ -52,7 +52,7 @@ pub(super) fn is_local_type(name: &str) -> bool {
 }
 
 /// Whether a function can run on a replica.
-pub(super) fn only_reads(function: &str) -> bool {
+pub(crate) fn only_reads(function: &str) -> bool {
     is_one_of(FUNCTIONS, function)
         || is_one_of(RANDOM_FUNCTIONS, function)
         || super::aggregate::is_aggregate(function)

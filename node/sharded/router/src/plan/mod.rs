@@ -27,6 +27,7 @@ pub(crate) use body::Body;
 pub(crate) use clock::{is_now_input, now_literals, shared_time};
 pub(crate) use effects::Effects;
 pub(crate) use evaluation::Evaluation;
+pub(crate) use expression::only_reads;
 pub(crate) use fetch::{Fetch, Site, inline};
 pub(crate) use insert::Insert;
 pub(crate) use key::{Keys, Parameters};
@@ -99,7 +100,7 @@ pub(crate) fn with_views_as_tables(schema: &Schema, statement: &Statement) -> Re
     let reads = !scan.writes
         && effects == Effects::default()
         && !locations.contains(&Location::Catalog)
-        && scan.functions.iter().all(|it| expression::only_reads(it));
+        && scan.functions.iter().all(|it| only_reads(it));
     let route = statement.depth.with_stack(|| route::route(schema, statement, &locations))?;
     Ok(Plan { route, reads, effects })
 }

@@ -13,6 +13,7 @@ use crate::wire::{Backend, Frame, Frames, Frontend, SqlError, SqlState, put_comp
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;
+const KEPT_BYTES: usize = 8 << 10;
 
 pub(super) struct Client {
     pub(super) frames: Frames<OwnedReadHalf, Frontend>,
@@ -46,6 +47,14 @@ impl Client {
         self.out.clear();
         self.flushed += 1;
         Ok(())
+    }
+
+    /// Frees the buffers that a large message has left, before the client may be idle for a long time.
+    pub(super) fn shrink(&mut self) {
+        if self.out.is_empty() && self.out.capacity() > KEPT_BYTES {
+            self.out = BytesMut::new();
+        }
+        self.frames.shrink();
     }
 
     pub(super) fn mark(&self) -> Mark {

@@ -1,14 +1,14 @@
-//! Chooses the instance for a statement, and opens the session's connection to it.
+//! Chooses the instance for a statement, and takes a connection to it from the pool.
 
-use std::collections::HashMap;
 use std::io;
 use std::time::{Duration, Instant};
 
 use quartet_client::sharding::Source;
 
+use super::sharing::reset_sql;
 use super::{Session, state};
 use crate::instance::{Credentials, Instance, QueryError};
-use crate::shards::{RETRY_INTERVAL, Role, Target, unreachable};
+use crate::shards::{LoginId, Pooled, RETRY_INTERVAL, Role, Slot, Target, Usage, unreachable};
 use crate::wire::SqlState;
 
 /// How often an idle session checks that it still has its advisory locks.
@@ -32,34 +32,60 @@ impl Connection {
     pub(super) fn primary(shard: u16) -> Self {
         Self { shard, role: Role::Primary }
     }
+
+    fn to(target: &Target) -> Self {
+        Self { shard: target.shard, role: target.role }
+    }
 }
 
+/// The connections that the session has taken from the pool.
 #[derive(Default)]
-pub(super) struct Connections(HashMap<Connection, Instance>);
+pub(super) struct Connections {
+    pub(super) login: LoginId,
+    /// In the order of the shards. Closed before the slot is returned.
+    #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
+    held: Vec<Box<Pooled>>,
+    slot: Option<Slot>,
+}
 
 impl Connections {
+    fn position(&self, connection: Connection) -> Option<usize> {
+        self.held.iter().position(|it| Connection::to(&it.instance.target) == connection)
+    }
+
     pub(super) fn get(&mut self, connection: Connection) -> io::Result<&mut Instance> {
-        self.0
-            .get_mut(&connection)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection was closed"))
+        let closed = || io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
+        let at = self.position(connection).ok_or_else(closed)?;
+        Ok(&mut self.held[at].instance)
     }
 
     /// In the order of the shards.
     pub(super) fn several(&mut self, wanted: &[Connection]) -> Vec<&mut Instance> {
-        let mut instances: Vec<_> =
-            self.0.iter_mut().filter(|(it, _)| wanted.contains(it)).map(|(_, it)| it).collect();
-        instances.sort_by_key(|instance| instance.target.shard);
-        instances
+        self.all().filter(|instance| wanted.contains(&Connection::to(&instance.target))).collect()
     }
 
     pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Instance> {
-        self.0.values_mut()
+        self.held.iter_mut().map(|it| &mut it.instance)
+    }
+
+    pub(super) fn list(&self) -> Vec<Connection> {
+        self.held.iter().map(|it| Connection::to(&it.instance.target)).collect()
+    }
+
+    pub(super) fn has_slot(&self) -> bool {
+        self.slot.is_some()
+    }
+
+    pub(super) fn set_usage(&mut self, usage: Usage) {
+        if let Some(slot) = &mut self.slot {
+            slot.set(usage);
+        }
     }
 
     /// Whether the connection to the shard's primary is closed, or another instance may be the primary.
     pub(super) fn is_lost(&mut self, shard: u16) -> bool {
-        let instance = self.0.get_mut(&Connection::primary(shard));
-        !instance.is_some_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
+        let instance = self.get(Connection::primary(shard));
+        !instance.is_ok_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
     }
 
     pub(super) async fn until_lost(&mut self, shard: u16) {
@@ -75,6 +101,7 @@ impl Session {
         self.handle.interrupts.check()?;
         if access == Access::Read && self.direct.is_none() {
             for target in self.replicas(shard) {
+                self.take_slot().await?;
                 match self.connect(&target).await {
                     Ok(connection) => return Ok(connection),
                     Err(error) => {
@@ -83,19 +110,22 @@ impl Session {
                 }
             }
         }
-        let router = self.router.clone();
-        let deadline = Instant::now() + router.shards.topology.patience;
+        let deadline = Instant::now() + self.router.shards.topology.patience;
         loop {
             let target = tokio::select! {
                 biased;
-                target = router.shards.topology.wait_for_primary(shard, deadline) => target?,
+                target = self.router.shards.topology.wait_for_primary(shard, deadline) => target?,
                 error = self.handle.interrupts.raised() => return Err(error.into()),
             };
+            self.take_slot().await?;
             match self.connect(&target).await {
                 // The instance and this router get a new password at different times.
                 Err(error)
                     if matches!(error.code(), SqlState::CONNECTION_FAILURE | SqlState::INVALID_PASSWORD) =>
                 {
+                    if self.connections.held.is_empty() {
+                        self.connections.slot = None;
+                    }
                     if Instant::now() >= deadline {
                         return Err(unreachable(shard, &error.describe()).into());
                     }
@@ -133,7 +163,8 @@ impl Session {
             .collect()
         });
         // Prefers the connected replica. New sessions start with different ones, to distribute the load.
-        let connected = self.connections.0.get(&Connection { shard, role: Role::Replica });
+        let connected = self.connections.position(Connection { shard, role: Role::Replica });
+        let connected = connected.map(|at| &self.connections.held[at].instance);
         let position =
             connected.and_then(|it| targets.iter().position(|target| target.address == it.target.address));
         let first = position.unwrap_or(self.handle.key.1 as usize % targets.len().max(1));
@@ -141,22 +172,73 @@ impl Session {
         targets
     }
 
+    async fn take_slot(&mut self) -> Result<(), QueryError> {
+        if self.connections.slot.is_none() {
+            let within = self.router.shards.topology.patience;
+            self.connections.slot = Some(self.router.pool.slot(within, &self.handle.interrupts).await?);
+        }
+        Ok(())
+    }
+
     async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
-        let connection = Connection { shard: target.shard, role: target.role };
+        let connection = Connection::to(target);
         if !self.connections.get(connection).is_ok_and(|it| it.target == *target && it.is_open()) {
             if self.state.holds_locks && connection == Connection::primary(self.home()) {
                 return Err(state::locks_lost().into());
             }
-            self.connections.0.remove(&connection);
-            let mut instance = self.log_in(target).await?;
-            state::check_parameters(&instance.parameters)?;
-            instance.interrupts = self.handle.interrupts.clone();
-            self.connections.0.insert(connection, instance);
-            let primaries = self.connections.all().filter(|it| it.target.role == Role::Primary);
-            self.handle.activity().backends = primaries.map(|it| (it.target.shard, it.process.0)).collect();
+            self.connections.held.retain(|it| Connection::to(&it.instance.target) != connection);
+            let pooled = match self.reuse(target).await {
+                Some(pooled) => pooled,
+                None => Box::pin(self.open_connection(target)).await?,
+            };
+            let at = self.connections.held.partition_point(|it| it.instance.target.shard < target.shard);
+            self.connections.held.insert(at, pooled);
+            self.publish_processes();
         }
         self.state.apply(self.connections.get(connection)?).await?;
         Ok(connection)
+    }
+
+    /// An unused connection, without the state of its last session.
+    async fn reuse(&mut self, target: &Target) -> Option<Box<Pooled>> {
+        let mut pooled = self.router.pool.take(target, &self.connections.login, self.state.values())?;
+        pooled.instance.interrupts = self.handle.interrupts.clone();
+        if !pooled.is_clean || pooled.settings != *self.state.values() {
+            let sql = [reset_sql()].into_iter().chain(self.state.sql()).collect::<Vec<_>>().join("; ");
+            pooled.instance.query(&sql).await.ok()?;
+            pooled.instance.notices.clear();
+        }
+        pooled.instance.settings = self.state.version();
+        Some(pooled)
+    }
+
+    async fn open_connection(&mut self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+        let open = self.router.pool.make_room(target);
+        let mut instance = self.log_in(target).await?;
+        state::check_parameters(&instance.parameters)?;
+        instance.interrupts = self.handle.interrupts.clone();
+        let (login, settings) = (self.connections.login, self.state.values().clone());
+        Ok(Box::new(Pooled { instance, login, settings, is_clean: false, _open: open }))
+    }
+
+    /// `is_clean`: the session has left nothing on them but its settings.
+    pub(super) fn return_connections(&mut self, is_clean: bool) {
+        for mut pooled in self.connections.held.drain(..).filter(|it| it.instance.can_be_shared()) {
+            pooled.is_clean = is_clean && pooled.instance.settings == self.state.version();
+            pooled.settings.clone_from(self.state.values());
+            pooled.instance.notices.clear();
+            self.router.pool.put(pooled);
+        }
+        self.publish_processes();
+        self.connections.slot = None;
+    }
+
+    /// For the detection of deadlocks.
+    fn publish_processes(&mut self) {
+        let primaries = self.connections.all().filter(|it| it.target.role == Role::Primary);
+        let mut activity = self.handle.activity();
+        activity.backends.clear();
+        activity.backends.extend(primaries.map(|it| (it.target.shard, it.process.0)));
     }
 
     /// As on one server, a session outlives a change of its password.

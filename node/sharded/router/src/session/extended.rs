@@ -159,7 +159,7 @@ impl Session {
         }
         // With what is before it, so that positions in errors are right.
         let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
-        let prepared = self.prepare(statement, types, !name.is_empty());
+        let mut prepared = self.prepare(statement, types, !name.is_empty());
         self.check_not_failed(&prepared)?;
         if let Some(Statement { action: Action::Refused(error), .. }) = &prepared.statement {
             return Err(error.clone().into());
@@ -167,6 +167,7 @@ impl Session {
         // This fixes its columns. A statement that is used only once is checked when it runs.
         if prepared.named || group.executions == 0 {
             self.describe(&prepared).await?;
+            self.share_number(&mut prepared);
         }
         if self.statements.contains_key(&name) {
             return Err(SqlError::new(
@@ -298,7 +299,7 @@ impl Session {
         let describe = if std::mem::take(&mut portal.describe) { Describe::All } else { Describe::Nothing };
         let before = in_parts.then(|| std::mem::take(&mut self.client.out));
         let was_in_parts = std::mem::replace(&mut self.client.in_parts, in_parts);
-        let tag = self.execute(&portal.prepared, &portal.bind, describe).await;
+        let tag = self.run_statement(&portal.prepared, &portal.bind, describe).await;
         self.client.in_parts = was_in_parts;
         let rest = before.map(|before| std::mem::replace(&mut self.client.out, before)).unwrap_or_default();
         portal.stage = tag.as_ref().map_or(Stage::Failed, |tag| Stage::Started(rest, tag.clone()));

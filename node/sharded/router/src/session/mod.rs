@@ -1,6 +1,6 @@
 //! The session of one client: prepared statements, settings, transaction and connections to instances.
 //!
-//! Sessions do not share connections, so that clients cannot see each other's state.
+//! Sessions share connections between transactions. `sharing` keeps them from seeing each other's state.
 
 mod arrays;
 mod client;
@@ -17,6 +17,7 @@ mod now;
 mod participants;
 mod prepared;
 mod response;
+mod sharing;
 mod startup;
 mod state;
 mod transaction;
@@ -33,8 +34,10 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::guard;
 use crate::instance::{Credentials, QueryError, transaction_lost};
+use crate::metrics::{Counted, Reach};
 use crate::server::{Router, stopped};
 use crate::sessions::{Handle, Interrupt};
+use crate::shards::Usage;
 use crate::wire::{
     Backend, Bind, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, field_of,
     with_position,
@@ -44,6 +47,8 @@ use connections::Connections;
 use extended::Portal;
 use prepared::Prepared;
 use response::Describe;
+use sharing::Residue;
+pub(crate) use sharing::SequenceReaders;
 use state::State;
 use transaction::{Kind, Transaction};
 
@@ -62,6 +67,9 @@ pub(crate) struct Session {
     state: State,
     /// Names of the temporary relations that it may have on shard 0.
     temporary: std::collections::BTreeSet<String>,
+    residue: Residue,
+    /// Of the current statement.
+    reach: Reach,
     /// Last number of a statement or savepoint.
     counter: u64,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
@@ -81,7 +89,7 @@ pub(crate) async fn serve(
     slot: Option<OwnedSemaphorePermit>,
     stops: watch::Receiver<u32>,
 ) {
-    let ended = match startup::start_session(router, stream, direct, slot.is_some()).await {
+    let ended = match Box::pin(startup::start_session(router, stream, direct, slot.is_some())).await {
         Ok(Some(session)) => Box::pin(session.run(stops)).await,
         Ok(None) => Ok(()),
         Err(error) => Err(error),
@@ -93,22 +101,39 @@ pub(crate) async fn serve(
 
 impl Session {
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<()> {
+        let (pool, _client) = (self.router.pool.clone(), Counted::new(&self.router.metrics.clients));
+        let mut stop = std::pin::pin!(stopped(&mut stops));
         let last = loop {
             if let Some(error) = self.doomed.take() {
                 break error;
             }
-            let home = self.home();
+            let (home, can_give_way, grace) = (self.home(), self.rest(), self.grace());
+            let wanted = async {
+                if let Some(until) = grace {
+                    tokio::time::sleep_until(until.into()).await;
+                }
+                pool.until_wanted().await;
+            };
             let frame = tokio::select! {
                 biased;
                 () = self.connections.until_lost(home), if self.state.holds_locks => break state::locks_lost(),
-                () = stopped(&mut stops), if self.transaction.is_none() => {
+                () = &mut stop, if self.transaction.is_none() => {
                     break SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection because the router is shutting down");
+                }
+                () = wanted, if can_give_way => {
+                    Box::pin(self.give_way()).await;
+                    continue;
                 }
                 frame = self.client.frames.next() => frame,
             };
             let frame = match frame {
                 Ok(Some(frame)) if frame.tag != Frontend::Terminate => frame,
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    if can_give_way {
+                        Box::pin(self.give_way()).await;
+                    }
+                    return Ok(());
+                }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, error.to_string());
                 }
@@ -117,6 +142,7 @@ impl Session {
             // As in PostgreSQL, a request to cancel has no effect on an idle session.
             self.handle.interrupts.take();
             self.handle.activity().busy_since = Some(Instant::now());
+            self.connections.set_usage(Usage::Active);
             let ended = match frame.tag {
                 Frontend::Query if self.skipping => Ok(()),
                 Frontend::Query => self.simple(frame).await,
@@ -132,6 +158,7 @@ impl Session {
                 _ => break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "invalid frontend message type"),
             };
             self.handle.activity().busy_since = None;
+            self.client.shrink();
             match ended {
                 Ok(()) => {}
                 Err(QueryError::Client(error)) => return Err(error),
@@ -170,21 +197,34 @@ impl Session {
             }
             let offset = statement.offset;
             let prepared = self.prepare(Some(statement), Vec::new(), false);
-            let tag =
-                self.execute(&prepared, &Bind::default(), Describe::RowsOnly).await.map_err(|error| {
-                    match error {
-                        QueryError::Postgres(body) => {
-                            QueryError::Postgres(with_position(&body, Some(offset)))
-                        }
-                        other => other,
-                    }
-                })?;
+            let tag = self.run_statement(&prepared, &Bind::default(), Describe::RowsOnly).await.map_err(
+                |error| match error {
+                    QueryError::Postgres(body) => QueryError::Postgres(with_position(&body, Some(offset))),
+                    other => other,
+                },
+            )?;
             if number == count {
                 self.end_implicit().await?;
             }
             self.client.complete(&tag);
         }
         Ok(())
+    }
+
+    /// Like [`Self::execute`], for a statement of the client itself.
+    async fn run_statement(
+        &mut self,
+        prepared: &Prepared,
+        bind: &Bind,
+        describe: Describe,
+    ) -> Result<String, QueryError> {
+        let (began, outer) = (Instant::now(), std::mem::take(&mut self.reach));
+        if let Some(statement) = &prepared.statement {
+            self.note_statement(statement);
+        }
+        let tag = self.execute(prepared, bind, describe).await;
+        self.router.metrics.record_statement(std::mem::replace(&mut self.reach, outer), began.elapsed());
+        tag
     }
 
     /// Sends an error to the client. The current transaction has then failed. Returns errors that end the session.
@@ -211,6 +251,8 @@ impl Session {
             }
             other => guard::as_refusal(other),
         };
+        let is_lost = matches!(error, QueryError::ConnectionLost(_));
+        self.router.metrics.record_error(&if is_lost { transaction_lost("").code } else { error.code() });
         match error {
             QueryError::Router(error) if !error.fatal => error.write(&mut self.client.out),
             QueryError::Postgres(body) => {

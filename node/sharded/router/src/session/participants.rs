@@ -58,6 +58,9 @@ impl Session {
                 None => self.connection(*shard, access).await?,
             });
         }
+        for connection in &connections {
+            self.reach.add(connection.shard, connection.role);
+        }
         let Some(transaction) = &mut self.transaction else { return Ok(connections) };
         for participant in &mut transaction.participants {
             participant.is_used |= connections.contains(&participant.connection);

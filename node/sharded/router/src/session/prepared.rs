@@ -1,8 +1,11 @@
 //! Statements of a session, with their plans and PostgreSQL's descriptions of them.
 
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
+use pg_query::protobuf::Token;
 use postgres_protocol::message::frontend;
 
 use super::Session;
@@ -15,7 +18,11 @@ use crate::plan::{self, Column, Plan, Statement};
 use crate::shards::Role;
 use crate::wire::{Backend, Field, Reader, SqlError, SqlState, Subject, field_of};
 
+/// Set in the numbers of statements that sessions share.
+const SHARED: u64 = 1 << 63;
+
 pub(super) struct Prepared {
+    /// Statements with the same number are the same to PostgreSQL, in all sessions.
     pub(super) number: u64,
     /// Also prepared on the instances, under its number.
     pub(super) named: bool,
@@ -78,20 +85,46 @@ impl Session {
         }
     }
 
+    #[allow(clippy::unused_self, reason = "statements belong to a session")]
     pub(super) fn prepare(
         &mut self,
         statement: Option<Statement>,
         types: Vec<u32>,
         named: bool,
     ) -> Arc<Prepared> {
-        self.counter += 1;
+        static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = if named { LAST_NUMBER.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         let (description, plan) = (Mutex::default(), Mutex::default());
-        Arc::new(Prepared { number: self.counter, named, statement, types, description, plan })
+        Arc::new(Prepared { number, named, statement, types, description, plan })
+    }
+
+    /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.
+    pub(super) fn share_number(&self, prepared: &mut Arc<Prepared>) {
+        let Some(prepared) = Arc::get_mut(prepared).filter(|it| it.named) else { return };
+        let (Some(statement), Some(Described { description, catalog, .. })) =
+            (&prepared.statement, prepared.described())
+        else {
+            return;
+        };
+        if !depends_on_session(&statement.text) {
+            let mut hasher = std::hash::DefaultHasher::new();
+            (
+                self.router.id,
+                catalog.snapshot.fingerprint,
+                &statement.text,
+                &description.parameters,
+                &description.rows,
+            )
+                .hash(&mut hasher);
+            prepared.number = hasher.finish() | SHARED;
+        }
     }
 
     pub(super) fn close_statement(&mut self, name: &str) -> bool {
         let Some(prepared) = self.statements.remove(name) else { return false };
-        self.connections.all().for_each(|instance| instance.close(prepared.number));
+        if prepared.named && prepared.number & SHARED == 0 {
+            self.connections.all().for_each(|instance| instance.close(prepared.number));
+        }
         true
     }
 
@@ -124,6 +157,7 @@ impl Session {
         let mut catalog = self.catalog().await?;
         let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(known) = known.filter(|(known, _)| Arc::ptr_eq(known, &catalog)) {
+            self.note_plan(statement, &known.0, &known.1);
             return Ok(known);
         }
         let is_shared =
@@ -133,6 +167,7 @@ impl Session {
         }
         let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
         *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
+        self.note_plan(statement, &planned.0, &planned.1);
         Ok(planned)
     }
 
@@ -211,4 +246,26 @@ impl Session {
         }
         Ok(description)
     }
+}
+
+/// Whether PostgreSQL may use the time or a setting while it parses the text: for a literal such as `'today'` or
+/// `'1/2/2030'`, or for `= NULL`.
+fn depends_on_session(text: &str) -> bool {
+    let tokens = plan::tokens(text);
+    let varies = |literal: &str| {
+        let literal = literal.to_lowercase();
+        literal.contains(|letter: char| letter.is_ascii_digit())
+            || ["now", "today", "tomorrow", "yesterday", "null", "<"]
+                .iter()
+                .any(|word| literal.contains(word))
+    };
+    tokens.windows(2).any(|pair| match (pair[0].token(), pair[1].token()) {
+        (Token::Sconst | Token::Usconst, _) => text
+            .get(
+                pair[0].start.unsigned_abs() as usize
+                    ..(pair[1].start.unsigned_abs() as usize).min(text.len()),
+            )
+            .is_none_or(varies),
+        both => matches!(both, (Token::Ascii61, Token::NullP) | (Token::NullP, Token::Ascii61)),
+    })
 }

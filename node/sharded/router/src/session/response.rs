@@ -46,6 +46,7 @@ impl Request<'_> {
         }
         let mut out = BytesMut::new();
         if self.number.is_none_or(|number| !instance.prepared.contains(&number)) {
+            instance.make_room();
             self.put_parse(oids, &mut out)?;
         }
         self.bind.write(&mut out, &self.name());

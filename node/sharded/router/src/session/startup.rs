@@ -10,9 +10,11 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::connections::{Access, Connections};
-use super::state::State;
+use super::sharing::Residue;
+use super::state::{APPLICATION_NAME, State};
 use super::{Client, Session};
 use crate::instance::{Credentials, QueryError};
+use crate::metrics::Reach;
 use crate::server::Router;
 use crate::shards::RETRY_INTERVAL;
 use crate::users::Login;
@@ -45,6 +47,8 @@ pub(super) async fn start_session(
     // The last value of an option counts, also in PostgreSQL.
     let database = credentials.options.iter().rfind(|(name, _)| name == "database").map(|(_, name)| name);
     let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
+    let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
+    let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
     let own = [
         ("quartet.session", if direct.is_some() { "direct" } else { "routed" }),
         ("quartet.scope", ""),
@@ -62,7 +66,9 @@ pub(super) async fn start_session(
         statements: HashMap::new(),
         portals: HashMap::new(),
         transaction: None,
-        state: State::default(),
+        state: State::new(application_name),
+        residue: Residue::default(),
+        reach: Reach::default(),
         temporary: std::collections::BTreeSet::new(),
         counter: 0,
         written: HashMap::new(),
@@ -90,6 +96,7 @@ impl Session {
                 _ => break,
             }
         }
+        self.identify().await;
         let connection = self.connection(self.any_shard(), Access::Read).await?;
         self.client.report(&self.connections.get(connection)?.parameters);
         Backend::KeyData.write_with(&mut self.client.out, |out| {

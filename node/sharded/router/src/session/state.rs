@@ -3,6 +3,7 @@
 //! It is read back from PostgreSQL after everything that may have changed it, and then applied to other connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use postgres_protocol::escape::escape_literal;
 
@@ -12,6 +13,7 @@ use super::execute::Execution;
 use crate::catalog::Catalog;
 use crate::instance::{Instance, QueryError};
 use crate::plan::{Effects, Statement, is_custom_setting};
+use crate::shards::SettingValues as Values;
 use crate::wire::{SqlError, SqlState};
 
 /// Always read, because some statements change them without naming them.
@@ -26,12 +28,15 @@ const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
 
 const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
 
-type Values = BTreeMap<String, String>;
+/// Not sent when a connection is opened, so that clients with different names can share it.
+pub(super) const APPLICATION_NAME: &str = "application_name";
 
 #[derive(Default)]
 pub(super) struct State {
     /// As they were last read outside of a transaction.
-    values: Values,
+    values: Arc<Values>,
+    /// The name that the client has connected with. RESET returns to it.
+    application_name: Option<String>,
     /// Increases when the values change.
     version: u64,
     /// Increases whenever a setting may have changed, also inside a transaction.
@@ -68,10 +73,31 @@ impl Touched {
 }
 
 impl State {
+    pub(super) fn new(application_name: Option<String>) -> Self {
+        let values: Values =
+            application_name.iter().map(|name| (APPLICATION_NAME.to_owned(), name.clone())).collect();
+        Self { values: Arc::new(values), version: 1, application_name, ..Self::default() }
+    }
+
+    pub(super) fn values(&self) -> &Arc<Values> {
+        &self.values
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The statement that gives a connection the session's settings, if it has any.
+    pub(super) fn sql(&self) -> Option<String> {
+        (!self.values.is_empty()).then(|| set_sql(&self.values, false))
+    }
+
     /// Outside of a transaction: gives a connection the session's settings.
     pub(super) async fn apply(&self, instance: &mut Instance) -> Result<(), QueryError> {
-        if instance.settings != self.version && !self.values.is_empty() {
-            instance.query(&set_sql(&self.values, false)).await?;
+        if instance.settings != self.version
+            && let Some(sql) = self.sql()
+        {
+            instance.query(&sql).await?;
         }
         instance.settings = self.version;
         Ok(())
@@ -227,7 +253,7 @@ impl Session {
             self.state.holds_locks = self.connections.get(home)?.value(HOLDS_LOCKS).await? == "t";
         }
         let Some((last, others)) = touched.connections.split_last() else { return Ok(()) };
-        let (mut values, mut decided) = (self.state.values.clone(), BTreeSet::new());
+        let (mut values, mut decided) = (Values::clone(&self.state.values), BTreeSet::new());
         for connection in &touched.connections {
             let instance = self.connections.get(*connection)?;
             // One shard's default must not replace another shard's change.
@@ -248,15 +274,32 @@ impl Session {
             }
         }
         self.state.changes += 1;
-        if values != self.state.values {
-            (self.state.values, self.state.version) = (values, self.state.version + 1);
+        let was_reset = values.get(APPLICATION_NAME).is_some_and(String::is_empty);
+        let first_name = self.state.application_name.clone().filter(|_| was_reset);
+        values.extend(first_name.clone().map(|name| (APPLICATION_NAME.to_owned(), name)));
+        if values != *self.state.values || first_name.is_some() {
+            (self.state.values, self.state.version) = (Arc::new(values), self.state.version + 1);
         }
         let instance = self.connections.get(*last)?;
-        if !others.is_empty() {
+        if !others.is_empty() || first_name.is_some() {
             self.state.apply(instance).await?;
         }
         self.client.report(&instance.parameters);
         Ok(())
+    }
+
+    /// Adopts the values that these settings have on a connection.
+    pub(super) async fn read_back_names(
+        &mut self,
+        connection: Connection,
+        names: Vec<String>,
+    ) -> Result<(), QueryError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut touched = Touched::default();
+        touched.add(connection, names);
+        self.read_back(touched).await
     }
 
     pub(super) async fn discard_all(&mut self) -> Result<String, QueryError> {
@@ -267,6 +310,8 @@ impl Session {
             )
             .into());
         }
+        // Taken first, so that it has the names of the session's own settings.
+        let first = self.connection(self.any_shard(), Access::Read).await?;
         for instance in self.connections.all() {
             instance.prepared.clear();
             if !instance.topology.has_role(&instance.target) || instance.query("DISCARD ALL").await.is_err() {
@@ -276,10 +321,12 @@ impl Session {
         self.statements.clear();
         self.portals.clear();
         // Custom settings stay defined, with an empty value.
-        let names = std::mem::take(&mut self.state.values).into_keys();
+        let names = Arc::unwrap_or_clone(std::mem::take(&mut self.state.values)).into_keys();
         self.state.holds_locks = false;
         let mut touched = Touched::default();
-        touched.add(self.connection(self.any_shard(), Access::Read).await?, names);
+        let is_open = self.connections.get(first)?.is_open();
+        touched
+            .add(if is_open { first } else { self.connection(self.any_shard(), Access::Read).await? }, names);
         self.read_back(touched).await?;
         Ok("DISCARD ALL".into())
     }

@@ -234,6 +234,9 @@ impl Session {
     pub(super) async fn commit(&mut self) -> Result<(), QueryError> {
         let Some(transaction) = &self.transaction else { return Ok(()) };
         let used = transaction.connections(|participant| participant.is_used);
+        for connection in &used {
+            self.reach.add(connection.shard, connection.role);
+        }
         let (mut instances, mut outcome) = (self.connections.several(&used), Ok(()));
         if !matches!(transaction.kind, Kind::Read(_)) {
             for instance in &mut instances {

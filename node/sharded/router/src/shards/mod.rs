@@ -1,5 +1,6 @@
 //! The router's own connections to the shards, as the internal superuser. Clients' statements never run on them.
 
+pub(crate) mod pool;
 mod topology;
 
 use std::collections::HashMap;
@@ -7,7 +8,11 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+pub(crate) use pool::{LoginId, Pool, Pooled, SettingValues, Slot, Usage};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use quartet_client::database::INTERNAL_USER;
+use tokio::sync::{Semaphore, SemaphorePermit};
 pub(crate) use topology::{Role, Target, Topology};
 
 use crate::instance::{Credentials, Instance, QueryError};
@@ -19,6 +24,9 @@ use crate::wire::{SqlError, SqlState};
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Unused connections are closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(20);
+
+/// Open connections to one shard. The gate needs up to four of them, and messages between routers one.
+const ADMINS_MAX: usize = 10;
 
 /// They override what a database's owner has set.
 const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none -c application_name=quartet-router -c jit=off \
@@ -33,7 +41,12 @@ type Idle = HashMap<(String, u16), Vec<(Instant, Instance)>>;
 pub(crate) struct Shards {
     pub(crate) topology: Topology,
     pub(crate) users: Users,
+    /// Metrics of commits in two phases.
+    pub(crate) commits: Counter,
+    pub(crate) open_commits: Gauge,
     idle: Mutex<Idle>,
+    /// By shard.
+    turns: Vec<Semaphore>,
 }
 
 /// Returns to the pool when it is dropped outside of a transaction. Otherwise it is closed.
@@ -42,11 +55,20 @@ pub(crate) struct Admin<'a> {
     database: String,
     /// Empty only while it is dropped.
     instance: Vec<Instance>,
+    _turn: SemaphorePermit<'a>,
 }
 
 impl Shards {
-    pub(crate) fn new(topology: Topology, users: Users) -> Self {
-        Self { topology, users, idle: Mutex::default() }
+    pub(crate) fn new(topology: Topology, users: Users, count: u16) -> Self {
+        let turns = (0..count).map(|_| Semaphore::new(ADMINS_MAX)).collect();
+        Self {
+            topology,
+            users,
+            commits: Counter::default(),
+            open_commits: Gauge::default(),
+            idle: Mutex::default(),
+            turns,
+        }
     }
 
     pub(crate) fn terms(&self) -> Vec<u64> {
@@ -84,14 +106,23 @@ impl Shards {
 
     /// A connection to this instance, with one attempt.
     pub(crate) async fn at(&self, database: &str, target: &Target) -> Result<Admin<'_>, QueryError> {
-        let admin =
-            |instance| Admin { shards: self, database: database.to_owned(), instance: vec![instance] };
+        let busy = || unreachable(target.shard, "the router's own connections are all in use");
+        let turns = self.turns.get(usize::from(target.shard)).ok_or_else(busy)?;
+        let turn = tokio::time::timeout(self.topology.patience, turns.acquire()).await;
+        let turn = turn.ok().and_then(Result::ok).ok_or_else(busy)?;
+        let admin = |instance| Admin {
+            shards: self,
+            database: database.to_owned(),
+            instance: vec![instance],
+            _turn: turn,
+        };
         let pop = || self.idle().get_mut(&(database.to_owned(), target.shard))?.pop();
         while let Some((_, mut instance)) = pop() {
             if instance.target == *target && instance.is_open() {
                 return Ok(admin(instance));
             }
         }
+        self.make_room(target.shard, turns.available_permits());
         let missing = || {
             SqlError::new(
                 SqlState::CONFIG_FILE_ERROR,
@@ -102,6 +133,18 @@ impl Shards {
         let options = vec![("database".into(), database.to_owned()), ("options".into(), OPTIONS.into())];
         let credentials = Credentials { user: INTERNAL_USER.into(), password, options };
         Instance::connect(target, &self.topology, &credentials).await.map(admin)
+    }
+
+    /// Closes the shard's oldest unused connection if it has more than `room` of them.
+    fn make_room(&self, shard: u16, room: usize) {
+        let mut idle = self.idle();
+        let lists: Vec<_> =
+            idle.iter_mut().filter(|(key, it)| key.1 == shard && !it.is_empty()).map(|(_, it)| it).collect();
+        if lists.iter().map(|list| list.len()).sum::<usize>() > room
+            && let Some(oldest) = lists.into_iter().min_by_key(|list| list[0].0)
+        {
+            oldest.remove(0);
+        }
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {

@@ -19,7 +19,9 @@ pub(crate) use tokio_postgres::types::Type;
 /// Larger messages are rejected. PostgreSQL accepts 1 GB, but a router serves many clients.
 const MESSAGE_LIMIT: usize = 128 << 20;
 const LOGIN_LIMIT: usize = 10_000;
-const READ_AHEAD: usize = 16 << 10;
+/// Space for a read, which grows while reads fill it.
+const READ_MIN: usize = 2 << 10;
+const READ_MAX: usize = 64 << 10;
 
 /// A message of a server ([`Backend`]) or of a client ([`Frontend`]).
 #[derive(Clone, Debug)]
@@ -39,13 +41,14 @@ pub(crate) struct Frames<R, T> {
     stream: R,
     buffer: BytesMut,
     limit: usize,
+    read_ahead: usize,
     tags: PhantomData<T>,
 }
 
 impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
     /// Accepts only short messages, until [`Self::trust`] is called.
     pub(crate) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::new(), limit: LOGIN_LIMIT, tags: PhantomData }
+        Self { stream, buffer: BytesMut::new(), limit: LOGIN_LIMIT, read_ahead: READ_MIN, tags: PhantomData }
     }
 
     pub(crate) fn trust(&mut self) {
@@ -92,8 +95,19 @@ impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
     }
 
     async fn fill(&mut self) -> io::Result<bool> {
-        self.buffer.reserve(READ_AHEAD);
-        Ok(self.stream.read_buf(&mut self.buffer).await? > 0)
+        self.buffer.reserve(self.read_ahead);
+        let count = self.stream.read_buf(&mut self.buffer).await?;
+        if count >= self.read_ahead {
+            self.read_ahead = (2 * self.read_ahead).min(READ_MAX);
+        }
+        Ok(count > 0)
+    }
+
+    /// Frees the buffer if it has grown and is empty.
+    pub(crate) fn shrink(&mut self) {
+        if self.read_ahead > READ_MIN && self.buffer.is_empty() {
+            (self.buffer, self.read_ahead) = (BytesMut::new(), READ_MIN);
+        }
     }
 }
 
@@ -101,7 +115,7 @@ impl<T> Frames<OwnedReadHalf, T> {
     /// Returns false if the connection was closed. Received data is buffered.
     pub(crate) fn is_open(&mut self) -> bool {
         loop {
-            self.buffer.reserve(READ_AHEAD);
+            self.buffer.reserve(READ_MIN);
             match self.stream.try_read_buf(&mut self.buffer) {
                 Ok(0) => return false,
                 Ok(_) => {}
@@ -293,7 +307,7 @@ mod tests {
                 frame.write(&mut echoed);
             }
             prop_assert!(stream.starts_with(&echoed));
-            prop_assert!(frames.buffer.capacity() <= 4 * READ_AHEAD);
+            prop_assert!(frames.buffer.capacity() <= 4 * READ_MIN);
             let first = futures::executor::block_on(Frames::<_, Frontend>::new(&stream[..]).startup_message());
             prop_assert!(first.ok().flatten().is_none_or(|body| stream[4..].starts_with(&body)));
         }

@@ -60,6 +60,10 @@ impl Server {
         Self { process, port, _data: data, _template: template }
     }
 
+    pub(crate) fn port(&self) -> u16 {
+        self.port
+    }
+
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
@@ -185,6 +189,7 @@ pub(crate) struct Cluster {
     pub(crate) settings: watch::Sender<Arc<Settings>>,
     pub(crate) ports: Vec<u16>,
     pub(crate) passwords: TempDir,
+    routers: Vec<Arc<Router>>,
     stop: watch::Sender<u32>,
 }
 
@@ -229,13 +234,15 @@ impl Cluster {
         };
         let (settings, stop, mut ports) =
             (watch::Sender::new(Arc::new(settings)), watch::Sender::new(0), Vec::new());
+        let mut routers = Vec::new();
         for _ in 0..2 {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports.push(listener.local_addr().unwrap().port());
             let router = Router::new(options.clone(), settings.subscribe(), view.subscribe());
+            routers.push(router.clone());
             tokio::spawn(router.serve(listener, stop.subscribe(), Duration::from_secs(1)));
         }
-        Self { shards, view, settings, ports, passwords, stop }
+        Self { shards, view, settings, ports, passwords, routers, stop }
     }
 
     pub(crate) async fn client(&self) -> Client {
@@ -245,6 +252,15 @@ impl Cluster {
     /// A client of the second router.
     pub(crate) async fn other_client(&self) -> Client {
         connect(self.ports[1], USER, "postgres").await
+    }
+
+    /// A metric of the first router, with its labels.
+    pub(crate) fn metric(&self, name: &str) -> u64 {
+        let (mut registry, mut text) = (prometheus_client::registry::Registry::default(), String::new());
+        self.routers[0].register_metrics(&mut registry);
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.map_or(0, |value| value.parse().unwrap())
     }
 
     pub(crate) fn stop(&self) {

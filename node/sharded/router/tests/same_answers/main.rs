@@ -8,6 +8,8 @@ mod guards;
 #[cfg(test)]
 mod isolation;
 #[cfg(test)]
+mod pool;
+#[cfg(test)]
 mod sessions;
 
 use std::fmt::Write;

@@ -1,0 +1,245 @@
+//! Decides when a session returns its connections to the pool.
+//!
+//! After plain reads, it does so at once. Every other statement may have left state behind, so the session keeps its
+//! connections until another one needs them. Then it asks PostgreSQL what is left: settings follow the session, and other
+//! state pins it. The next session resets the connection in any case.
+//!
+//! State that PostgreSQL does not show in [`HAS_STATE`] is listed in [`Session::must_stay`].
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use postgres_protocol::escape::escape_literal;
+use sha2::{Digest, Sha256};
+
+use super::Session;
+use super::connections::Connection;
+use crate::catalog::Catalog;
+use crate::instance::QueryError;
+use crate::plan::{Action, Effects, Plan, Statement, is_custom_setting, only_reads};
+use crate::shards::{Role, Target, Usage};
+use crate::wire::Type;
+
+/// Whether the session has state that cannot move, and the number of prepared statements.
+const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()) \
+    OR EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable) \
+    OR EXISTS (SELECT FROM pg_catalog.pg_locks WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()) \
+    OR pg_catalog.pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM pg_catalog.pg_depend \
+      WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema()) \
+    OR pg_catalog.bool_or(from_sql) IS TRUE, pg_catalog.count(*) FROM pg_catalog.pg_prepared_statements";
+
+const CHANGED_SETTINGS: &str = "SELECT name FROM pg_catalog.pg_settings WHERE source = 'session'";
+
+/// Their state cannot be read or moved.
+const HIDE_STATE: [&str; 3] = ["setseed", "dblink_connect", "dblink_connect_u"];
+const NAMES_MAX: usize = 500;
+
+/// How long a session has to ask for `currval` after a write, even if others wait.
+const SEQUENCE_GRACE: Duration = Duration::from_secs(1);
+/// Only users that have done so within this time get it, because most inserts use a sequence and never ask.
+const SEQUENCE_MEMORY: Duration = Duration::from_mins(10);
+
+/// What the session may have left on its connections.
+#[derive(Default)]
+pub(super) struct Residue {
+    cause: Cause,
+    /// PostgreSQL has shown state since the last statement that can change it.
+    is_found: bool,
+    /// It has state that PostgreSQL cannot show.
+    is_hidden: bool,
+    /// Words that may be names of an application's own settings. PostgreSQL cannot list those.
+    names: BTreeSet<String>,
+    /// When it has last used a sequence, unless it has asked for the value since.
+    drew: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    #[default]
+    None,
+    /// Its changes of settings have been read back.
+    KnownCode,
+    AnyCode,
+}
+
+/// When each user has last asked for `currval` or `lastval` of an earlier transaction.
+#[derive(Default)]
+pub(crate) struct SequenceReaders(Mutex<HashMap<String, Instant>>);
+
+impl Residue {
+    fn add(&mut self, cause: Cause) {
+        (self.cause, self.is_found) = (self.cause.max(cause), false);
+    }
+
+    fn add_names(&mut self, text: &str) {
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_.$".contains(letter));
+        let room = NAMES_MAX.saturating_sub(self.names.len());
+        self.names.extend(words.filter(|word| is_custom_setting(word)).take(room).map(str::to_owned));
+        self.is_hidden |= self.names.len() >= NAMES_MAX;
+    }
+}
+
+impl Session {
+    /// Whether the session needs its connections for a reason that the router knows without asking.
+    fn must_stay(&self) -> bool {
+        // With direct access, the router does not know what stored code does.
+        self.direct.is_some() || self.state.holds_locks || self.residue.is_hidden
+    }
+
+    /// Before every statement. Those with a plan also get [`Self::note_plan`].
+    pub(super) fn note_statement(&mut self, statement: &Statement) {
+        match &statement.action {
+            Action::Query | Action::Transaction(_) | Action::Deallocate(_) | Action::Refused(_) => {}
+            Action::Set(name) => {
+                self.residue.add(Cause::KnownCode);
+                self.residue.is_hidden |= name.as_deref() == Some("seed");
+            }
+            Action::AllShards(_) => self.residue.add(Cause::AnyCode),
+            _ => {
+                self.residue.add(Cause::AnyCode);
+                self.residue.add_names(&statement.text);
+            }
+        }
+    }
+
+    pub(super) fn note_plan(&mut self, statement: &Statement, catalog: &Catalog, plan: &Plan) {
+        // Views, policies, operators and casts can call any function but those of triggers.
+        let mut functions = catalog.snapshot.functions.iter();
+        if plan.reads && functions.all(|function| function.result == Type::TRIGGER.oid()) {
+            return;
+        }
+        let (residue, scan) = (&mut self.residue, &statement.scan);
+        let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
+        let is_known = !is_dynamic && scan.functions.iter().all(|name| only_reads(name));
+        residue.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+        if is_dynamic {
+            residue.add_names(&statement.text);
+        }
+        let calls = |names: &[&str]| {
+            scan.functions.iter().any(|it| names.contains(&it.rsplit('.').next().unwrap_or(it)))
+        };
+        residue.is_hidden |=
+            scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING) || calls(&HIDE_STATE);
+        if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
+            residue.drew = Some(Instant::now());
+        }
+        if calls(&["currval", "lastval"])
+            && self.transaction.as_ref().is_none_or(|it| it.participants.is_empty())
+        {
+            residue.drew.take_if(|_| scan.changes == 0);
+            let mut readers = self.router.sequence_readers.0.lock().unwrap_or_else(PoisonError::into_inner);
+            readers.insert(self.credentials.user.clone(), Instant::now());
+        }
+    }
+
+    /// Between messages. Returns whether the session keeps connections that it would give to a waiting session.
+    pub(super) fn rest(&mut self) -> bool {
+        if self.transaction.is_some() || !self.connections.has_slot() {
+            return false;
+        }
+        if self.must_stay() || self.residue.is_found {
+            self.connections.set_usage(Usage::Pinned);
+            return false;
+        }
+        if self.residue.cause == Cause::None {
+            self.return_connections(true);
+            return false;
+        }
+        self.connections.set_usage(Usage::Idle);
+        true
+    }
+
+    /// The time before which the session keeps its connections for `currval`.
+    pub(super) fn grace(&self) -> Option<Instant> {
+        let until = self.residue.drew? + SEQUENCE_GRACE;
+        let readers = self.router.sequence_readers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        readers.get(&self.credentials.user).filter(|last| last.elapsed() < SEQUENCE_MEMORY).map(|_| until)
+    }
+
+    /// Returns the connections, unless they have state that the session needs.
+    pub(super) async fn give_way(&mut self) {
+        self.handle.interrupts.take();
+        for connection in self.connections.list() {
+            let has_state = match self.has_state(connection).await {
+                Ok(has_state) => has_state,
+                // For example, the session has a very short statement_timeout.
+                Err(_) => self.connections.get(connection).is_ok_and(crate::instance::Instance::is_open),
+            };
+            if has_state {
+                self.residue.is_found = true;
+                self.router.pool.ask_for_slot();
+                return;
+            }
+        }
+        self.residue = Residue::default();
+        self.return_connections(false);
+    }
+
+    async fn has_state(&mut self, connection: Connection) -> Result<bool, QueryError> {
+        let instance = self.connections.get(connection)?;
+        if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
+            instance.abandon().await;
+        }
+        let found = instance.query(HAS_STATE).await?.concat();
+        let [has_state, prepared] = &found[..] else { return Ok(true) };
+        if has_state != "f" {
+            return Ok(true);
+        }
+        let has_lost_statements = *prepared != instance.prepared.len().to_string();
+        if self.residue.cause == Cause::AnyCode {
+            self.state.apply(instance).await?;
+            let mut names = instance.query(CHANGED_SETTINGS).await?.concat();
+            names.extend(self.residue.names.iter().cloned());
+            self.read_back_names(connection, names).await?;
+        }
+        if has_lost_statements {
+            self.connections.get(connection)?.abandon().await;
+        }
+        Ok(false)
+    }
+
+    /// Finds out which connections the session can share. A connection that was opened before the role or the database
+    /// changed would skip PostgreSQL's checks, and have old defaults.
+    pub(super) async fn identify(&mut self) {
+        let (router, user) = (&self.router, escape_literal(&self.credentials.user));
+        let sql = format!(
+            "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
+               (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
+                has_database_privilege(r.oid, d.oid, 'CONNECT'), \
+                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1), \
+                ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE setrole IN (0, r.oid) AND setdatabase IN (0, d.oid) ORDER BY 1)) \
+             FROM pg_roles r, pg_database d WHERE rolname = {user} AND datname = {}",
+            escape_literal(&self.database)
+        );
+        let _turn = router.login_turns.acquire().await;
+        let (topology, shard) = (&router.shards.topology, self.any_shard());
+        let replica = || {
+            topology.shard(shard, |known| {
+                let address = known.replicas.first()?.address.clone();
+                Some(Target { shard, role: Role::Replica, term: known.term, address })
+            })
+        };
+        let target = topology.primary(shard).or_else(replica);
+        let row = async { router.shards.at("postgres", &target?).await.ok()?.query(&sql).await.ok()?.pop() };
+        let facts = match row.await.as_deref() {
+            Some([limit, facts]) => {
+                router.pool.resize(limit.parse().ok(), router.settings.borrow().routers);
+                facts.clone()
+            }
+            // It shares with no other session.
+            _ => uuid::Uuid::new_v4().to_string(),
+        };
+        self.connections.login =
+            Sha256::digest(format!("{:?}", (user, &self.credentials.options, facts))).into();
+    }
+}
+
+/// Removes all state but prepared statements and cached plans.
+pub(super) fn reset_sql() -> String {
+    let seed = f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX);
+    format!(
+        "SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD SEQUENCES; \
+         SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed})"
+    )
+}
