@@ -241,19 +241,19 @@ async fn a_second_signal_ends_the_member_at_once() {
 }
 
 #[tokio::test]
-async fn dev_keeps_its_data_between_runs() {
+async fn dev_keeps_its_data_between_runs_also_at_another_address() {
     let data = tempfile::tempdir().unwrap();
     let mut token = 0;
-    for _ in 0..2 {
+    for listen in ["127.0.0.1", "127.0.0.2"] {
         // One member, because the ports after a free port may be in use.
         let port = free_ports(1)[0];
         let dev = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
-            .args(["dev", "--members", "1", "--http-base", &port.to_string(), "--data"])
+            .args(["dev", "--listen", listen, "--members", "1", "--http-base", &port.to_string(), "--data"])
             .arg(data.path())
             .stdout(Stdio::null())
             .spawn();
         let _dev = Process(dev.unwrap());
-        let client = SyncClient::new(&format!("http://127.0.0.1:{port}")).unwrap();
+        let client = SyncClient::new(&format!("http://{listen}:{port}")).unwrap();
         let granted = retried(async || client.acquire(&acquire("orders", "a", 60_000, 0)).await).await;
         if token == 0 {
             token = granted.fencing_token;

@@ -18,8 +18,9 @@ use quartet_topology::client::Access;
 use tokio::sync::watch;
 
 use super::database::spec::Spec;
-use super::{Started, token};
+use super::{Started, local, token};
 
+const PORT: u16 = 8080;
 const EVERY: Duration = Duration::from_secs(1);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(2);
@@ -28,9 +29,9 @@ const NAMESPACE: &str = "default";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Console {
-    /// Address of the console, or off. Requires a token unless it is a loopback address
-    #[arg(long, env = "QUARTET_CONSOLE", value_parser = place, default_value = "127.0.0.1:8080", value_name = "ADDRESS")]
-    console: Place,
+    /// Address of the console, or off. Requires a token unless it is a loopback address [default: port 8080 of --listen]
+    #[arg(long, env = "QUARTET_CONSOLE", value_parser = place, value_name = "ADDRESS")]
+    console: Option<Place>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +62,8 @@ pub(super) struct Shown {
 
 impl Console {
     pub(super) async fn start(self, started: &mut Started) -> anyhow::Result<()> {
-        let Place::At(listen) = self.console else { return Ok(()) };
+        let default = Place::At(SocketAddr::new(started.listen, PORT));
+        let Place::At(listen) = self.console.unwrap_or(default) else { return Ok(()) };
         let (login, token) = login(listen, &started.data)?;
         let (sender, fleet) = watch::channel(Fleet::default());
         let options = Options { listen, login, write: true, origins: Vec::new() };
@@ -76,7 +78,7 @@ impl Console {
             console.stop(DRAIN).await;
             Ok(())
         });
-        let address = SocketAddr::new(listen.ip(), port);
+        let address = local(SocketAddr::new(listen.ip(), port));
         let token = token.map(|token| format!("\n  token: {token}")).unwrap_or_default();
         started.ready.push(async move { Ok(format!("Console: http://{address}{token}")) }.boxed());
         Ok(())

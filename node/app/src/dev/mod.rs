@@ -1,4 +1,4 @@
-//! `dev`: runs clusters in one process on 127.0.0.1, without Kubernetes. Each part has a file with its options.
+//! `dev`: runs clusters in one process, without Kubernetes. Each part has a file with its options.
 
 mod console;
 mod database;
@@ -6,7 +6,7 @@ mod storage;
 mod sync;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -32,6 +32,9 @@ pub(crate) struct Dev {
     /// Data directory [default: a temporary one, deleted at the end]
     #[arg(long, env = "QUARTET_DATA")]
     data: Option<PathBuf>,
+    /// IP address of the members' HTTP ports and of the console. The members have no authentication
+    #[arg(long, env = "QUARTET_DEV_LISTEN", default_value = "127.0.0.1", value_parser = ip, value_name = "IP")]
+    listen: IpAddr,
     #[command(flatten)]
     sync: sync::Sync,
     #[command(flatten)]
@@ -45,6 +48,8 @@ pub(crate) struct Dev {
 /// All started parts.
 struct Started {
     data: PathBuf,
+    /// Address for clients.
+    listen: IpAddr,
     /// Number of requests to stop.
     stops: watch::Receiver<u32>,
     /// The running parts. If one ends, all others are stopped.
@@ -61,7 +66,7 @@ pub(crate) async fn run(dev: Dev) -> anyhow::Result<()> {
     let (stop, stops) = watch::channel(0);
     let request_stop = |times: u32| stop.send_modify(|stops| *stops = times.max(*stops));
     let (serving, ready, shown) = (FuturesUnordered::new(), Vec::new(), Vec::new());
-    let mut started = Started { data, stops, serving, ready, shown };
+    let mut started = Started { data, listen: dev.listen, stops, serving, ready, shown };
     let mut outcome = start(dev, &mut started).await;
     if outcome.is_err() {
         request_stop(1);
@@ -99,6 +104,24 @@ async fn start(dev: Dev, started: &mut Started) -> anyhow::Result<()> {
     dev.console.start(started).await
 }
 
+fn ip(text: &str) -> Result<IpAddr, String> {
+    let text = text.trim();
+    if text.eq_ignore_ascii_case("localhost") {
+        return Ok(Ipv4Addr::LOCALHOST.into());
+    }
+    text.parse()
+        .map_err(|_| format!("{text:?} is not an IP address without a port, like 127.0.0.1 or 0.0.0.0"))
+}
+
+/// The address at which this machine reaches a listener.
+fn local(listener: SocketAddr) -> SocketAddr {
+    match listener.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listener.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listener.port()).into(),
+        _ => listener,
+    }
+}
+
 fn flat(ended: Result<anyhow::Result<()>, JoinError>) -> anyhow::Result<()> {
     ended.context("a task has failed")?
 }
@@ -122,7 +145,7 @@ impl Started {
         detail: fn(Members) -> Detail,
         commands: fn(&str, &str) -> String,
     ) {
-        let member = |(name, http)| Member { name, url: format!("http://{http}") };
+        let member = |(name, http)| Member { name, url: format!("http://{}", local(http)) };
         let members: Vec<Member> = members.into_iter().map(member).collect();
         self.shown.push(Shown::members(name, members.clone(), detail));
         let kind = detail(Members { clients: String::new(), members: Vec::new() }).kind().name();

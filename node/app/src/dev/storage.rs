@@ -14,7 +14,7 @@ const MEMBERS: u16 = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct Storage {
-    /// First port on 127.0.0.1 of the three members of the StorageCluster; 0 disables it
+    /// First port of the three members of the StorageCluster; 0 disables it
     #[arg(long, env = "QUARTET_STORAGE_BASE", default_value_t = 8001)]
     storage_base: u16,
 }
@@ -30,7 +30,7 @@ impl Storage {
         for ordinal in 0..MEMBERS {
             let port = self.storage_base.checked_add(ordinal);
             let port = port.context("--storage-base leaves no room for all members")?;
-            let http = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+            let http = SocketAddr::new(started.listen, port);
             let own = data.join(format!("member-{ordinal}"));
             let member = settings(own, "files", 1, ordinal, http, peers.clone())?;
             let settings = quartet_storage::Settings::new(member, (Ipv4Addr::LOCALHOST, 0).into());

@@ -1,6 +1,6 @@
 //! The SyncCluster of `dev`.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use anyhow::Context;
 use clap::Args;
@@ -16,7 +16,7 @@ pub(crate) struct Sync {
     /// Number of members of the SyncCluster
     #[arg(long, env = "QUARTET_MEMBERS", default_value = "3", value_parser = members)]
     members: u16,
-    /// First port on 127.0.0.1 of the members of the SyncCluster
+    /// First port of the members of the SyncCluster
     #[arg(long, env = "QUARTET_HTTP_BASE", default_value_t = 8101)]
     http_base: u16,
     #[command(flatten)]
@@ -30,7 +30,7 @@ impl Sync {
         for ordinal in 0..self.members {
             let port = self.http_base.checked_add(ordinal);
             let port = port.context("--http-base leaves no room for all members")?;
-            let http = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+            let http = SocketAddr::new(started.listen, port);
             let name = format!("member-{ordinal}");
             let settings = self.cluster.settings(|cluster, groups| {
                 settings(started.data.join(&name), &cluster, groups, ordinal, http, peers.clone())
