@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use quartet_client::galera::{Position, Sst};
-use rustix::fs::{FlockOperation, flock, statvfs, syncfs};
+use rustix::fs::{FlockOperation, flock, statvfs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -219,8 +219,7 @@ impl Volume {
     /// without the `Joining` record it would mean that the data is incomplete.
     pub fn end_joining(&self) -> Result<(), VolumeError> {
         let path = &self.data;
-        File::open(path)
-            .and_then(|directory| Ok(syncfs(directory)?))
+        quartet_supervise::sync_file_system(path)
             .map_err(|source| VolumeError::Write { path: path.clone(), source })?;
         self.remove_data(TRANSFER_MARKER)?;
         self.remove(JOINING)?;

@@ -12,7 +12,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl, set_tcp_user_timeout};
+use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -171,8 +171,12 @@ fn prepare(stream: &TcpStream, timeouts: Timeouts) -> io::Result<()> {
     set_socket_keepalive(stream, true)?;
     set_tcp_keepidle(stream, timeouts.answer / 3)?;
     set_tcp_keepintvl(stream, timeouts.answer / 3)?;
-    let answer_ms = u32::try_from(timeouts.answer.as_millis()).unwrap_or(u32::MAX);
-    Ok(set_tcp_user_timeout(stream, answer_ms)?)
+    #[cfg(target_os = "linux")]
+    {
+        let answer_ms = u32::try_from(timeouts.answer.as_millis()).unwrap_or(u32::MAX);
+        rustix::net::sockopt::set_tcp_user_timeout(stream, answer_ms)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,9 +25,10 @@ const ORPHANS_GONE_WITHIN: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
 impl Children {
-    /// Makes this process the parent of orphans, even if it is not the first process of its pod.
+    /// Makes this process the parent of orphans, even if it is not the first process of its pod. Only Linux can do that.
     pub fn adopt(&self) {
-        if let Err(error) = set_child_subreaper(Some(getpid())) {
+        #[cfg(target_os = "linux")]
+        if let Err(error) = rustix::process::set_child_subreaper(Some(getpid())) {
             tracing::warn!(%error, "cannot become the parent of orphaned processes");
         }
     }

@@ -6,3 +6,12 @@ pub mod files;
 pub mod procfs;
 
 pub use children::Children;
+
+/// Syncs the whole file system that contains `path`.
+pub fn sync_file_system(path: &std::path::Path) -> std::io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?),
+        // For `dev`. These systems sync all file systems, and report no errors.
+        _ => std::fs::metadata(path).map(|_| rustix::fs::sync()),
+    }
+}

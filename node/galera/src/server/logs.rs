@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::pipe::{PIPE_BUF, PipeFlags, fcntl_setpipe_size, pipe_with};
+use rustix::pipe::PIPE_BUF;
 use tokio::net::unix::pipe::Receiver;
 use tokio::task::coop::consume_budget;
 use uuid::Uuid;
@@ -17,8 +17,6 @@ const LINES_MAX: usize = 200;
 const LINE_BYTES_MAX: usize = 4096;
 /// A longer write arrives as several messages.
 const MESSAGE_BYTES_MAX: usize = PIPE_BUF;
-/// Each message uses a page of the pipe.
-const PIPE_BYTES: usize = 1 << 20;
 
 // The messages that are evaluated:
 
@@ -135,12 +133,22 @@ impl Tail {
 
 /// A pipe in packet mode, which keeps writes apart. The server writes each message with a single call. If the system
 /// does not support this mode, messages that arrive together count as one.
+#[cfg(target_os = "linux")]
 pub(super) fn pipe() -> io::Result<(Receiver, OwnedFd)> {
+    use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
+    /// Each message uses a page of the pipe.
+    const PIPE_BYTES: usize = 1 << 20;
+
     let pipe = pipe_with(PipeFlags::CLOEXEC | PipeFlags::DIRECT).or_else(|_| pipe_with(PipeFlags::CLOEXEC));
     let (from, to) = pipe?;
     // The server blocks while the pipe is full. If the system does not allow a larger pipe, it holds 16 messages.
     let _ = fcntl_setpipe_size(&to, PIPE_BYTES);
     Ok((Receiver::from_owned_fd(from)?, to))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn pipe() -> io::Result<(Receiver, OwnedFd)> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "members of a GaleraCluster run only on Linux"))
 }
 
 /// The reading end of such a pipe.

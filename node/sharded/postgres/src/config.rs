@@ -79,7 +79,7 @@ impl Config<'_> {
         set("log_destination", "stderr");
         set("fsync", "on");
         // After a crash, sync the whole file system instead of each file.
-        set("recovery_init_sync_method", "syncfs");
+        set("recovery_init_sync_method", if cfg!(target_os = "linux") { "syncfs" } else { "fsync" });
         set("full_page_writes", "on");
         set("wal_level", "logical");
         set("hot_standby", "on");

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use quartet_supervise::Children;
-use rustix::fs::{FlockOperation, flock, syncfs};
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::control::Control;
@@ -175,7 +175,7 @@ impl Volume {
     /// Syncs the whole volume. This is faster than the file by file sync of PostgreSQL's programs.
     pub(crate) async fn flush(&self) -> Result<(), VolumeError> {
         let path = self.root.clone();
-        let flush = move || syncfs(File::open(path)?).map_err(io::Error::from);
+        let flush = move || quartet_supervise::sync_file_system(&path);
         let flushed = tokio::task::spawn_blocking(flush).await.map_err(io::Error::other);
         writing(&self.root, || flushed.flatten())
     }

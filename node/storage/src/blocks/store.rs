@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use quartet_replica::store::StoreSettings;
-use rustix::fs::{StatVfs, fdatasync, statvfs};
+use rustix::fs::{StatVfs, statvfs};
 use uuid::Uuid;
 
 use super::block::FORMAT_MARK;
@@ -241,6 +241,6 @@ impl Writer {
     }
 
     fn sync(&self) -> Result<(), BlockError> {
-        fdatasync(&self.file).map_err(|errno| BlockError::io("sync")(errno.into()))
+        self.file.sync_data().map_err(BlockError::io("sync"))
     }
 }

@@ -34,10 +34,13 @@ impl Budget {
 /// With transparent huge pages, the allocator keeps about a quarter more memory than it has handed out.
 #[allow(unsafe_code, reason = "a system call")]
 pub(crate) fn avoid_huge_pages() {
-    let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
-    // SAFETY: this operation takes no pointers.
-    if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) } != 0 {
-        tracing::warn!(error = %std::io::Error::last_os_error(), "cannot turn off transparent huge pages");
+    #[cfg(target_os = "linux")]
+    {
+        let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+        // SAFETY: this operation takes no pointers.
+        if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) } != 0 {
+            tracing::warn!(error = %std::io::Error::last_os_error(), "cannot turn off transparent huge pages");
+        }
     }
 }
 

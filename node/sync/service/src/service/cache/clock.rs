@@ -12,7 +12,11 @@ pub(super) use paused::now;
 /// Time since the host booted, including suspension: after a suspension, leases have expired.
 #[cfg(not(test))]
 pub(super) fn now() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
+    let time = clock_gettime(cfg_select! {
+        target_os = "linux" => ClockId::Boottime,
+        // On macOS, this one includes suspension.
+        _ => ClockId::Monotonic,
+    });
     // Neither field is ever negative.
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
