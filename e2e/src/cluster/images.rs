@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use tokio::sync::OnceCell;
 
-use super::{hosts, programs};
+use super::{hosts, newer_postgres, programs};
 use crate::command::Command;
 use crate::machine::{packages, rust, stamp};
 use crate::paths::Paths;
@@ -73,7 +73,7 @@ pub async fn databases(paths: &Paths, progress: &Progress) -> Result<[Image; 4]>
         build("quartet-mariadb", "10.11", "").await?,
         build("quartet-mariadb", "10.11", "released").await?,
         build("quartet-haproxy", "2.6", "").await?,
-        build("quartet-postgres", "15", "").await?,
+        newer_postgres::add(paths, progress, build("quartet-postgres", "15", "").await?).await?,
     ])
 }
 
@@ -154,6 +154,10 @@ async fn build_image(
         std::fs::copy(binaries.join(repository), folder.join(repository))?;
     } else if !variant.is_empty() {
         build = build.args(["--build-arg", &format!("VARIANT={variant}")]);
+    }
+    if repository == "quartet-postgres" && debian != DEBIAN {
+        // A machine without a registry has no access to the PostgreSQL project's packages either.
+        build = build.args(["--build-arg", "NEWER="]);
     }
     build.arg(&folder).deadline(IMAGE_DEADLINE).logged(&paths.logs().join("images.log")).await?;
     std::fs::remove_dir_all(&folder).ok();

@@ -4,6 +4,7 @@ pub mod hosts;
 pub mod images;
 pub mod install;
 pub mod kind;
+mod newer_postgres;
 pub mod node_image;
 mod programs;
 pub mod ready;
