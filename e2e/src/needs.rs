@@ -2,6 +2,7 @@
 //! anything.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use anyhow::{Result, bail};
 
@@ -47,7 +48,7 @@ pub async fn check(paths: &Paths, progress: &Progress, work: Work, options: &Up)
         }
         missing.add_tools(paths, Need::Client);
         missing.add_tools(paths, Need::Clients);
-        for needed in [packages::COMPILERS, packages::BROWSER, packages::POSTGRES] {
+        for needed in [packages::COMPILERS, packages::BROWSER, packages::POSTGRES, packages::MARIADB_CLIENT] {
             missing.packages.extend(packages::unavailable(needed));
         }
     }
@@ -67,7 +68,9 @@ impl Missing {
     ) -> Result<()> {
         self.add_tools(paths, Need::Client);
         let mut root_for = Vec::new();
-        match progress.step("Docker engine", async { Ok(((), engine::ensure(paths).await?)) }).await {
+        println!("==> Docker engine");
+        let started = Instant::now();
+        match engine::ensure(paths).await.map(|engine| progress.took(started, &engine)) {
             Err(error) => self.others.push(format!("a Docker engine: {error:#}")),
             Ok(()) if kind::must_build_node_image(paths, options.node_image.as_deref()).await? => {
                 progress.note(

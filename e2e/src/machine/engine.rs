@@ -27,7 +27,7 @@ pub async fn ensure(paths: &Paths) -> Result<String> {
     if let Some(version) = version().await {
         return Ok(format!("Docker {version} is running"));
     }
-    ensure!(super::is_root(), "`docker info` fails; start Docker, and add this user to the group docker");
+    ensure!(super::is_root(), "`docker info` fails; install and start Docker, and let this user use it");
     packages::install(paths, packages::ENGINE).await?;
     if Path::new("/run/systemd/system").exists() {
         let start = Command::new("systemctl").args(["start", "docker"]);
