@@ -16,6 +16,7 @@ use crate::catalog::{self, Catalogs};
 use crate::commit::{gate, recovery};
 use crate::deadlock::{self, Waiters};
 use crate::metrics::Metrics;
+use crate::plan::Parsed;
 use crate::session::{self, SequenceReaders};
 use crate::sessions::{CancelKey, Sessions};
 use crate::shards::{Pool, Shards, Topology, pool};
@@ -47,6 +48,7 @@ pub struct Router {
     pub(crate) metrics: Metrics,
     pub(crate) sequence_readers: SequenceReaders,
     pub(crate) login_turns: Semaphore,
+    pub(crate) parsed: Parsed,
     pub(crate) catalogs: Catalogs,
     pub(crate) sessions: Sessions,
     pub(crate) waiters: Waiters,
@@ -76,6 +78,7 @@ impl Router {
             metrics: Metrics::default(),
             sequence_readers: SequenceReaders::default(),
             login_turns: Semaphore::new(LOGINS),
+            parsed: Parsed::default(),
             catalogs: Catalogs::default(),
             sessions: Sessions::default(),
             waiters: Waiters::default(),

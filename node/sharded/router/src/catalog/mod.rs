@@ -30,6 +30,7 @@ pub(crate) struct Catalog {
     pub(crate) placements: Placements,
     pub(crate) schema: Schema,
     pub(crate) faults: Vec<Fault>,
+    pub(crate) templates: crate::plan::Templates,
     /// Settings that stored code may change.
     pub(crate) settings: BTreeSet<String>,
     /// Stored code reads the time of the transaction.
@@ -100,6 +101,7 @@ impl Catalog {
             placements,
             schema: Schema { tables: tables.tables, shapes: tables.shapes, relations, functions, ..schema },
             faults,
+            templates: crate::plan::Templates::default(),
             settings,
             timed,
             oids,

@@ -73,6 +73,7 @@ impl Instance {
             parameters: Vec::new(),
             notices: Vec::new(),
             prepared: HashSet::new(),
+            portals: Vec::new(),
             settings: 0,
             interrupts: Interrupts::default(),
             canceled: None,

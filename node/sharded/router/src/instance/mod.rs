@@ -7,6 +7,7 @@ mod login;
 
 use std::collections::HashSet;
 use std::io;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -41,6 +42,8 @@ pub(crate) struct Instance {
     pub(crate) notices: Vec<Frame>,
     /// Numbers of the statements that are prepared on this connection.
     pub(crate) prepared: HashSet<u64>,
+    /// Names of portals that may be open.
+    portals: Vec<(String, Weak<str>)>,
     /// Version of the session's settings that this connection has.
     pub(crate) settings: u64,
     pub(crate) interrupts: Interrupts,
@@ -59,6 +62,9 @@ impl Instance {
     /// Sends a request that ends with Sync or is a Query. Unread responses to earlier ones are skipped.
     pub(crate) async fn send(&mut self, request: &[u8]) -> io::Result<()> {
         self.unread += 1;
+        for (name, _) in self.portals.extract_if(.., |(_, user)| user.strong_count() == 0) {
+            frontend::close(Subject::Portal.into(), &name, &mut self.queued)?;
+        }
         if self.queued.is_empty() {
             return self.write(request).await;
         }
@@ -94,6 +100,11 @@ impl Instance {
             // Fails only for a zero byte in the name.
             let _ = frontend::close(Subject::Statement.into(), &format!("q{number}"), &mut self.queued);
         }
+    }
+
+    /// Closes the portal with the first request after its name was dropped.
+    pub(crate) fn close_portal_after(&mut self, name: &Arc<str>) {
+        self.portals.push((name.to_string(), Arc::downgrade(name)));
     }
 
     /// Closes the connection. PostgreSQL then rolls back its transaction.

@@ -80,8 +80,12 @@ impl Depth {
         Ok(Self(depth))
     }
 
+    pub(super) fn is_shallow(self) -> bool {
+        self.0 <= SHALLOW
+    }
+
     /// Runs work on the syntax tree with enough stack.
     pub(crate) fn with_stack<T>(self, work: impl FnOnce() -> T) -> T {
-        if self.0 <= SHALLOW { work() } else { stacker::grow(self.0 * STACK_PER_LEVEL, work) }
+        if self.is_shallow() { work() } else { stacker::grow(self.0 * STACK_PER_LEVEL, work) }
     }
 }

@@ -109,6 +109,8 @@ pub(crate) enum Keys {
     WithFirstShard(Vec<TableReference>),
     /// No keys are known.
     All,
+    /// They have been found to be on this shard.
+    Shard(u16),
     /// Keys of each row of an INSERT.
     Rows { table: usize, keys: Vec<Key> },
 }
@@ -121,6 +123,7 @@ impl Keys {
             Self::References(references) => (references, BTreeSet::new()),
             Self::WithFirstShard(references) => (references, BTreeSet::from([0])),
             Self::All => return every(),
+            Self::Shard(shard) => return vec![*shard],
             Self::Rows { .. } => {
                 return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
             }

@@ -22,6 +22,7 @@ mod scan;
 mod schema;
 mod shape;
 mod statement;
+mod template;
 
 pub(crate) use body::Body;
 pub(crate) use clock::{is_now_input, now_literals, shared_time};
@@ -38,6 +39,7 @@ pub(crate) use scan::is_custom_setting;
 pub(crate) use schema::{RelationEffects, Schema, Table};
 pub(crate) use shape::Shape;
 pub(crate) use statement::{Action, Command, Statement, Step, explain_options, read, read_one, tokens};
+pub(crate) use template::{Parsed, Templates, may_have_template};
 
 use crate::wire::SqlError;
 use schema::Location;

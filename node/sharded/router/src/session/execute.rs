@@ -265,6 +265,9 @@ impl Session {
         let (oids, types) = (self.oids(catalog, connection).await?, prepared.types());
         let request =
             Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
+        if self.is_in_parts(planned) {
+            return Box::pin(self.open_parts(planned, request, &[connection])).await;
+        }
         let commits = !plan.reads && self.transaction.is_none();
         let instance = self.connections.get(connection)?;
         request.send(instance, &oids, commits && is_sync(instance)).await?;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::Session;
+use super::parts::Source;
 use super::prepared::Prepared;
 use super::response::{Describe, put_columns, with_rows};
 use super::transaction::Kind;
 use crate::instance::QueryError;
 use crate::plan::{Action, Command, Statement};
-use crate::wire::{Backend, Bind, Frame, Frontend, Reader, SqlError, SqlState, Subject, put_list};
+use crate::wire::{Backend, Bind, Delivery, Frame, Frontend, Reader, SqlError, SqlState, Subject, put_list};
 
 /// Limits the memory of clients that never close their statements or portals.
 const OPEN_LIMIT: usize = 10_000;
@@ -31,6 +32,8 @@ enum Stage {
     Bound,
     /// With the messages that the client has not fetched yet, and the command tag.
     Started(BytesMut, String),
+    /// With the messages that come before the rows.
+    Open(BytesMut, Vec<Source>),
     Failed,
 }
 
@@ -267,6 +270,9 @@ impl Session {
             self.begin(Kind::Pipeline);
         }
         let is_first = self.start_portal(&name, in_parts).await?;
+        if self.send_open(&name, limit).await? {
+            return Ok(());
+        }
         let Some(Portal { stage: Stage::Started(rest, tag), .. }) = self.portals.get_mut(&name) else {
             return Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -289,7 +295,27 @@ impl Session {
         Ok(())
     }
 
-    /// Executes the portal's statement. False if that has happened before. With `in_parts`, the result is buffered.
+    /// Fetches the next rows from the shards. False if the portal is not open there.
+    async fn send_open(&mut self, name: &str, limit: u32) -> Result<bool, QueryError> {
+        let Some(portal) = self.portals.get_mut(name) else { return Ok(false) };
+        let Stage::Open(before, sources) = &mut portal.stage else { return Ok(false) };
+        self.client.out.extend_from_slice(before);
+        let mut sources = std::mem::take(sources);
+        portal.stage = Stage::Failed;
+        let rows = Box::pin(self.send_from(&mut sources, limit)).await?;
+        if sources.is_empty() {
+            self.client.complete(&format!("SELECT {rows}"));
+        } else {
+            Backend::PortalSuspended.write(&mut self.client.out);
+        }
+        if let Some(portal) = self.portals.get_mut(name) {
+            portal.stage = Stage::Open(BytesMut::new(), sources);
+        }
+        Ok(true)
+    }
+
+    /// Executes the portal's statement. False if that has happened before. With `in_parts`, the result stays on the shards
+    /// or is buffered.
     async fn start_portal(&mut self, name: &str, in_parts: bool) -> Result<bool, QueryError> {
         let Some((name, mut portal)) = self.portals.remove_entry(name) else { return Ok(false) };
         if !matches!(portal.stage, Stage::Bound) {
@@ -297,12 +323,20 @@ impl Session {
             return Ok(false);
         }
         let describe = if std::mem::take(&mut portal.describe) { Describe::All } else { Describe::Nothing };
+        let only_selects = |it: &Statement| it.action == Action::Query && it.scan.changes == 0;
+        if in_parts && portal.prepared.statement.as_ref().is_some_and(only_selects) {
+            portal.bind.delivery = Delivery::PartsWanted;
+        }
         let before = in_parts.then(|| std::mem::take(&mut self.client.out));
         let was_in_parts = std::mem::replace(&mut self.client.in_parts, in_parts);
         let tag = self.run_statement(&portal.prepared, &portal.bind, describe).await;
         self.client.in_parts = was_in_parts;
         let rest = before.map(|before| std::mem::replace(&mut self.client.out, before)).unwrap_or_default();
-        portal.stage = tag.as_ref().map_or(Stage::Failed, |tag| Stage::Started(rest, tag.clone()));
+        portal.stage = match (&tag, std::mem::take(&mut self.opened)) {
+            (Ok(tag), sources) if sources.is_empty() => Stage::Started(rest, tag.clone()),
+            (Ok(_), sources) => Stage::Open(rest, sources),
+            (Err(_), _) => Stage::Failed,
+        };
         self.portals.insert(name, portal);
         tag.map(|_| true)
     }

@@ -160,6 +160,10 @@ impl Session {
     ) -> Result<String, QueryError> {
         let Execution { statement, bind, .. } = planned.execution;
         let sql = self.with_shared_time(statement)(statement.text.clone());
+        if self.is_in_parts(planned) {
+            let request = Request { number: None, sql: &sql, types: &description.parameters, bind };
+            return self.open_parts(planned, request, connections).await;
+        }
         for connection in &connections[1..] {
             // Its rows wait unread for as long as those of the shards before it take.
             self.connections.get(*connection)?.queue("SET LOCAL tcp_user_timeout = 0")?;

@@ -15,6 +15,7 @@ mod insert;
 mod modify;
 mod now;
 mod participants;
+mod parts;
 mod prepared;
 mod response;
 mod sharing;
@@ -39,7 +40,7 @@ use crate::server::{Router, stopped};
 use crate::sessions::{Handle, Interrupt};
 use crate::shards::Usage;
 use crate::wire::{
-    Backend, Bind, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, field_of,
+    Backend, Bind, Delivery, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, field_of,
     with_position,
 };
 use client::Client;
@@ -63,6 +64,8 @@ pub(crate) struct Session {
     /// By name. The unnamed statement has an empty name.
     statements: HashMap<String, Arc<Prepared>>,
     portals: HashMap<String, Portal>,
+    /// The portals of shards that the current execution has opened.
+    opened: Vec<parts::Source>,
     transaction: Option<Transaction>,
     state: State,
     /// Names of the temporary relations that it may have on shard 0.
@@ -186,7 +189,17 @@ impl Session {
     }
 
     async fn simple_statements(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
-        let statements = self.read(&Reader::new(frame.body).text()?).await?;
+        let text = Reader::new(frame.body).text()?;
+        if let Some(prepared) = self.prepare_by_template(&text).await? {
+            let mut bind = Bind::default();
+            // Without a backslash, no setting can make PostgreSQL see more than one statement.
+            bind.delivery = if text.contains('\\') { Delivery::Whole } else { Delivery::Simple };
+            let tag = self.run_statement(&prepared, &bind, Describe::RowsOnly).await?;
+            self.end_implicit().await?;
+            self.client.complete(&tag);
+            return Ok(());
+        }
+        let statements = self.read(&text).await?;
         if statements.is_empty() {
             Backend::EmptyQueryResponse.write(&mut self.client.out);
         }

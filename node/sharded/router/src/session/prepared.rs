@@ -32,6 +32,8 @@ pub(super) struct Prepared {
     types: Vec<u32>,
     description: Mutex<Option<Described>>,
     plan: Mutex<Option<(Arc<Catalog>, Arc<Plan>)>>,
+    /// It has no syntax tree, and runs once with the plan of its template.
+    is_from_template: bool,
 }
 
 /// A description, and the catalog and the settings for which it was last confirmed.
@@ -69,7 +71,7 @@ impl Prepared {
 impl Session {
     /// Parses a text. For a syntax error, PostgreSQL gives the message, because it knows the position.
     pub(super) async fn read(&mut self, text: &str) -> Result<Vec<Statement>, QueryError> {
-        let error = match plan::read(text) {
+        let error = match self.router.parsed.read(text) {
             Err(error) if error.code == SqlState::SYNTAX_ERROR => error,
             read => return Ok(read?),
         };
@@ -95,7 +97,24 @@ impl Session {
         static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = if named { LAST_NUMBER.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         let (description, plan) = (Mutex::default(), Mutex::default());
-        Arc::new(Prepared { number, named, statement, types, description, plan })
+        Arc::new(Prepared { number, named, statement, types, description, plan, is_from_template: false })
+    }
+
+    /// `None` if the text must be parsed.
+    pub(super) async fn prepare_by_template(&mut self, text: &str) -> Result<Option<Prepared>, QueryError> {
+        if self.direct.is_some() || !self.temporary.is_empty() || !plan::may_have_template(text) {
+            return Ok(None);
+        }
+        let catalog = self.catalog().await?;
+        Ok(catalog.templates.plan(&catalog.schema, text).map(|(statement, plan)| Prepared {
+            number: 0,
+            named: false,
+            statement: Some(statement),
+            types: Vec::new(),
+            description: Mutex::default(),
+            plan: Mutex::new(Some((catalog, Arc::new(plan)))),
+            is_from_template: true,
+        }))
     }
 
     /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.
@@ -156,7 +175,9 @@ impl Session {
     ) -> Result<(Arc<Catalog>, Arc<Plan>), QueryError> {
         let mut catalog = self.catalog().await?;
         let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(known) = known.filter(|(known, _)| Arc::ptr_eq(known, &catalog)) {
+        if let Some(known) =
+            known.filter(|(known, _)| prepared.is_from_template || Arc::ptr_eq(known, &catalog))
+        {
             self.note_plan(statement, &known.0, &known.1);
             return Ok(known);
         }

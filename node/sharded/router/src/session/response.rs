@@ -8,7 +8,7 @@ use crate::catalog::Oids;
 use crate::commit::DURABLE;
 use crate::instance::{Instance, QueryError};
 use crate::plan::Column;
-use crate::wire::{Backend, Bind, Reader, SqlError, SqlState, Subject, put_text, with_position};
+use crate::wire::{Backend, Bind, Delivery, Reader, SqlError, SqlState, Subject, put_text, with_position};
 
 /// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
 pub(super) const BUFFER_LIMIT: usize = 64 << 20;
@@ -39,6 +39,9 @@ impl Request<'_> {
         oids: &Oids,
         durable: bool,
     ) -> Result<(), QueryError> {
+        if self.bind.delivery == Delivery::Simple && !durable {
+            return Ok(instance.begin_query(self.sql).await?);
+        }
         let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
         if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
             last.parse(instance, oids).await?;
@@ -50,7 +53,10 @@ impl Request<'_> {
             self.put_parse(oids, &mut out)?;
         }
         self.bind.write(&mut out, &self.name());
-        put_execute(&mut out)?;
+        match self.bind.server_portal() {
+            "" => put_execute(&mut out)?,
+            name => frontend::describe(Subject::Portal.into(), name, &mut out)?,
+        }
         if durable {
             last.bind.write(&mut out, &last.name());
             frontend::execute("", 0, &mut out)?;

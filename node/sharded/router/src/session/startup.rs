@@ -65,6 +65,7 @@ pub(super) async fn start_session(
         connections: Connections::default(),
         statements: HashMap::new(),
         portals: HashMap::new(),
+        opened: Vec::new(),
         transaction: None,
         state: State::new(application_name),
         residue: Residue::default(),

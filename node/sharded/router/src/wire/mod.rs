@@ -5,6 +5,7 @@ mod messages;
 
 use std::io;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub(crate) use error::{SqlError, code_of, field_of, with_position};
@@ -237,6 +238,20 @@ pub(crate) struct Bind {
     formats: Vec<u16>,
     pub(crate) values: Vec<Option<Bytes>>,
     pub(crate) results: Vec<u16>,
+    pub(crate) delivery: Delivery,
+}
+
+/// How a shard returns the rows of an execution.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    #[default]
+    Whole,
+    /// The client has sent one statement as a Query, and the shard may get it the same way.
+    Simple,
+    /// The client fetches them in parts. Whole, unless the router can pass that on.
+    PartsWanted,
+    /// They stay in the shard's portal with this name.
+    Portal(Arc<str>),
 }
 
 impl Bind {
@@ -249,7 +264,7 @@ impl Bind {
         if formats.len() > 1 && formats.len() != values.len() {
             return Err(malformed());
         }
-        Ok(Self { portal, statement, formats, values, results })
+        Ok(Self { portal, statement, formats, values, results, delivery: Delivery::Whole })
     }
 
     pub(crate) fn is_binary(&self, parameter: usize) -> bool {
@@ -262,16 +277,20 @@ impl Bind {
         let formats = (0..self.values.len()).map(|at| u16::from(self.is_binary(at)));
         let formats = formats.chain(more.iter().map(|_| 1)).collect();
         let values = self.values.iter().cloned().chain(more).collect();
-        Self { formats, values, ..self.clone() }
+        Self { formats, values, delivery: Delivery::Whole, ..self.clone() }
     }
 
     pub(crate) fn with_results(&self, results: Vec<u16>) -> Self {
-        Self { results, ..self.clone() }
+        Self { results, delivery: Delivery::Whole, ..self.clone() }
+    }
+
+    pub(crate) fn server_portal(&self) -> &str {
+        if let Delivery::Portal(name) = &self.delivery { name } else { "" }
     }
 
     pub(crate) fn write(&self, out: &mut BytesMut, statement: &str) {
         Frontend::Bind.write_with(out, |out| {
-            put_text(out, "");
+            put_text(out, self.server_portal());
             put_text(out, statement);
             put_list(out, &self.formats, |out, format| out.put_u16(*format));
             put_list(out, &self.values, |out, value| put_value(out, value.as_ref()));

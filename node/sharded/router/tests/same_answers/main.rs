@@ -8,6 +8,10 @@ mod guards;
 #[cfg(test)]
 mod isolation;
 #[cfg(test)]
+mod literals;
+#[cfg(test)]
+mod parts;
+#[cfg(test)]
 mod pool;
 #[cfg(test)]
 mod sessions;
