@@ -5,5 +5,6 @@ mod cluster;
 mod managed;
 mod processes;
 mod queues;
+mod released;
 mod shard;
 mod storage;
