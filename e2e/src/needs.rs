@@ -48,7 +48,13 @@ pub async fn check(paths: &Paths, progress: &Progress, work: Work, options: &Up)
         }
         missing.add_tools(paths, Need::Client);
         missing.add_tools(paths, Need::Clients);
-        for needed in [packages::COMPILERS, packages::BROWSER, packages::POSTGRES, packages::MARIADB_CLIENT] {
+        for needed in [
+            packages::COMPILERS,
+            packages::BROWSER,
+            packages::POSTGRES,
+            packages::SQL_TOOLS,
+            packages::MARIADB_CLIENT,
+        ] {
             missing.packages.extend(packages::unavailable(needed));
         }
     }

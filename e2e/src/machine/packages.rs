@@ -25,14 +25,8 @@ pub const ENGINE: &[Program] = &[
     ("jq", "jq"),
 ];
 pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
-/// For the tests of ShardedDatabase that run as local processes: the server, and the languages of its clients.
-pub const POSTGRES: &[Program] = &[
-    ("pg_lsclusters", "postgresql"),
-    ("python3", "python3-venv"),
-    ("npm", "npm"),
-    ("javac", "default-jdk-headless"),
-    ("mvn", "maven"),
-];
+/// For the tests of ShardedDatabase that run as local processes.
+pub const POSTGRES: &[Program] = &[("pg_lsclusters", "postgresql")];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the client programs in node/app/tests/sql_tools.
