@@ -6,6 +6,7 @@ mod http;
 mod operator;
 mod processor;
 mod rates;
+mod router;
 mod synccluster;
 
 use std::path::PathBuf;
@@ -43,6 +44,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "inserts per second compared with MariaDB without Galera; time without writes after servers are killed";
     "operator" = operator::run:
         "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
+    "router" = router::run:
+        "selects, TPC-B and COPY through the router compared with PgBouncer and direct connections; memory of idle clients";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:
