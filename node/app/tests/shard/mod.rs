@@ -11,6 +11,7 @@ mod instance;
 mod operation;
 mod parameters;
 mod router;
+mod sequences;
 mod space;
 mod writer;
 

@@ -21,4 +21,6 @@ mod launch;
 #[allow(dead_code, reason = "not every language has a tool yet")]
 mod packages;
 
+mod django;
 mod psql;
+mod sqlalchemy;

@@ -7,6 +7,7 @@
 //! - Columns with unique indexes are updated only to constants, because PostgreSQL checks these row by row.
 
 mod expressions;
+mod nested;
 mod protocol;
 mod reads;
 mod schema;

@@ -9,13 +9,14 @@ const MAX: &str = "9223372036854775807";
 impl Grammar<'_> {
     pub(super) fn read(&mut self) -> String {
         self.statement.effect = Effect::Reads;
-        match self.dice.below(32) {
+        match self.dice.below(38) {
             0..11 => self.select(false),
             11..15 => self.star(),
             15..26 => self.grouped(),
             26..28 => self.sorted_by_source(),
             28 => self.failing_for_some_rows(),
             29 if self.has_clock => self.times(),
+            30..34 => self.nested(),
             _ => self.compound(),
         }
     }
@@ -203,7 +204,10 @@ impl Grammar<'_> {
         let filter =
             if self.dice.chance(50) { format!(" WHERE {}", self.key_equals()) } else { self.filter(50) };
         let inner = format!("SELECT v, s FROM {from}{filter}");
-        let text = match self.dice.below(8) {
+        let text = match self.dice.below(9) {
+            7 => {
+                format!("SELECT k, ARRAY[v, u]::text FROM {from}{filter} ORDER BY k, v, u LIMIT 3 FOR SHARE")
+            }
             0 => format!("SELECT count(*), max(s) FROM ({inner}) d"),
             1 => format!("WITH d AS ({inner}) SELECT s, sum(v) FROM d GROUP BY s"),
             2 => format!("SELECT v FROM ({inner} ORDER BY 1, 2 LIMIT 2) d"),

@@ -9,11 +9,12 @@ impl<'a> Grammar<'a> {
     pub(super) fn write(&mut self) -> String {
         let table = if self.dice.chance(2) { &self.world.view.0 } else { self.table() };
         self.scope = vec![(format!("{}.", table.name), table)];
-        match self.dice.below(24) {
+        match self.dice.below(29) {
             0..11 => self.insert(table),
             11..19 => self.update(table),
             19..22 => self.delete(table),
             22 => self.update_key(table),
+            23..27 => self.nested_write(),
             _ => self.write_from_query(table),
         }
     }

@@ -105,6 +105,13 @@ impl Code {
     }
 }
 
+/// The words of a DO block, the settings that it may change, and its own effects.
+pub(crate) fn read_block(body: &str) -> (Vec<String>, BTreeSet<String>, Effects) {
+    let (mut code, words) = (Code::default(), words(body));
+    let effects = code.read_body(&words) | unnamed_settings(body);
+    (words, code.settings, effects)
+}
+
 /// Looks for `set_config` with anything but a constant as the name.
 fn unnamed_settings(body: &str) -> Effects {
     let is_constant = |call: &str| {

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use cache::{Catalogs, maintain};
 use code::Code;
+pub(crate) use code::read_block;
 pub(crate) use faults::Fault;
 use faults::Survey;
 pub(crate) use oids::Oids;

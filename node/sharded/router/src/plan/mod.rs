@@ -4,11 +4,15 @@
 //! are fetched, and one PostgreSQL instance runs the statement.
 
 mod aggregate;
+mod block;
 mod body;
 mod clock;
+mod creation;
+mod definition;
 mod depth;
 mod effects;
 mod evaluation;
+mod explain;
 mod expression;
 mod fetch;
 mod foreign_key;
@@ -26,8 +30,10 @@ mod template;
 
 pub(crate) use body::Body;
 pub(crate) use clock::{is_now_input, now_literals, shared_time};
+pub(crate) use creation::Creation;
 pub(crate) use effects::Effects;
 pub(crate) use evaluation::Evaluation;
+pub(crate) use explain::explain_options;
 pub(crate) use expression::only_reads;
 pub(crate) use fetch::{Fetch, Site, inline};
 pub(crate) use insert::Insert;
@@ -38,7 +44,7 @@ pub(crate) use route::several;
 pub(crate) use scan::is_custom_setting;
 pub(crate) use schema::{RelationEffects, Schema, Table};
 pub(crate) use shape::Shape;
-pub(crate) use statement::{Action, Command, Statement, Step, explain_options, read, read_one, tokens};
+pub(crate) use statement::{Action, Command, Statement, Step, read, read_one, tokens};
 pub(crate) use template::{Parsed, Templates, may_have_template};
 
 use crate::wire::SqlError;

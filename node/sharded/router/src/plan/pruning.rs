@@ -62,6 +62,10 @@ pub(super) fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Ve
             of_insert(schema, insert, found);
             return false;
         }
+        NodeEnum::CreateTableAsStmt(create) => {
+            nested(schema, create.query.as_deref(), &[], found);
+            return false;
+        }
         NodeEnum::MergeStmt(merge) => {
             of_merge(schema, merge, found);
             return false;

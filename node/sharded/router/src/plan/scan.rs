@@ -8,7 +8,9 @@ use pg_query::NodeEnum;
 use pg_query::protobuf::{CmdType, OverridingKind};
 use serde_json::Value;
 
+use super::effects::Effects;
 use super::expression::{is_local_type, is_now, is_system_column};
+use crate::catalog::read_block;
 
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent findings")]
@@ -38,7 +40,10 @@ pub(crate) struct Scan {
     pub(crate) is_physical: bool,
     /// The highest parameter number.
     pub(crate) parameters: u16,
-    pub(crate) temporary: bool,
+    /// The name of the temporary relation that it creates.
+    pub(crate) temporary: Option<String>,
+    /// It is a DO block, whose words count as names of functions.
+    pub(crate) is_block: bool,
     /// Tables that it inserts into or updates.
     pub(crate) adds_to: BTreeSet<String>,
     /// Reads the time of the transaction or statement.
@@ -78,7 +83,9 @@ impl Scan {
             Value::Object(fields) => {
                 let text = |name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
                 if let (Some(schema), Some(name)) = (text("schemaname"), text("relname")) {
-                    self.temporary |= text("relpersistence").is_some_and(|kind| kind == "t");
+                    if schema == "pg_temp" || text("relpersistence").is_some_and(|kind| kind == "t") {
+                        self.temporary = Some(name.clone());
+                    }
                     self.relations.push((schema, name));
                 }
                 if let Some(names) = fields.get("funcname") {
@@ -112,13 +119,26 @@ impl Scan {
         match name {
             "InsertStmt" | "UpdateStmt" | "DeleteStmt" | "MergeStmt" => self.change(name, node),
             "LockingClause" => (self.locks, self.writes) = (true, true),
-            "into_clause" => self.writes |= !node.is_null(),
+            "into_clause" | "into" => self.writes |= !node.is_null(),
+            "DoStmt" => self.block(node),
             "SetToDefault" => self.says_default = true,
             "SelectStmt" | "RangeFunction" => self.has_queries = true,
             "ColumnRef" => self.is_physical |= last(&node["fields"], is_system_column),
             "type_name" => self.is_physical |= last(&node["names"], is_local_type),
             _ => {}
         }
+    }
+
+    fn block(&mut self, block: &Value) {
+        let texts =
+            list(&block["args"]).iter().map(|it| &it["node"]["DefElem"]["arg"]["node"]["String"]["sval"]);
+        for body in texts.filter_map(Value::as_str) {
+            let (words, settings, effects) = read_block(body);
+            self.functions.extend(words);
+            self.settings.extend(settings);
+            self.computes_setting |= effects.has_any(Effects::UNNAMED_SETTING);
+        }
+        self.is_block = true;
     }
 
     fn change(&mut self, kind: &str, statement: &Value) {

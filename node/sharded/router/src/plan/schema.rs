@@ -141,7 +141,7 @@ impl Schema {
         let of = |name: &String| {
             Effects::of_builtin(name) | self.functions.get(bare(name)).copied().unwrap_or_default()
         };
-        scan.functions.iter().map(of).collect()
+        scan.functions.iter().map(of).chain(scan.is_block.then_some(Effects::DYNAMIC)).collect()
     }
 
     /// The effects of a statement's functions, and of the stored code that it runs.
@@ -149,6 +149,18 @@ impl Schema {
         let relations = scan.relations.iter().filter_map(|(_, name)| self.relations.get(name));
         let stored = relations.map(|it| if scan.changes > 0 { it.read | it.write } else { it.read });
         self.called(scan) | stored.collect()
+    }
+
+    /// Rejects a temporary definition whose code, or whose query of these relations, would see only shard 0.
+    pub(crate) fn check_local(&self, scan: &Scan, read: &[(String, String)]) -> Result<(), SqlError> {
+        let is_spread = |(_, name): &(String, String)| {
+            matches!(self.location("", name), Location::Sharded(_)) || self.partial.contains(name)
+        };
+        if read.iter().any(is_spread) || self.called(scan).has_any(Effects::SHARDED | Effects::DYNAMIC) {
+            let why = "a temporary view or trigger would see only one shard of a sharded table";
+            return Err(SqlError::unsupported(why, "Use a regular view, or CREATE TEMPORARY TABLE AS."));
+        }
+        Ok(())
     }
 
     /// Rejects relations and functions that would see or check only some of their rows.

@@ -1,17 +1,16 @@
 //! Parses and classifies statements.
 
 use pg_query::protobuf::{
-    AlterTableType, DiscardMode, ScanToken, Token, TransactionStmt, TransactionStmtKind, VariableSetKind,
+    DiscardMode, ObjectType, ScanToken, SelectStmt, TransactionStmt, TransactionStmtKind, VariableSetKind,
     VariableSetStmt,
 };
 use pg_query::{Node, NodeEnum};
 
+use super::block;
 use super::depth::Depth;
-use super::effects::Effects;
-use super::expression::{is_one_of, kind, names, statement_sql};
-use super::placement::KeyType;
+use super::expression::{is_one_of, kind, names};
+use super::insert::items;
 use super::scan::Scan;
-use super::schema::Schema;
 use crate::wire::{SqlError, SqlState};
 
 #[derive(Clone, Debug)]
@@ -115,29 +114,6 @@ pub(crate) fn read_one(text: &str) -> Result<Statement, SqlError> {
     read(text).map_err(|error| unsupported(&error.message))?.pop().ok_or_else(|| unsupported("it is empty"))
 }
 
-pub(crate) struct ExplainOptions {
-    /// ANALYZE.
-    pub(crate) runs: bool,
-    pub(crate) is_text: bool,
-}
-
-pub(crate) fn explain_options(statement: &Statement) -> ExplainOptions {
-    let mut found = ExplainOptions { runs: false, is_text: true };
-    statement.depth.with_stack(|| {
-        let mut parsed = pg_query::parse(&statement.text, 0).into_iter().flat_map(|it| it.protobuf.stmts);
-        let Some(NodeEnum::ExplainStmt(explain)) = parsed.find_map(|raw| raw.stmt?.node) else {
-            return;
-        };
-        for option in explain.options {
-            let Some(NodeEnum::DefElem(option)) = option.node else { continue };
-            let value = names(option.arg.map(|it| *it).as_slice()).concat().to_lowercase();
-            found.runs |= option.defname == "analyze" && !matches!(&value[..], "false" | "off");
-            found.is_text &= option.defname != "format" || value == "text";
-        }
-    });
-    found
-}
-
 impl Statement {
     fn new(text: &str, offset: usize, node: NodeEnum, depth: Depth) -> Self {
         let mut action = action(&node).unwrap_or_else(Action::Refused);
@@ -151,11 +127,19 @@ impl Statement {
             }
             node => node,
         };
-        let scan = Scan::of(&node);
-        if scan.temporary {
-            let hint =
-                "A temporary table would exist only on one of several connections. Use a regular table.";
-            action = Action::Refused(SqlError::unsupported("temporary tables are not supported", hint));
+        let mut scan = Scan::of(&node);
+        if let NodeEnum::DoStmt(block) = &node {
+            scan.relations
+                .extend(block::definitions(block).into_iter().flatten().flat_map(|it| it.scan.relations));
+        }
+        let creates = matches!(&node, NodeEnum::CreateTableAsStmt(_))
+            || matches!(&node, NodeEnum::SelectStmt(select) if into_table(select));
+        match (&action, &scan.temporary) {
+            (Action::AllShards(_), Some(_)) if creates => action = Action::Query,
+            (Action::Explain, None) if creates => {
+                action = Action::Refused(unsupported("EXPLAIN of CREATE TABLE AS", "Explain its query."));
+            }
+            _ => {}
         }
         Self { text: text.to_owned(), offset, node, depth, scan, action }
     }
@@ -189,6 +173,23 @@ impl Statement {
         }
     }
 
+    /// The names that may be those of temporary relations.
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = &String> {
+        let dropped = if let NodeEnum::DropStmt(drop) = &self.node { &drop.objects[..] } else { &[] };
+        let dropped = dropped.iter().filter_map(|object| {
+            let (name, schema) = items(object).split_last()?;
+            let Some(NodeEnum::String(name)) = &name.node else { return None };
+            names(schema).iter().all(|it| it == "pg_temp").then_some(&name.sval)
+        });
+        let named = self.scan.relations.iter().filter(|(schema, _)| matches!(&schema[..], "" | "pg_temp"));
+        named.map(|(_, name)| name).chain(dropped)
+    }
+
+    /// Counts the other relations, too.
+    pub(crate) fn subject_count(&self) -> usize {
+        if let NodeEnum::DropStmt(drop) = &self.node { drop.objects.len() } else { self.scan.relations.len() }
+    }
+
     /// Whether it needs space on a shard.
     pub(crate) fn adds_data(&self) -> bool {
         let builds = matches!(
@@ -200,78 +201,29 @@ impl Statement {
         );
         builds || !self.scan.adds_to.is_empty()
     }
-
-    /// The text for shards other than 0. An object may be missing there, after a CREATE INDEX CONCURRENTLY that failed.
-    pub(crate) fn lenient_text(&self) -> Result<String, SqlError> {
-        let NodeEnum::DropStmt(drop) = &self.node else { return Ok(self.text.clone()) };
-        // The deparser puts IF EXISTS before this word, where PostgreSQL rejects it.
-        if let Some(word) = tokens(&self.text).iter().find(|token| token.token() == Token::Concurrently) {
-            let (start, rest) = self.text.split_at(word.end.unsigned_abs() as usize);
-            return Ok(format!("{start} {}{rest}", if drop.missing_ok { "" } else { "IF EXISTS " }));
-        }
-        statement_sql(NodeEnum::DropStmt(pg_query::protobuf::DropStmt { missing_ok: true, ..drop.clone() }))
-    }
-
-    /// Rejects DDL that cannot be checked after it has run.
-    pub(crate) fn check_definition(&self, schema: &Schema) -> Result<(), SqlError> {
-        let (table, parts) = match &self.node {
-            NodeEnum::IndexStmt(index) if index.unique && index.concurrent => {
-                (&index.relation, &index.index_params)
-            }
-            NodeEnum::AlterTableStmt(alter) => (&alter.relation, &alter.cmds),
-            _ => return Ok(()),
-        };
-        let table = table.as_ref().and_then(|table| schema.table(&table.relname));
-        // A default is computed when a row is inserted. That of a new column is checked after the statement.
-        let computes = |part: &&Node| {
-            let later = [AlterTableType::AtColumnDefault, AlterTableType::AtAddColumn];
-            !matches!(&part.node, Some(NodeEnum::AlterTableCmd(it)) if later.contains(&it.subtype()))
-        };
-        let mut scans = parts.iter().filter(computes).filter_map(|part| part.node.as_ref()).map(Scan::of);
-        let on_first = Effects::SEQUENCE | Effects::LOCK | Effects::DYNAMIC;
-        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).has_any(on_first))) {
-            let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
-                       sharded or reference table";
-            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
-        }
-        let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
-        let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));
-        if matches!(self.node, NodeEnum::IndexStmt(_)) {
-            if parts.any(|part| matches!(part, NodeEnum::IndexElem(part) if part.name == *column)) {
-                return Ok(());
-            }
-            let why = format!("a unique index must include the sharding column \"{column}\"");
-            return Err(SqlError::unsupported(why, "Each shard can enforce it only for its own rows."));
-        }
-        let changes_kind = |part: &NodeEnum| {
-            let NodeEnum::AlterTableCmd(command) = part else { return false };
-            let Some(NodeEnum::ColumnDef(new)) = command.def.as_ref().and_then(|it| it.node.as_ref()) else {
-                return false;
-            };
-            let kind = new.type_name.as_ref().and_then(|name| KeyType::of_name(&names(&name.names).pop()?));
-            command.subtype() == AlterTableType::AtAlterColumnType
-                && command.name == *column
-                && kind != Some(sharding.key)
-        };
-        if parts.any(changes_kind) {
-            let why =
-                format!("the new type of the sharding column \"{column}\" would move rows to other shards");
-            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
-        }
-        Ok(())
-    }
 }
 
 fn action(node: &NodeEnum) -> Result<Action, SqlError> {
     Ok(match node {
         NodeEnum::SelectStmt(select) if select.into_clause.is_some() => {
-            return Err(unsupported("SELECT INTO", "Create the table first, then insert the rows."));
+            Action::AllShards(Command::Definition)
+        }
+        NodeEnum::SelectStmt(select) if into_table(select) => {
+            return Err(unsupported("SELECT INTO with UNION, INTERSECT or EXCEPT", "Use CREATE TABLE AS."));
+        }
+        NodeEnum::CreateTableAsStmt(create) if create.objtype() == ObjectType::ObjectTable => {
+            Action::AllShards(Command::Definition)
+        }
+        NodeEnum::DoStmt(block) if block::definitions(block).is_some() => {
+            Action::AllShards(Command::Definition)
         }
         NodeEnum::SelectStmt(_)
         | NodeEnum::InsertStmt(_)
         | NodeEnum::UpdateStmt(_)
         | NodeEnum::DeleteStmt(_)
-        | NodeEnum::MergeStmt(_) => Action::Query,
+        | NodeEnum::MergeStmt(_)
+        | NodeEnum::DoStmt(_)
+        | NodeEnum::CallStmt(_) => Action::Query,
         NodeEnum::ExplainStmt(_) => Action::Explain,
         NodeEnum::TransactionStmt(step) => Action::Transaction(transaction(step)?),
         NodeEnum::VariableSetStmt(set) => setting(set)?,
@@ -298,7 +250,7 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
             return Err(unsupported("COPY", "Use INSERT with many rows in VALUES, or SELECT."));
         }
         NodeEnum::CreateTableAsStmt(_) => {
-            return Err(unsupported("CREATE TABLE AS", "Create the table first, then insert the rows."));
+            return Err(unsupported("CREATE MATERIALIZED VIEW", "Use a view, or CREATE TABLE AS."));
         }
         NodeEnum::PrepareStmt(_) | NodeEnum::ExecuteStmt(_) => {
             return Err(unsupported("PREPARE in SQL", "Use the prepared statements of the client library."));
@@ -321,6 +273,10 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
             Action::AllShards(Command::Definition)
         }
     })
+}
+
+fn into_table(select: &SelectStmt) -> bool {
+    select.into_clause.is_some() || select.larg.as_deref().is_some_and(into_table)
 }
 
 fn is_password(option: &Node) -> bool {

@@ -7,15 +7,16 @@ use postgres_protocol::escape::escape_literal;
 
 use super::Session;
 use super::connections::{Access, Connection};
+use super::execute::Execution;
 use super::participants::Needs;
-use super::response::without_position;
+use super::response::{Describe, rows_of, without_position};
 use super::transaction::Kind;
 use crate::catalog::Catalog;
 use crate::commit::confirmed;
 use crate::guard::{Definition, Effort};
 use crate::instance::{Instance, QueryError, value_on_each};
-use crate::plan::{Command, Statement, shared_time};
-use crate::wire::{SqlError, SqlState};
+use crate::plan::{Command, Creation, Statement, shared_time};
+use crate::wire::{Bind, SqlError, SqlState};
 
 /// The guards accept the statement, because it runs on all shards.
 const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
@@ -35,6 +36,14 @@ impl Session {
         if statement.adds_data() {
             self.check_space(&shards)?;
         }
+        if self.may_use_temporary(statement)
+            && let Some(tag) = self.temporary_command(&before.schema, statement, command).await?
+        {
+            return Ok(tag);
+        }
+        if let Some(creation) = Creation::of(statement)? {
+            return Box::pin(self.create_with_rows(creation)).await.map_err(without_position);
+        }
         statement.check_definition(&before.schema)?;
         // PostgreSQL rejects LOCK outside of a transaction.
         if command == Command::Maintenance || (command == Command::Lock && self.transaction.is_none()) {
@@ -50,8 +59,8 @@ impl Session {
         }
         self.begin(Kind::Statement);
         self.state.changes += 1;
-        let time =
-            matches!(statement.node, NodeEnum::AlterTableStmt(_)) && (statement.scan.timed || before.timed);
+        let time = matches!(statement.node, NodeEnum::AlterTableStmt(_) | NodeEnum::DoStmt(_))
+            && (statement.scan.timed || before.timed);
         let connections =
             self.enter(&shards, Access::Write, Needs { snapshot: command != Command::Lock, time }).await?;
         if is_checked {
@@ -86,8 +95,33 @@ impl Session {
         Ok(tag)
     }
 
+    async fn create_with_rows(&mut self, creation: Creation) -> Result<String, QueryError> {
+        let Creation { create, insert, if_missing } = creation;
+        self.begin(Kind::Statement);
+        if let Some((schema, name)) = if_missing {
+            let home = self.enter_for_more(&[self.home()], false).await?[0];
+            let exists = format!(
+                "SELECT pg_catalog.to_regclass(pg_catalog.format('%I.%I', coalesce(nullif({}, ''), current_schema), {})) IS NOT NULL",
+                escape_literal(&schema),
+                escape_literal(&name)
+            );
+            if self.connections.get(home)?.value(&exists).await? == "t" {
+                return self.command(&create, Command::Definition).await;
+            }
+        }
+        self.command(&create, Command::Definition).await?;
+        let prepared = self.prepare(Some(insert.clone()), Vec::new(), false);
+        let execution = Execution {
+            prepared: &prepared,
+            statement: &insert,
+            bind: &Bind::default(),
+            describe: Describe::Nothing,
+        };
+        Ok(format!("SELECT {}", rows_of(&self.query(execution).await?)))
+    }
+
     /// Only the first shard's notices are forwarded, because all have the same.
-    async fn command_at(
+    pub(super) async fn command_at(
         &mut self,
         connection: Connection,
         statement: &Statement,

@@ -1,5 +1,7 @@
 //! Executes one statement: plans it, sends it to the shards and returns the result.
 
+use pg_query::NodeEnum;
+
 use super::Session;
 use super::connections::{Access, Connection};
 use super::participants::Needs;
@@ -129,7 +131,7 @@ impl Session {
         ))
     }
 
-    async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+    pub(super) async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let replaced = self.without_now(execution).await?;
         let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
             replaced.as_ref().map(|(it, bind)| (&**it, bind))
@@ -143,7 +145,18 @@ impl Session {
 
     async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let (catalog, plan) = self.plan(execution.prepared, execution.statement).await?;
-        self.run_planned(Planned { execution, catalog: &catalog, plan: &plan }).await
+        let planned = Planned { execution, catalog: &catalog, plan: &plan };
+        if self.may_use_temporary(execution.statement) {
+            Box::pin(self.check_temporary(&catalog.schema, execution.statement)).await?;
+            let plan = Plan { reads: false, ..(*plan).clone() };
+            return Box::pin(self.run_planned(Planned { plan: &plan, ..planned })).await;
+        }
+        let tag = self.run_planned(planned).await?;
+        if plan.effects.has_any(Effects::DYNAMIC) || matches!(execution.statement.node, NodeEnum::CallStmt(_))
+        {
+            Box::pin(self.read_temporary()).await?;
+        }
+        Ok(tag)
     }
 
     pub(super) async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
@@ -220,7 +233,7 @@ impl Session {
         needs.snapshot = execution.statement.action != Action::FirstShard;
         // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
         let draws = plan.effects.has_any(Effects::SEQUENCE)
-            && execution.statement.scan.changes == 0
+            && matches!(execution.statement.node, NodeEnum::SelectStmt(_))
             && catalog.schema.shards > 1;
         if draws {
             self.begin(Kind::Statement);

@@ -18,7 +18,7 @@ impl Session {
         shards: &[u16],
     ) -> Result<String, QueryError> {
         let options = plan::explain_options(planned.execution.statement);
-        if strategy.is_none() && !options.is_text {
+        if matches!(strategy, None | Some(Strategy::Identical)) && !options.is_text {
             return self.on_one_shard(planned, shards[0]).await;
         }
         if strategy.is_some() && (options.runs || !options.is_text) {
@@ -50,7 +50,7 @@ impl Session {
         let sees_first_shard = has_snapshot && !matches!(strategy, Some(Strategy::Broadcast));
         let site = Site { parameters, sees_first_shard, temporary: &self.temporary };
         for source in Fetch::new(&planned.catalog.schema, &planned.execution.statement.text, site)?.sources {
-            let from = if source.is_sharded { "each shard" } else { "shard 0" };
+            let from = if source.is_sharded { "each shard" } else { "one shard" };
             self.line(format!("  Fetch from {from}: {}", source.shown()));
         }
         Ok("EXPLAIN".into())

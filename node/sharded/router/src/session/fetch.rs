@@ -82,17 +82,22 @@ impl Session {
             }
         }
         let (connections, queries): (Vec<Connection>, Vec<String>) =
-            connections.iter().filter_map(|it| Some((*it, fetch.query(it.shard)?))).unzip();
+            connections.iter().filter_map(|it| Some((*it, fetch.query(*it == connections[0])?))).unzip();
         let in_binary = bind.with_results(vec![1]);
         let requests: Vec<_> =
             queries.iter().map(|sql| Request { number: None, sql, types, bind: &in_binary }).collect();
         self.bind_together(planned.catalog, &requests, &connections).await.map_err(not_rewritable)?;
-        for connection in &connections {
+        // Rows are locked in the order of the shards, so that equal statements do not deadlock.
+        let locks = planned.execution.statement.scan.locks;
+        for connection in connections.iter().filter(|_| !locks) {
             request_batch(self.connections.get(*connection)?).await?;
         }
         let mut arrays: Vec<Array> = fetch.sources.iter().map(|_| Array::new(Type::RECORD.oid())).collect();
         let mut fetched_bytes = 0;
         for connection in connections {
+            if locks {
+                request_batch(self.connections.get(connection)?).await?;
+            }
             let add = |source: Option<Bytes>, row: Bytes| {
                 let source = Reader::new(source.unwrap_or_default()).u32()? as usize;
                 arrays.get_mut(source).into_iter().for_each(|array| array.push(Some(&row)));

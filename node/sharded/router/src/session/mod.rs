@@ -21,6 +21,7 @@ mod response;
 mod sharing;
 mod startup;
 mod state;
+mod temporary;
 mod transaction;
 mod views;
 

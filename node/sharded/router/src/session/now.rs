@@ -37,7 +37,8 @@ impl Session {
         }
         let types = self.describe(prepared).await?.parameters.clone();
         self.begin(Kind::Statement);
-        let shard = self.any_participant().await?.shard;
+        let shard =
+            if self.may_use_temporary(statement) { self.home() } else { self.any_participant().await?.shard };
         let connection = self.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
         let time = self.transaction_time().await?.replace('T', " ");
         let (mut text, mut bind) = (statement.text.clone(), bind.clone());

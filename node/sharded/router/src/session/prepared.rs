@@ -204,7 +204,13 @@ impl Session {
         {
             return Ok(known.description.clone());
         }
-        let description = Arc::new(self.ask(&statement.text, &prepared.types(), &catalog).await?);
+        let description = Arc::new(if self.may_use_temporary(statement) {
+            let home =
+                self.enter(&[self.home()], Access::Write, Needs { snapshot: true, time: false }).await?[0];
+            self.ask_at(home, &statement.text, &prepared.types(), &catalog).await?
+        } else {
+            self.ask(&statement.text, &prepared.types(), &catalog).await?
+        });
         if known.is_some_and(|known| known.description.columns != description.columns) {
             let error =
                 SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");

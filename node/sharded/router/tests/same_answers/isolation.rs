@@ -66,6 +66,36 @@ fn no_read_sees_half_of_a_transfer() {
 }
 
 #[test]
+fn no_read_of_fetched_rows_sees_half_of_a_transaction() {
+    test(async |cluster| {
+        let (writer, reader) = (cluster.client().await, cluster.other_client().await);
+        run(&writer, "CREATE TABLE plain (id bigint); CREATE TABLE countries (id bigint)").await;
+        let (commits, queries) = (Cell::new(0_usize), Cell::new(0));
+        let is_done = || commits.get() >= 60 && queries.get() >= 60;
+        let insert = async {
+            while !is_done() {
+                let turn = commits.replace(commits.get() + 1);
+                let (id, other) = (10 + turn, ["plain", "countries"][turn % 2]);
+                run(&writer, &format!("INSERT INTO data VALUES ({id}); INSERT INTO {other} VALUES ({id})"))
+                    .await;
+            }
+        };
+        let count = async {
+            let odd = "SELECT count(*) FROM data FULL JOIN (TABLE plain UNION TABLE countries) AS other USING (id) \
+                       WHERE data.id IS NULL OR other.id IS NULL";
+            while !is_done() {
+                let begin = ["", "BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ"]
+                    [queries.replace(queries.get() + 1) % 3];
+                run(&reader, begin).await;
+                assert_eq!(number(&reader, odd).await, 0);
+                run(&reader, "COMMIT").await;
+            }
+        };
+        tokio::join!(insert, count);
+    });
+}
+
+#[test]
 fn a_long_read_does_not_block_commits() {
     test(async |cluster| {
         let (mut reader, writer) = (cluster.client().await, cluster.other_client().await);

@@ -2,6 +2,8 @@
 
 // With cfg(test), clippy treats the functions in these modules as tests.
 #[cfg(test)]
+mod fetching;
+#[cfg(test)]
 mod fixture;
 #[cfg(test)]
 mod guards;

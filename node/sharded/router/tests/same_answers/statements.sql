@@ -248,6 +248,7 @@
 = SELECT * FROM orders WHERE (customer, number) = (1, 2) FOR UPDATE OF orders
 = SELECT customer, number FROM orders WHERE (customer, number) IN ((1, 2), (4, 1), (7, 3))
 = SELECT id FROM data d WHERE id > 3 ORDER BY id DESC LIMIT 4 FOR NO KEY UPDATE OF d
+= SELECT * FROM orders o WHERE number = 1 ORDER BY customer LIMIT 3 FOR UPDATE OF o SKIP LOCKED
 ! SELECT * FROM data d, plain p FOR UPDATE
 ! SELECT (SELECT ctid FROM data LIMIT 1) FROM plain
 = CREATE VIEW late AS SELECT id, upper(value) AS loud FROM data WHERE id > 2
@@ -275,11 +276,13 @@
 = SELECT id, relname FROM data, pg_class WHERE relname = 'plain'
 = SELECT * FROM data WHERE id IN (SELECT customer FROM orders WHERE customer = 1)
 ! EXPLAIN ANALYZE SELECT * FROM data
-! SELECT * INTO other FROM data
-! CREATE TABLE other AS SELECT * FROM data
+= SELECT * INTO other FROM data WHERE id > 3
+= CREATE TABLE IF NOT EXISTS other AS SELECT * FROM data
+= CREATE TABLE IF NOT EXISTS another (n, total) AS SELECT customer, sum(amount) FROM orders GROUP BY 1
+= SELECT * FROM other, another
+= DROP TABLE other, another
 ! COPY data TO STDOUT
 ! DECLARE c CURSOR FOR SELECT * FROM data
-! CREATE TEMP TABLE t (a int)
 ! CREATE UNIQUE INDEX ON data (value)
 ! CREATE SCHEMA more CREATE TABLE data (a int)
 ! ALTER TABLE data ADD COLUMN n serial
@@ -392,6 +395,44 @@
 = INSERT INTO countries (code) VALUES ('aa'), ('bb') RETURNING number
 = SELECT count(DISTINCT token) FROM countries CROSS JOIN data
 = ALTER TABLE countries DROP token
+
+-- Temporary tables, DO and CALL
+= CREATE TEMP TABLE staged (LIKE data INCLUDING ALL)
+= INSERT INTO staged VALUES (2, 'staged'), (800, 'staged')
+= CREATE INDEX staged_value ON staged (value)
+= CREATE TEMP TABLE picked AS SELECT id FROM data WHERE id < 9
+= SELECT * FROM picked LEFT JOIN staged USING (id) JOIN data USING (id)
+= INSERT INTO data SELECT * FROM staged ON CONFLICT (id) DO UPDATE SET value = excluded.value
+! DELETE FROM data WHERE id IN (SELECT id FROM staged WHERE id > 100)
+= BEGIN
+= UPDATE data SET value = value WHERE id = 8
+= DROP TABLE staged
+= ROLLBACK
+= ALTER TABLE staged RENAME TO renamed
+= TRUNCATE renamed
+= DROP INDEX staged_value
+! DROP TABLE picked, plain
+! CREATE TEMP TABLE data (a int)
+! CREATE TEMP VIEW part AS SELECT * FROM data
+= CREATE TEMP TABLE plain (other text)
+= SELECT * FROM plain, data
+= DROP TABLE plain, picked, renamed
+= DO $$ BEGIN INSERT INTO plain (x) VALUES (77); SET app.done = 'yes'; CREATE TEMP TABLE made AS SELECT 1 AS a; END $$
+= SELECT id, a, current_setting('app.done') FROM data, made
+= DROP TABLE made
+= DO $$ BEGIN CREATE TYPE size AS ENUM ('s'); EXCEPTION WHEN duplicate_object THEN NULL; END $$
+= DO $$ BEGIN CREATE TYPE size AS ENUM ('m'); EXCEPTION WHEN duplicate_object THEN RAISE NOTICE 'exists'; END $$
+= DO $$ BEGIN IF NOT EXISTS (SELECT FROM information_schema.columns WHERE column_name = 'size') THEN ALTER TABLE items ADD size size DEFAULT 's'; END IF; END $$
+= SELECT customer, size::text FROM items
+! DO $$ BEGIN IF EXISTS (SELECT FROM plain) THEN ALTER TABLE items DROP size; END IF; END $$
+! DO $$ BEGIN ALTER TABLE items ADD CHECK (customer > 1); EXCEPTION WHEN others THEN ALTER TABLE items DROP size; END $$
+! DO $$ BEGIN CREATE UNIQUE INDEX ON data (value, (id + 1)); END $$
+! DO $$ BEGIN DELETE FROM data; END $$
+! DO $$ BEGIN DELETE FROM countries; END $$
+= CREATE PROCEDURE bump(INOUT n int) LANGUAGE plpgsql AS $$ BEGIN UPDATE plain SET x = x + n; COMMIT; n := n + 1; END $$
+= CALL bump(1)
+= CREATE PROCEDURE wipe() LANGUAGE sql AS 'DELETE FROM data'
+! CALL wipe()
 
 -- Definitions
 = CREATE TABLE later (a int PRIMARY KEY, b text)

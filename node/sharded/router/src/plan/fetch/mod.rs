@@ -10,6 +10,7 @@ mod pushdown;
 use std::collections::{BTreeSet, HashMap};
 
 use mentions::{Mention, Mentions};
+use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 use pushdown::Findings;
 
@@ -35,7 +36,7 @@ pub(crate) struct Fetch {
 /// The rows for one mention of a table.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// False if shard 0 has all rows.
+    /// False if the first of the statement's shards has all rows.
     pub(crate) is_sharded: bool,
     /// An item for each column of the table, NULL if it is not needed.
     values: Vec<String>,
@@ -57,15 +58,16 @@ pub(crate) struct Site<'a> {
 impl Fetch {
     pub(crate) fn new(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
         let statement = read_one(text)?;
-        if statement.scan.locks {
-            return Err(multi_shard_error("FOR UPDATE or FOR SHARE with a subquery or this join"));
-        }
         statement.depth.with_stack(|| Self::of(schema, text, &statement, site))
     }
 
     fn of(schema: &Schema, text: &str, statement: &Statement, site: Site<'_>) -> Result<Self, SqlError> {
         let (mut mentions, mut sources) = (Mentions::of(text, statement), Vec::new());
         let findings = pushdown::findings(schema, &statement.node);
+        let locks = statement.scan.locks;
+        if locks && !locks_while_fetching(&statement.node, &mentions, &findings) {
+            return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
+        }
         for table in mentions.tables.clone() {
             let is_sharded = match schema.location(&table.schema, &table.name) {
                 Location::Sharded(_) => true,
@@ -79,15 +81,16 @@ impl Fetch {
                 return Err(multi_shard_error("this number of parameters"));
             }
             let found = findings.get(&table.position);
-            let values = replace(&mut mentions, &table, schema.shapes.get(&table.name), found, parameter)?;
+            let values =
+                replace(&mut mentions, &table, schema.shapes.get(&table.name), found, parameter, locks)?;
             sources.push(Source { is_sharded, values, rest: rest(&table, found) });
         }
         Ok(Self { sources, changed: std::mem::take(&mut mentions.changed), sql: mentions.edited() })
     }
 
     /// The query for a shard. Each of its rows has the index of a source, and one row of that. `None` if it has none.
-    pub(crate) fn query(&self, shard: u16) -> Option<String> {
-        let own = self.sources.iter().enumerate().filter(|(_, source)| source.is_sharded || shard == 0);
+    pub(crate) fn query(&self, is_first: bool) -> Option<String> {
+        let own = self.sources.iter().enumerate().filter(|(_, source)| source.is_sharded || is_first);
         let query = |(at, Source { values, rest, .. }): (usize, &Source)| {
             format!("(SELECT {at}, pg_catalog.record_send(ROW({})) {rest})", values.join(", "))
         };
@@ -115,6 +118,20 @@ pub(crate) fn inline(text: &str, queries: &HashMap<String, String>) -> Result<St
     Ok(mentions.edited())
 }
 
+/// Only a query on one table is certain to need exactly the rows that are fetched.
+fn locks_while_fetching(
+    statement: &NodeEnum,
+    mentions: &Mentions<'_>,
+    findings: &HashMap<i32, Findings>,
+) -> bool {
+    let (NodeEnum::SelectStmt(select), [table]) = (statement, &mentions.tables[..]) else { return false };
+    let is_own =
+        |item: &Node| matches!(&item.node, Some(NodeEnum::RangeVar(it)) if it.location == table.position);
+    !select.locking_clause.is_empty()
+        && select.from_clause.iter().any(is_own)
+        && findings.get(&table.position).is_some_and(|found| !found.first_rows.is_empty())
+}
+
 /// Makes the statement read the table's rows from a parameter. Returns the values to fetch.
 fn replace(
     mentions: &mut Mentions<'_>,
@@ -122,6 +139,7 @@ fn replace(
     shape: Option<&Shape>,
     found: Option<&Findings>,
     parameter: usize,
+    locks: bool,
 ) -> Result<Vec<String>, SqlError> {
     let alias = escape_identifier(table.alias());
     let qualified = |column: &Column| format!("{alias}.{}", escape_identifier(&column.name));
@@ -143,7 +161,8 @@ fn replace(
         let comparable = needed().filter(|it| WITHOUT_EQUALITY.iter().all(|kind| kind.oid() != it.oid));
         mentions.insert(position, comparable.map(|column| qualified(column) + ", ").collect());
     }
-    if is_whole {
+    // FOR UPDATE OF can name a subquery, but no function.
+    if is_whole && !locks {
         mentions.replace(table, &format!("pg_catalog.unnest(${parameter}::{}[])", shape.path))?;
         return Ok(vec![format!("{alias}.*")]);
     }

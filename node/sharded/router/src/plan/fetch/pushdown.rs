@@ -5,7 +5,8 @@
 use std::collections::HashMap;
 
 use pg_query::protobuf::{
-    AExprKind, JoinType, LimitOption, RangeVar, ResTarget, SelectStmt, SortByDir, SortByNulls,
+    AExprKind, JoinType, LimitOption, LockClauseStrength, LockWaitPolicy, RangeVar, ResTarget, SelectStmt,
+    SortByDir, SortByNulls,
 };
 use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
@@ -25,7 +26,7 @@ pub(super) struct Findings {
     pub(super) star: bool,
     /// Rows for which one is not true do not change the result.
     pub(super) conditions: Vec<String>,
-    /// ORDER BY and LIMIT, if only the first rows are needed.
+    /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions.
     pub(super) first_rows: String,
     /// The position of an item of GROUP BY, if the items contain the table's primary key.
     pub(super) grouped_at: Option<i32>,
@@ -190,7 +191,11 @@ impl<'a> Level<'a> {
             && select.limit_option() != LimitOption::WithTies
             && select.limit_count.iter().chain(&select.limit_offset).all(|it| is_constant(it))
             && select.target_list.iter().all(|it| check(it).is_ok() && !has_call(it, is_aggregate));
-        let count = first_rows(select).ok().flatten().filter(|_| is_simple)?;
+        let limit = first_rows(select).ok()?.map(|count| format!(" LIMIT {count}"));
+        let end: String = limit.into_iter().chain(select.locking_clause.iter().filter_map(locking)).collect();
+        if !is_simple || end.is_empty() {
+            return None;
+        }
         let item = |node: &Node| {
             let Some(NodeEnum::SortBy(sort)) = &node.node else { return None };
             let name = self.column(table, sorted(select, sort.node.as_deref()?)?)?;
@@ -207,7 +212,7 @@ impl<'a> Level<'a> {
             Some(format!("{}.{}{direction}{nulls}", escape_identifier(table.alias), escape_identifier(name)))
         };
         let items = select.sort_clause.iter().map(item).collect::<Option<Vec<_>>>()?.join(", ");
-        Some(format!("{}{items} LIMIT {count}", if items.is_empty() { "" } else { " ORDER BY " }))
+        Some(format!("{}{items}{end}", if items.is_empty() { "" } else { " ORDER BY " }))
     }
 
     fn grouped_at(&self, table: Table<'_>, select: &SelectStmt) -> Option<i32> {
@@ -225,6 +230,22 @@ impl<'a> Level<'a> {
         let primary = &table.shape.primary;
         position.filter(|_| !primary.is_empty() && primary.iter().all(|it| columns.contains(&&it[..])))
     }
+}
+
+fn locking(clause: &Node) -> Option<String> {
+    let Some(NodeEnum::LockingClause(clause)) = &clause.node else { return None };
+    let strength = match clause.strength() {
+        LockClauseStrength::LcsForkeyshare => "KEY SHARE",
+        LockClauseStrength::LcsForshare => "SHARE",
+        LockClauseStrength::LcsFornokeyupdate => "NO KEY UPDATE",
+        _ => "UPDATE",
+    };
+    let wait = match clause.wait_policy() {
+        LockWaitPolicy::LockWaitSkip => " SKIP LOCKED",
+        LockWaitPolicy::LockWaitError => " NOWAIT",
+        _ => "",
+    };
+    Some(format!(" FOR {strength}{wait}"))
 }
 
 /// Both readings of `left = right`.

@@ -1,0 +1,5 @@
+databases: [{name: django}]
+sharding:
+  - {table: shop_article, column: id, hash: {}}
+  - {table: shop_sale, column: tenant, hash: {}}
+referenceTables: [shop_country]

@@ -1,0 +1,81 @@
+//! Checks DDL before it runs, and adapts it for the shards.
+
+use pg_query::protobuf::{AlterTableType, Token};
+use pg_query::{Node, NodeEnum};
+
+use super::block;
+use super::effects::Effects;
+use super::expression::{names, statement_sql};
+use super::placement::KeyType;
+use super::scan::Scan;
+use super::schema::Schema;
+use super::statement::{Statement, tokens};
+use crate::wire::SqlError;
+
+impl Statement {
+    /// The text for shards other than 0. An object may be missing there, after a CREATE INDEX CONCURRENTLY that failed.
+    pub(crate) fn lenient_text(&self) -> Result<String, SqlError> {
+        let NodeEnum::DropStmt(drop) = &self.node else { return Ok(self.text.clone()) };
+        // The deparser puts IF EXISTS before this word, where PostgreSQL rejects it.
+        if let Some(word) = tokens(&self.text).iter().find(|token| token.token() == Token::Concurrently) {
+            let (start, rest) = self.text.split_at(word.end.unsigned_abs() as usize);
+            return Ok(format!("{start} {}{rest}", if drop.missing_ok { "" } else { "IF EXISTS " }));
+        }
+        statement_sql(NodeEnum::DropStmt(pg_query::protobuf::DropStmt { missing_ok: true, ..drop.clone() }))
+    }
+
+    /// Rejects DDL that cannot be checked after it has run.
+    pub(crate) fn check_definition(&self, schema: &Schema) -> Result<(), SqlError> {
+        let (table, parts) = match &self.node {
+            NodeEnum::IndexStmt(index) if index.unique && index.concurrent => {
+                (&index.relation, &index.index_params)
+            }
+            NodeEnum::AlterTableStmt(alter) => (&alter.relation, &alter.cmds),
+            NodeEnum::DoStmt(block) => {
+                return block::definitions(block)
+                    .iter()
+                    .flatten()
+                    .try_for_each(|it| it.check_definition(schema));
+            }
+            _ => return Ok(()),
+        };
+        let table = table.as_ref().and_then(|table| schema.table(&table.relname));
+        // A default is computed when a row is inserted. That of a new column is checked after the statement.
+        let computes = |part: &&Node| {
+            let later = [AlterTableType::AtColumnDefault, AlterTableType::AtAddColumn];
+            !matches!(&part.node, Some(NodeEnum::AlterTableCmd(it)) if later.contains(&it.subtype()))
+        };
+        let mut scans = parts.iter().filter(computes).filter_map(|part| part.node.as_ref()).map(Scan::of);
+        let on_first = Effects::SEQUENCE | Effects::LOCK | Effects::DYNAMIC;
+        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).has_any(on_first))) {
+            let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
+                       sharded or reference table";
+            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
+        }
+        let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
+        let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));
+        if matches!(self.node, NodeEnum::IndexStmt(_)) {
+            if parts.any(|part| matches!(part, NodeEnum::IndexElem(part) if part.name == *column)) {
+                return Ok(());
+            }
+            let why = format!("a unique index must include the sharding column \"{column}\"");
+            return Err(SqlError::unsupported(why, "Each shard can enforce it only for its own rows."));
+        }
+        let changes_kind = |part: &NodeEnum| {
+            let NodeEnum::AlterTableCmd(command) = part else { return false };
+            let Some(NodeEnum::ColumnDef(new)) = command.def.as_ref().and_then(|it| it.node.as_ref()) else {
+                return false;
+            };
+            let kind = new.type_name.as_ref().and_then(|name| KeyType::of_name(&names(&name.names).pop()?));
+            command.subtype() == AlterTableType::AtAlterColumnType
+                && command.name == *column
+                && kind != Some(sharding.key)
+        };
+        if parts.any(changes_kind) {
+            let why =
+                format!("the new type of the sharding column \"{column}\" would move rows to other shards");
+            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
+        }
+        Ok(())
+    }
+}
