@@ -18,9 +18,11 @@
 mod database;
 #[path = "../launch.rs"]
 mod launch;
-#[allow(dead_code, reason = "not every language has a tool yet")]
 mod packages;
 
+mod asyncpg;
 mod django;
+mod jdbc;
+mod node_postgres;
 mod psql;
 mod sqlalchemy;

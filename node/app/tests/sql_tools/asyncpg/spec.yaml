@@ -1,0 +1,2 @@
+databases: [{name: asyncpg}]
+sharding: [{table: asyncpg_visits, column: id, hash: {}}]

@@ -1,0 +1,2 @@
+databases: [{name: jdbc}]
+sharding: [{table: jdbc_pages, column: id, hash: {}}]

@@ -1,0 +1,2 @@
+databases: [{name: node_postgres}]
+sharding: [{table: node_pages, column: id, hash: {}}]
