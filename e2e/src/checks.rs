@@ -56,9 +56,9 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
     }
     if options.all {
         unit = unit.env(args::ALL, "true");
-        if let Err(error) = packages::install(paths, packages::MARIADB_CLIENT).await {
-            progress.note(&format!("{error:#}"));
-        }
+    }
+    if let Err(error) = packages::install(paths, packages::MARIADB_CLIENT).await {
+        progress.note(&format!("{error:#}"));
     }
     outcomes.push(check("unit-tests", unit).await);
     // With the features of the unit tests. Building a single program selects others and compiles much again.

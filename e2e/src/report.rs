@@ -57,7 +57,9 @@ pub fn print(outcomes: &[Outcome]) -> bool {
     let passed = count(|verdict| *verdict == Verdict::Passed);
     let failed = count(|verdict| matches!(verdict, Verdict::Failed(_)));
     println!("\nslowest: {}", slowest(outcomes).join(", "));
-    println!("\n{passed} passed, {failed} failed");
+    let skipped = outcomes.len() - passed - failed;
+    let skipped = if skipped == 0 { String::new() } else { format!(", {skipped} skipped") };
+    println!("\n{passed} passed, {failed} failed{skipped}");
     failed == 0 && passed > 0
 }
 

@@ -1,4 +1,4 @@
-//! Splits generated scripts. With `QUARTET_ALL`, the real `mariadb` client must split them in the same way.
+//! Splits generated scripts. The real `mariadb` client must split them in the same way.
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -66,7 +66,10 @@ fn sent_by_mariadb(script: &str) -> Vec<String> {
     let mut client = Command::new("mariadb");
     client.args(["--no-defaults", "--default-character-set=utf8mb4", "--socket"]).arg(socket);
     let ended = client.stdin(std::fs::File::open(file).unwrap()).stdout(Stdio::null()).status();
-    assert!(ended.expect("install mariadb-client-core").success(), "{script:?}");
+    assert!(
+        ended.expect("this test needs the program mariadb (Debian: mariadb-client-core)").success(),
+        "{script:?}"
+    );
     server.join().unwrap()
 }
 
@@ -98,10 +101,6 @@ proptest! {
 
     #[test]
     fn a_script_is_split_into_its_statements((script, expected) in script()) {
-        if std::env::var_os("QUARTET_ALL").is_some() {
-            let sent: Vec<_> = sent_by_mariadb(&script).iter().map(|statement| letters(statement)).collect();
-            prop_assert_eq!(&sent, &expected, "the client");
-        }
         prop_assert_eq!(statements(&script).into_iter().map(letters).collect::<Vec<_>>(), expected);
     }
 
@@ -116,5 +115,20 @@ proptest! {
             prop_assert!(rest.start <= part.start && part.start < part.end && part.end <= rest.end);
             rest.start = part.end;
         }
+    }
+}
+
+proptest! {
+    // Each case starts a process.
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        cases: if std::env::var_os("QUARTET_ALL").is_some() { 256 } else { 32 },
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn the_client_of_mariadb_finds_the_same_statements((script, expected) in script()) {
+        let sent: Vec<_> = sent_by_mariadb(&script).iter().map(|statement| letters(statement)).collect();
+        prop_assert_eq!(sent, expected);
     }
 }
