@@ -22,7 +22,7 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 pub const SHOW_DEADLINE: Duration = Duration::from_secs(20);
 
 pub const DESKTOP: (u32, u32) = (1280, 900);
-pub const PHONE: (u32, u32) = (390, 844);
+pub const PHONE: (u32, u32) = (375, 812);
 
 pub struct Browser {
     _driver: Child,
@@ -157,13 +157,17 @@ impl Window {
         self.client.execute(script, Vec::new()).await.with_context(|| format!("run {script}"))
     }
 
-    /// Takes screenshots of the whole page at desktop and phone width. Fails if the page is wider than the screen.
+    /// Takes screenshots of the whole page at desktop and phone width. Fails if the page is wider than the screen,
+    /// or if a button is beside it.
     pub async fn screenshot(&self, name: &str) -> Result<()> {
         for (device, (width, height)) in [("desktop", DESKTOP), ("phone", PHONE)] {
             self.client.set_window_size(width, height).await?;
-            let wide = "return document.documentElement.scrollWidth - document.documentElement.clientWidth";
-            let wide = self.run(wide).await?;
-            ensure!(wide == json!(0), "{name} is {wide} pixels wider than a {device}'s screen");
+            let wide = self.run("return document.documentElement.scrollWidth").await?;
+            ensure!(wide == json!(width), "{name} is {wide} pixels wide on a {device}'s screen of {width}");
+            let beside = "return [...document.querySelectorAll('button')]\
+                          .filter((it) => it.getBoundingClientRect().right > innerWidth).map((it) => it.textContent)";
+            let beside = self.run(beside).await?;
+            ensure!(beside == json!([]), "{name} has buttons beside a {device}'s screen: {beside}");
             let whole = self.run("return document.documentElement.scrollHeight").await?.as_u64().unwrap_or(0);
             let whole = u32::try_from(whole).unwrap_or(height).clamp(height, 4000);
             self.client.set_window_size(width, whole + 150).await?;

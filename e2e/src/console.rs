@@ -9,7 +9,7 @@ use quartet_client::queue::Publish;
 use quartet_client::{StorageClient, SyncClient};
 use serde_json::{Value, json};
 
-use crate::browser::{Browser, Window};
+use crate::browser::{Browser, SHOW_DEADLINE, Window};
 use crate::checks::with_dev;
 use crate::paths::Paths;
 use crate::wait::until;
@@ -40,12 +40,25 @@ async fn pages(paths: &Paths) -> Result<()> {
     .await?;
     Browser::during(paths, async |browser| {
         let window = browser.window().await?;
+        unknown_pages(&window).await.context("unknown pages")?;
         overview(&window).await.context("overview")?;
         sync(&window).await.context("SyncCluster")?;
         storage(&window, paths).await.context("StorageCluster")?;
         sharded(&window).await.context("ShardedDatabase")
     })
     .await
+}
+
+/// People get a page that leads back to the overview, programs get JSON.
+async fn unknown_pages(window: &Window) -> Result<()> {
+    for path in ["/nothing", "/apiary", "/sync/default", "/sync/default/nothing"] {
+        window.open(&format!("{CONSOLE}{path}")).await?;
+        window.shows("main .notice", "not found").await?;
+        window.click("main a").await?;
+        window.shows("h1", "Overview").await?;
+    }
+    window.open(&format!("{CONSOLE}/api/nothing")).await?;
+    window.shows("body", r#""code":"not_found""#).await
 }
 
 async fn overview(window: &Window) -> Result<()> {
@@ -79,14 +92,15 @@ async fn sync(window: &Window) -> Result<()> {
     window.shows(&form("lock/acquire", "output"), "\"acquired\": true").await?;
     window.shows("#locks", HOSTILE).await?;
     is_escaped(window).await?;
-    // The other forms now contain the fencing token of the response.
+    // The other forms now contain the resource, the owner and the fencing token.
     window.run("document.querySelectorAll('details').forEach((it) => { it.removeAttribute('name'); it.open = true; })").await?;
-    window.fill(&form("lock/release", "[name=resource]"), HOSTILE).await?;
-    window.fill(&form("lock/release", "[name=owner]"), HOSTILE).await?;
     window.click(&form("lock/release", "button")).await?;
     window.shows(&form("lock/release", "output"), "\"released\": true").await?;
     window.shows_no_more("#locks", HOSTILE).await?;
 
+    // So do the names of a queue and of a key.
+    window.fill(&form("queue/publish", "[name=queue]"), "mail").await?;
+    window.fill(&form("cache/put", "[name=key]"), "welcome").await?;
     for (operation, shown) in [
         ("queue/publish", "msg_id"),
         ("queue/peek", "hello"),
@@ -121,20 +135,20 @@ async fn deletions(window: &Window) -> Result<()> {
             })
             .await?;
     }
-    client.publish(&Publish::one("jobs", "hello")).await?;
+    client.publish(&Publish::one("mail", "hello")).await?;
     window.fill(&form("lock/owner/{owner}", "[name=owner]"), "worker#2/a").await?;
     let release = form("lock/owner/{owner}", "button");
     for (button, name) in [
         (release.as_str(), "worker#2/a"),
-        ("form[data-api$='/queue'][data-method=DELETE] button", "jobs"),
-        (&form("cache/delete", "button"), "greeting"),
+        ("form[data-api$='/queue'][data-method=DELETE] button", "mail"),
+        (&form("cache/delete", "button"), "welcome"),
     ] {
         window.click(button).await?;
         let question = window.decline().await?;
         ensure!(question.contains(name), "{question}");
     }
     window.shows("#locks", "worker#2/a").await?;
-    ensure!(client.queue("jobs").await?.ready == 1 && client.cache_get("greeting").await?.is_some());
+    ensure!(client.queue("mail").await?.ready == 1 && client.cache_get("welcome").await?.is_some());
     window.click(&release).await?;
     window.confirm().await?;
     window.shows_no_more("#locks", "worker#2/a").await?;
@@ -186,9 +200,13 @@ async fn storage(window: &Window, paths: &Paths) -> Result<()> {
     let found = window.run(download).await?;
     let expected = json!(["hello", "application/octet-stream", "sandbox; default-src 'none'"]);
     ensure!(found == expected, "{found}");
+    let recovered = "Copies on node-1: 0 created, 0 failed.";
+    window.shows("#replication", "No copies are missing").await?;
     window.click("#nodes button").await?;
+    window.shows("#nodes output", recovered).await?;
     window.screenshot("storagecluster").await?;
     focus_stays(window, &client).await?;
+    window.shows("#nodes output", recovered).await.context("after live updates")?;
     window.click("#files button[data-confirm*='report.txt']").await?;
     window.confirm().await?;
     window.shows_no_more("#files", "report.txt").await
@@ -229,6 +247,14 @@ async fn sharded(window: &Window) -> Result<()> {
         window.shows("#data", value).await?;
     }
     is_escaped(window).await?;
+    until("a primary and a replica in each shard", SHOW_DEADLINE, async || {
+        let roles =
+            "return [...document.querySelectorAll('#shards .state.good')].map((it) => it.textContent).sort()";
+        let roles = window.run(roles).await?;
+        ensure!(roles == json!(["primary", "primary", "replica", "replica"]), "{roles}");
+        Ok(())
+    })
+    .await?;
     window.screenshot("shardeddatabase").await
 }
 

@@ -15,6 +15,7 @@ function follow() {
     showState("live", "live");
     const next = document.createElement("div");
     next.innerHTML = event.data;
+    labelCells(next);
     update(live, next);
   });
   events.addEventListener("same", () => showState("live", "live"));
@@ -28,6 +29,13 @@ function follow() {
 function showState(state, text) {
   link.dataset.state = state;
   link.textContent = text;
+}
+
+// Narrow screens show a column's name in each cell, in place of the table's head.
+function labelCells(root) {
+  for (const cell of root.querySelectorAll("td")) {
+    cell.dataset.label = cell.closest("table").rows[0].cells[cell.cellIndex].textContent;
+  }
 }
 
 // What a node shows. A node is only ever updated to show the same row, section or action.
@@ -56,6 +64,8 @@ function update(old, next) {
 }
 
 function change(was, node) {
+  // Holds the result of a button, which the server does not know.
+  if (was.nodeName === "OUTPUT") return;
   if (node.nodeType !== Node.ELEMENT_NODE) {
     if (was.data !== node.data) was.data = node.data;
     return;
@@ -66,6 +76,7 @@ function change(was, node) {
 }
 
 if (live) {
+  labelCells(live);
   follow();
   // Reconnect when the page comes back from the browser's cache.
   addEventListener("pageshow", (event) => event.persisted && follow());
@@ -153,14 +164,13 @@ document.querySelectorAll("form.request").forEach((form) => {
     const answer = await busy(event.submitter, () => send(method, url, body));
     if (answer.json?.instance) answer.text = `Row ${answer.json.id} was written to ${answer.json.instance}.`;
     say(form.querySelector("output"), answer);
-    if (answer.ok) pass(form, answer.json);
+    if (answer.ok && method === "POST") pass(form, { ...body, ...answer.json, ...answer.json?.messages?.[0] });
   });
 });
 
-// Copies values that the next request needs, such as a token or a receipt, into the other forms.
-function pass(from, json) {
-  const known = { ...json, ...json?.messages?.[0] };
-  for (const name of ["fencing_token", "msg_id", "receipt"]) {
+// Copies values that the next request needs, such as a lock's name and its token, into the other forms.
+function pass(from, known) {
+  for (const name of ["resource", "owner", "fencing_token", "queue", "key", "msg_id", "receipt"]) {
     if (known[name] === undefined) continue;
     for (const form of document.querySelectorAll("form.request")) {
       const field = form.elements[name];
@@ -183,8 +193,11 @@ document.addEventListener("click", async (event) => {
   if (button && "refresh" in button.dataset) return follow();
   if (!button?.dataset.call) return;
   if (button.dataset.confirm && !confirm(button.dataset.confirm)) return;
-  const answer = await busy(button, () => send(button.dataset.method, button.dataset.call));
+  const { method, call, result } = button.dataset;
+  const output = button.closest("section")?.querySelector("output");
+  const answer = await busy(button, () => send(method, call));
   if (!answer.ok) alert(answer.text);
+  else if (result) say(output, { ok: !answer.json.failed, text: result.replace(/\{(\w+)\}/g, (_, name) => answer.json[name]) });
   follow();
 });
 

@@ -138,7 +138,7 @@ pub struct Shard {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Instance {
     pub name: String,
-    /// `Primary`, `Standby`, …
+    /// `Primary`, `Replica`, … `quartet-node dev` calls a replica `Standby`.
     pub role: String,
     pub received: Option<String>,
     pub lag_bytes: Option<u64>,

@@ -88,7 +88,7 @@ async fn shown(State(api): Shared, names: Names, Query(search): Query<Search>) -
     let page = async { View::of(names)?.page(&api, &search).await };
     match page.await {
         Ok(page) => Html(page.into_string()).into_response(),
-        Err(failure) => page::failed(&api, &failure),
+        Err(failure) => page::failed(&failure),
     }
 }
 

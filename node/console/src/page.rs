@@ -34,7 +34,7 @@ pub(crate) fn page(
     let path = resource.map_or_else(String::new, Resource::path);
     let body = html! {
         header.top {
-            a.brand href="/" { img src="/assets/icon.svg" alt="" width="22" height="22"; "Quartet" }
+            (brand())
             @if let Some(resource) = resource {
                 nav { (resource.detail.kind().name()) " " b { (resource.namespace) "/" (resource.name) } }
             }
@@ -58,6 +58,10 @@ pub(crate) fn page(
         }
     };
     document(title, &body)
+}
+
+fn brand() -> Markup {
+    html! { a.brand href="/" { img src="/assets/icon.svg" alt="" width="22" height="22"; "Quartet" } }
 }
 
 fn document(title: &str, body: &Markup) -> Markup {
@@ -97,14 +101,16 @@ pub(crate) fn login(why: Option<&str>) -> Markup {
 }
 
 /// An error page.
-pub(crate) fn failed(api: &Api, failure: &Failure) -> Response {
-    let content = html! { (notice(failure)) p { a href="/" { "All resources" } } };
-    let page = page(api, "Not found", None, &Search::default(), &content, &Frame::new("Search resources"));
-    let status = match failure {
-        Failure::NotFound(_) => StatusCode::NOT_FOUND,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
+pub(crate) fn failed(failure: &Failure) -> Response {
+    let (status, title) = match failure {
+        Failure::NotFound(_) => (StatusCode::NOT_FOUND, "Not found"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "Unavailable"),
     };
-    (status, Html(page.into_string())).into_response()
+    let body = html! {
+        header.top { (brand()) }
+        main { h1 { (title) } (notice(failure)) p { a href="/" { "All resources" } } }
+    };
+    (status, Html(document(title, &body).into_string())).into_response()
 }
 
 pub(crate) fn notice(failure: &Failure) -> Markup {
@@ -153,7 +159,7 @@ impl TableRow {
     }
 }
 
-/// A table that can be scrolled on a phone. `empty` is shown if there are no rows.
+/// A table. `empty` is shown if there are no rows.
 pub(crate) fn table(heads: &[&str], rows: &[TableRow], empty: &str) -> Markup {
     html! {
         @if rows.is_empty() { p.quiet { (empty) } } @else {

@@ -10,7 +10,7 @@ use axum::http::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, SET_COOKIE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
@@ -80,7 +80,7 @@ pub(crate) fn router(options: Options, fleet: watch::Receiver<Fleet>) -> Router 
         .merge(sharded::routes())
         .route_layer(cors.clone())
         .merge(live::routes())
-        .fallback(|| async { Failure::NotFound("Page not found.".into()) })
+        .fallback(async |uri: Uri| not_found(uri.path()))
         .with_state(Arc::clone(&api))
         .layer(middleware::from_fn_with_state(Arc::clone(&options), guard));
     let header = |name: HeaderName, value| {
@@ -104,6 +104,16 @@ pub(crate) fn router(options: Options, fleet: watch::Receiver<Fleet>) -> Router 
         .layer(header(CACHE_CONTROL, "no-store"))
 }
 
+/// Whether people open this path. Programs read the others.
+fn is_page(path: &str) -> bool {
+    !matches!(path.split('/').nth(1), Some("api" | "live"))
+}
+
+fn not_found(path: &str) -> Response {
+    let failure = Failure::NotFound("Page not found.".into());
+    if is_page(path) { page::failed(&failure) } else { failure.into_response() }
+}
+
 fn asset(kind: &'static str, text: &'static str) -> Response {
     // Short, because a new version of the console has other assets.
     ([(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=60")], text).into_response()
@@ -122,9 +132,7 @@ async fn guard(State(options): State<Arc<Options>>, request: Request, next: Next
         Err(denied) => denied,
     };
     match denied {
-        Denied::LogIn if !path.starts_with("/api") && !path.starts_with("/live") => {
-            Redirect::to("/login").into_response()
-        }
+        Denied::LogIn if is_page(&path) => Redirect::to("/login").into_response(),
         Denied::LogIn => {
             Failure::Denied(StatusCode::UNAUTHORIZED, "Log in, or send the token as a bearer token.")
                 .into_response()

@@ -243,11 +243,15 @@ fn instances(shard: &Shard) -> Vec<TableRow> {
     let all = shard.instances.iter().enumerate();
     all.map(|(at, instance)| {
         let is_primary = shard.primary.as_ref() == Some(&instance.name);
-        let good = is_primary || instance.role.eq_ignore_ascii_case("standby");
+        let role = match instance.role.as_str() {
+            _ if is_primary => "primary".to_owned(),
+            "Standby" => "replica".to_owned(),
+            other => other.to_lowercase(),
+        };
         let cells = html! {
             td { @if at == 0 { b { (shard.name) } } }
             td { (instance.name) }
-            td { (state(good, if is_primary { "primary" } else { &instance.role })) }
+            td { (state(is_primary || role == "replica", &role)) }
             td.number { @match instance.lag_bytes { Some(lag) => (bytes(lag)), None => "" } }
             td.number { @if at == 0 { (shard.term) } }
         };

@@ -168,6 +168,7 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
             @if write {
                 td {
                     button.plain data-method="POST" data-call={ (base) "/nodes/" (node.id) "/recover" }
+                        data-result={ "Copies on " (node.id) ": {success} created, {failed} failed." }
                         title="Create this member's missing copies now" { "Recover" }
                 }
             }
@@ -177,7 +178,7 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
     let rows: Vec<_> = nodes.iter().map(row).collect();
     let heads = ["Member", "State", "Heartbeat", "Disk", "Missing copies", ""];
     let heads = if write { &heads[..] } else { &heads[..5] };
-    html! { section #nodes { h2 { "Members" } (table(heads, &rows, "There are no members.")) } }
+    html! { section #nodes { h2 { "Members" } (table(heads, &rows, "There are no members.")) output {} } }
 }
 
 fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) -> Markup {
