@@ -177,8 +177,10 @@ const ALL: &[Scenario] = scenarios! {
         "children that others edit or delete are restored within 10 s, and no volume is lost";
     "foreign-token" = foreign::token:
         "a deleted or emptied token is replaced, and members use the new one without a restart";
-    "quickstart" = quickstart::as_written, by_default:
-        "every command of docs/quickstart.md works as written";
+    "quickstart" = quickstart::first_kind, by_default:
+        "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
+    "quickstart-other-kinds" = quickstart::other_kinds:
+        "the same for the other three kinds";
     "operator-killed" = convergence::killed_at_random, on_kind, exclusive:
         "the operator killed at random moments of creation, scaling, rollout and hibernation: all clusters converge";
     "operator-killed-beside-losses" = convergence::killed_beside_losses, on_kind, exclusive:

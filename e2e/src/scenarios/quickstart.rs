@@ -1,5 +1,6 @@
-//! Runs the commands in docs/quickstart.md.
+//! Runs the commands in docs/quickstart.md, and compares their output with the page.
 
+use std::fmt::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
@@ -7,54 +8,115 @@ use anyhow::{Context, Result, ensure};
 
 use crate::command::Command;
 use crate::kubectl::Kubectl;
+use crate::machine::packages;
 use crate::paths::Paths;
 use crate::stage::Stage;
 
 const PAGE: &str = "docs/quickstart.md";
-const PORT: u16 = 8100;
-const DEADLINE: Duration = Duration::from_mins(8);
-/// Fewer blocks would mean that the page is not parsed correctly.
-const BLOCKS: usize = 12;
+/// The section that all others need.
+const SETUP: &str = "Before you start";
+const FIRST_KIND: &str = "SyncCluster";
+const DEADLINE: Duration = Duration::from_mins(9);
 
-/// Runs all `sh` blocks in order in one shell that stops at the first error.
-pub(super) async fn as_written(stage: Stage) -> Result<()> {
-    let paths = Paths::find()?;
-    let page =
-        std::fs::read_to_string(paths.checkout().join(PAGE)).with_context(|| format!("read {PAGE}"))?;
-    let blocks = blocks(&page, "sh");
-    ensure!(blocks.len() >= BLOCKS, "{PAGE} has {} blocks", blocks.len());
-    // The page forwards this port. Another program on it would respond instead.
-    TcpListener::bind((Ipv4Addr::LOCALHOST, PORT))
-        .with_context(|| format!("port {PORT} of this machine is in use"))?;
-    let kubectl = Kubectl::for_stage(&paths, &stage).await?;
-    let dir = paths.output().join("quickstart");
-    std::fs::create_dir_all(&dir)?;
-    let log = paths.logs().join("quickstart.log");
-    let script = format!("trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\nset -x\n{}", blocks.concat());
-    let bash = Command::new("bash").args(["-euo", "pipefail", "-c", &script]);
-    bash.env("KUBECONFIG", kubectl.config()).dir(&dir).deadline(DEADLINE).logged(&log).await?;
-    let left: Vec<_> = std::fs::read_dir(&dir)?.filter_map(Result::ok).map(|entry| entry.path()).collect();
-    ensure!(left.is_empty(), "the page's commands did not delete {left:?}");
-    Ok(())
+pub(super) async fn first_kind(stage: Stage) -> Result<()> {
+    run(&stage, &Paths::find()?, |section| section == FIRST_KIND).await
 }
 
-/// The content of all code blocks in this language.
-fn blocks(page: &str, language: &str) -> Vec<String> {
-    let mut blocks = Vec::new();
-    // Whether the current block is in the language, and its content.
-    let mut open: Option<(bool, String)> = None;
-    for line in page.lines() {
-        open = match (open, line.strip_prefix("```")) {
-            (Some((true, text)), Some("")) => {
-                blocks.push(text);
-                None
-            }
-            (Some((false, _)), Some("")) | (None, None) => None,
-            (Some((wanted, text)), _) => Some((wanted, text + line + "\n")),
-            (None, Some(name)) => Some((name == language, String::new())),
-        };
+pub(super) async fn other_kinds(stage: Stage) -> Result<()> {
+    let paths = Paths::find()?;
+    packages::install(&paths, &[("jq", "jq"), ("psql", "postgresql-client")]).await?;
+    packages::install(&paths, packages::MARIADB_CLIENT).await?;
+    run(&stage, &paths, |section| section != FIRST_KIND).await
+}
+
+/// An `sh` block, and the `text` block after it.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Step {
+    /// The heading of level 2 above it.
+    section: String,
+    commands: String,
+    output: String,
+    /// The output is marked `text fails`.
+    fails: bool,
+}
+
+/// Runs the steps of these sections in one shell that stops at the first error.
+async fn run(stage: &Stage, paths: &Paths, is_wanted: fn(&str) -> bool) -> Result<()> {
+    let page =
+        std::fs::read_to_string(paths.checkout().join(PAGE)).with_context(|| format!("read {PAGE}"))?;
+    let mut steps = steps(&page);
+    steps.retain(|step| step.section == SETUP || is_wanted(&step.section));
+    ensure!(steps.iter().any(|step| step.section != SETUP), "{PAGE} has no commands for this scenario");
+    // Another program on a forwarded port would respond instead.
+    for port in steps.iter().filter_map(forwarded_port) {
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .with_context(|| format!("port {port} of this machine is in use"))?;
     }
-    blocks
+    let kubectl = Kubectl::for_stage(paths, stage).await?;
+    let outputs = paths.output().join("quickstart").join(&stage.namespace);
+    std::fs::remove_dir_all(&outputs).ok();
+    std::fs::create_dir_all(&outputs)?;
+    let bash = Command::new("bash").args(["-euo", "pipefail", "-c", &script(&steps)?]);
+    let bash = bash.env("KUBECONFIG", kubectl.config()).env("OUTPUTS", &outputs).dir(paths.checkout());
+    let ended = bash.deadline(DEADLINE).logged(&paths.logs().join("quickstart.log")).await;
+    let printed = |at: usize| std::fs::read_to_string(outputs.join(at.to_string())).ok();
+    let ran: Vec<_> = steps.iter().zip((0..).map_while(printed)).collect();
+    for (Step { commands, output, .. }, printed) in &ran {
+        ensure!(shows(printed, output), "{commands}printed\n{printed}\nbut {PAGE} shows\n{output}");
+    }
+    let last = ran.last().map(|(step, printed)| format!("{}printed\n{printed}", step.commands));
+    ended.context(last.unwrap_or_default())
+}
+
+/// Writes the output of each step into its own file.
+fn script(steps: &[Step]) -> Result<String> {
+    let mut script = "trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n".to_owned();
+    for (at, step) in steps.iter().enumerate() {
+        let block = format!("{{\n{}}} >\"$OUTPUTS/{at}\" 2>&1", step.commands);
+        if step.fails {
+            writeln!(script, "if {block}; then exit 1; fi")?;
+        } else {
+            writeln!(script, "{block}")?;
+        }
+        // A person waits for this line, too.
+        if forwarded_port(step).is_some() {
+            writeln!(
+                script,
+                "until grep -q '^Forwarding' \"$OUTPUTS/{at}\"; do kill -0 $!; sleep 0.1; done"
+            )?;
+        }
+    }
+    Ok(script)
+}
+
+/// The local port in `kubectl port-forward SERVICE PORT`.
+fn forwarded_port(step: &Step) -> Option<u16> {
+    let (_, arguments) = step.commands.split_once("kubectl port-forward ")?;
+    arguments.split([' ', ':']).nth(1)?.parse().ok()
+}
+
+/// Whether the lines of the page occur in this order. `…` stands for any text, and the width of spaces does not matter.
+fn shows(printed: &str, page: &str) -> bool {
+    let spaced = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let printed = spaced(printed);
+    let mut pieces = page.split(['…', '\n']).map(spaced);
+    pieces.try_fold(printed.as_str(), |rest, piece| Some(rest.split_once(&piece)?.1)).is_some()
+}
+
+fn steps(page: &str) -> Vec<Step> {
+    let (mut steps, mut section) = (Vec::<Step>::new(), "");
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        section = line.strip_prefix("## ").unwrap_or(section);
+        let Some(language) = line.strip_prefix("```") else { continue };
+        let text = lines.by_ref().take_while(|line| *line != "```").flat_map(|line| [line, "\n"]).collect();
+        match (language, steps.last_mut()) {
+            ("sh", _) => steps.push(Step { section: section.to_owned(), commands: text, ..Step::default() }),
+            ("text" | "text fails", Some(step)) => (step.output, step.fails) = (text, language != "text"),
+            _ => {}
+        }
+    }
+    steps
 }
 
 #[cfg(test)]
@@ -62,8 +124,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_blocks_in_the_language_are_returned_in_order() {
-        let page = "one\n```sh\na\nb\n```\n```shell\nno\n```\n```text\n```sh\n```\n```sh\nc\n```\n";
-        assert_eq!(blocks(page, "sh"), ["a\nb\n", "c\n"]);
+    fn commands_are_paired_with_their_section_and_output() {
+        let page = "## One\n```sh\na\nb\n```\n```shell\nno\n```\n## Two\n### Part\n```sh\nc\n```\n```text fails\nd\n```\n";
+        let first = Step { section: "One".into(), commands: "a\nb\n".into(), ..Step::default() };
+        let second =
+            Step { section: "Two".into(), commands: "c\n".into(), output: "d\n".into(), fails: true };
+        assert_eq!(steps(page), [first, second]);
+    }
+
+    #[test]
+    fn output_matches_only_in_order() {
+        let printed = "NAME   READY\ndemo   True    5/5   21s\n";
+        assert!(shows(printed, "NAME READY\ndemo True … 21s\n"));
+        for other in ["demo False", "demo True 3/3", "demo\nNAME", "21s … 5/5"] {
+            assert!(!shows(printed, other), "{other}");
+        }
     }
 }
