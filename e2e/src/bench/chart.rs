@@ -1,20 +1,24 @@
-//! Draws bar charts as a PNG, with a font of 5 × 7 dots.
+//! Draws bar charts as a PNG.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::convert::Infallible;
 
-use flate2::write::ZlibEncoder;
-use flate2::{Compression, Crc};
+use embedded_graphics::mono_font::{MonoFont, MonoTextStyle, iso_8859_1};
+use embedded_graphics::pixelcolor::Gray8;
+use embedded_graphics::prelude::*;
+use embedded_graphics::primitives::Rectangle;
+use embedded_graphics::text::{Baseline, Text};
 use serde_json::Value;
 
-const WIDTH: usize = 900;
-const ROW: usize = 26;
-const LABELS: usize = 330;
-const MARGIN: usize = 12;
-const SCALE: usize = 2;
-const WHITE: u8 = 255;
-const BLACK: u8 = 20;
-const BAR: u8 = 150;
+const WIDTH: u32 = 900;
+const ROW: i32 = 24;
+const MARGIN: i32 = 12;
+/// Where the bars start.
+const LABELS: i32 = 330;
+const LONGEST_BAR: f64 = 450.0;
+const BAR: Gray8 = Gray8::new(150);
+const FONT: &MonoFont = &iso_8859_1::FONT_9X18;
+const TITLE_FONT: &MonoFont = &iso_8859_1::FONT_9X18_BOLD;
 
 /// Labels and values of the bars, by title.
 type Charts = BTreeMap<String, Vec<(String, f64)>>;
@@ -24,10 +28,10 @@ pub(super) fn png(result: &Value) -> std::io::Result<Vec<u8>> {
     let mut charts = Charts::new();
     collect("", "", result, &mut charts);
     let rows: usize = charts.values().map(|bars| bars.len() + 2).sum();
-    let mut picture = Picture::new(rows * ROW + 2 * MARGIN);
+    let mut picture = Picture::new(i32::try_from(rows).map_err(std::io::Error::other)? * ROW + 2 * MARGIN);
     let mut y = MARGIN;
     for (title, bars) in &charts {
-        picture.text(MARGIN, y, title);
+        picture.text(MARGIN, y, title, TITLE_FONT);
         y += ROW;
         let largest = bars.iter().map(|(_, value)| *value).fold(0.0, f64::max);
         for bar in bars {
@@ -66,125 +70,59 @@ fn collect(table: &str, place: &str, value: &Value, charts: &mut Charts) {
     }
 }
 
-/// A greyscale picture.
+/// A greyscale picture, row by row.
 struct Picture {
-    height: usize,
+    size: Size,
     dots: Vec<u8>,
 }
 
 impl Picture {
-    fn new(height: usize) -> Self {
-        Self { height, dots: vec![WHITE; WIDTH * height] }
+    fn new(height: i32) -> Self {
+        let size = Size::new(WIDTH, height.unsigned_abs());
+        Self { size, dots: vec![Gray8::WHITE.luma(); (size.width * size.height) as usize] }
     }
 
-    fn fill(&mut self, x: usize, y: usize, width: usize, height: usize, shade: u8) {
-        for row in y..(y + height).min(self.height) {
-            let start = row * WIDTH;
-            self.dots[start + x.min(WIDTH)..start + (x + width).min(WIDTH)].fill(shade);
-        }
+    fn bar(&mut self, y: i32, (label, value): &(String, f64), largest: f64) {
+        self.text(MARGIN, y, label, FONT);
+        #[expect(clippy::cast_possible_truncation, reason = "dots of a picture")]
+        let end = LABELS + if largest > 0.0 { (value.max(0.0) / largest * LONGEST_BAR) as i32 } else { 0 };
+        let bar = Rectangle::with_corners(Point::new(LABELS, y), Point::new(end, y + ROW - 8));
+        let Ok(()) = self.fill_solid(&bar, BAR);
+        let figure = if *value >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") };
+        self.text(end + 6, y, &figure, FONT);
     }
 
-    fn bar(&mut self, y: usize, (label, value): &(String, f64), largest: f64) {
-        self.text(MARGIN, y, label);
-        let room = WIDTH - LABELS - 120;
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            clippy::cast_precision_loss,
-            reason = "dots of a picture"
-        )]
-        let width = if largest > 0.0 { (value / largest * room as f64) as usize } else { 0 };
-        self.fill(LABELS, y, width.max(1), 7 * SCALE, BAR);
-        self.text(LABELS + width + 6, y, &short(*value));
-    }
-
-    fn text(&mut self, x: usize, y: usize, text: &str) {
-        for (place, letter) in text.chars().enumerate() {
-            for (line, dots) in glyph(letter.to_ascii_uppercase()).iter().enumerate() {
-                for column in (0..5).filter(|column| dots & (16 >> column) != 0) {
-                    let left = x + (place * 6 + column) * SCALE;
-                    self.fill(left, y + line * SCALE, SCALE, SCALE, BLACK);
-                }
-            }
-        }
+    fn text(&mut self, x: i32, y: i32, text: &str, font: &MonoFont) {
+        let style = MonoTextStyle::new(font, Gray8::BLACK);
+        let Ok(_) = Text::with_baseline(text, Point::new(x, y), style, Baseline::Top).draw(self);
     }
 
     fn encode(&self) -> std::io::Result<Vec<u8>> {
-        // 8-bit greyscale.
-        let header = [&number(WIDTH)[..], &number(self.height), &[8, 0, 0, 0, 0]].concat();
-        let mut lines = ZlibEncoder::new(Vec::new(), Compression::default());
-        for line in self.dots.chunks(WIDTH) {
-            // No filter.
-            lines.write_all(&[0])?;
-            lines.write_all(line)?;
-        }
-        let mut file = b"\x89PNG\r\n\x1a\n".to_vec();
-        for (kind, data) in [(b"IHDR", header), (b"IDAT", lines.finish()?), (b"IEND", Vec::new())] {
-            let checked = [&kind[..], &data].concat();
-            let mut crc = Crc::new();
-            crc.update(&checked);
-            file.extend([&number(data.len())[..], &checked, &crc.sum().to_be_bytes()].concat());
-        }
+        let mut file = Vec::new();
+        // Its default is 8-bit greyscale.
+        let mut writer = png::Encoder::new(&mut file, self.size.width, self.size.height).write_header()?;
+        writer.write_image_data(&self.dots)?;
+        writer.finish()?;
         Ok(file)
     }
 }
 
-fn short(value: f64) -> String {
-    if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
+impl OriginDimensions for Picture {
+    fn size(&self) -> Size {
+        self.size
+    }
 }
 
-fn number(value: usize) -> [u8; 4] {
-    u32::try_from(value).unwrap_or(u32::MAX).to_be_bytes()
-}
+impl DrawTarget for Picture {
+    type Color = Gray8;
+    type Error = Infallible;
 
-/// Seven lines of five dots. A box for unknown characters.
-fn glyph(letter: char) -> [u8; 7] {
-    match letter {
-        ' ' => [0; 7],
-        '0' => [14, 17, 19, 21, 25, 17, 14],
-        '1' => [4, 12, 4, 4, 4, 4, 14],
-        '2' => [14, 17, 1, 2, 4, 8, 31],
-        '3' => [31, 2, 4, 2, 1, 17, 14],
-        '4' => [2, 6, 10, 18, 31, 2, 2],
-        '5' => [31, 16, 30, 1, 1, 17, 14],
-        '6' => [6, 8, 16, 30, 17, 17, 14],
-        '7' => [31, 1, 2, 4, 8, 8, 8],
-        '8' => [14, 17, 17, 14, 17, 17, 14],
-        '9' => [14, 17, 17, 15, 1, 2, 12],
-        'A' => [14, 17, 17, 31, 17, 17, 17],
-        'B' => [30, 17, 17, 30, 17, 17, 30],
-        'C' => [14, 17, 16, 16, 16, 17, 14],
-        'D' => [30, 17, 17, 17, 17, 17, 30],
-        'E' => [31, 16, 16, 30, 16, 16, 31],
-        'F' => [31, 16, 16, 30, 16, 16, 16],
-        'G' => [14, 17, 16, 23, 17, 17, 15],
-        'H' => [17, 17, 17, 31, 17, 17, 17],
-        'I' => [14, 4, 4, 4, 4, 4, 14],
-        'J' => [7, 2, 2, 2, 2, 18, 12],
-        'K' => [17, 18, 20, 24, 20, 18, 17],
-        'L' => [16, 16, 16, 16, 16, 16, 31],
-        'M' => [17, 27, 21, 21, 17, 17, 17],
-        'N' => [17, 25, 21, 19, 17, 17, 17],
-        'O' => [14, 17, 17, 17, 17, 17, 14],
-        'P' => [30, 17, 17, 30, 16, 16, 16],
-        'Q' => [14, 17, 17, 17, 21, 18, 13],
-        'R' => [30, 17, 17, 30, 20, 18, 17],
-        'S' => [15, 16, 16, 14, 1, 1, 30],
-        'T' => [31, 4, 4, 4, 4, 4, 4],
-        'U' => [17, 17, 17, 17, 17, 17, 14],
-        'V' => [17, 17, 17, 17, 17, 10, 4],
-        'W' => [17, 17, 17, 21, 21, 27, 17],
-        'X' => [17, 17, 10, 4, 10, 17, 17],
-        'Y' => [17, 17, 10, 4, 4, 4, 4],
-        'Z' => [31, 1, 2, 4, 8, 16, 31],
-        '.' => [0, 0, 0, 0, 0, 12, 12],
-        ',' => [0, 0, 0, 0, 12, 4, 8],
-        ':' => [0, 12, 12, 0, 12, 12, 0],
-        '-' => [0, 0, 0, 31, 0, 0, 0],
-        '/' => [1, 1, 2, 4, 8, 16, 16],
-        '(' => [2, 4, 8, 8, 8, 4, 2],
-        ')' => [8, 4, 2, 2, 2, 4, 8],
-        _ => [31, 17, 17, 17, 17, 17, 31],
+    fn draw_iter<I: IntoIterator<Item = Pixel<Gray8>>>(&mut self, pixels: I) -> Result<(), Infallible> {
+        let area = self.bounding_box();
+        for Pixel(at, shade) in pixels.into_iter().filter(|pixel| area.contains(pixel.0)) {
+            self.dots[(at.y.unsigned_abs() * WIDTH + at.x.unsigned_abs()) as usize] = shade.luma();
+        }
+        Ok(())
     }
 }
 
@@ -208,8 +146,12 @@ mod tests {
         assert_eq!(charts, wanted.into());
 
         let file = png(&result).unwrap();
-        let height = (3 + 4) * ROW + 2 * MARGIN;
-        assert_eq!(file[16..24], [number(WIDTH), number(height)].concat());
-        assert!(file.ends_with(b"\0\0\0\0IEND\xAE\x42\x60\x82"));
+        let mut reader = png::Decoder::new(std::io::Cursor::new(file)).read_info().unwrap();
+        let mut dots = vec![0; reader.output_buffer_size().unwrap()];
+        reader.next_frame(&mut dots).unwrap();
+        let bar = |row: &[u8]| row.split(|dot| *dot != BAR.luma()).map(<[u8]>::len).max().unwrap();
+        let mut lengths: Vec<_> = dots.chunks(WIDTH as usize).map(bar).collect();
+        lengths.dedup();
+        assert_eq!(lengths, [0, 271, 0, 451, 0, 451, 0]);
     }
 }

@@ -35,8 +35,8 @@ pub(crate) struct Galera {
     branches: Vec<Option<Point>>,
     /// All Primary components so far: the write set with which each began, and its members.
     components: Vec<(Point, BTreeSet<u16>)>,
-    /// State of the random numbers that decide how far disks lag behind what their servers received.
-    pub(crate) random_state: u64,
+    /// Decides how far disks lag behind what their servers received.
+    pub(crate) random: fastrand::Rng,
     /// The member to which the writer Service leads.
     writer: Option<u16>,
     /// Ticks after the start of a drain until the last client disconnects.
@@ -117,7 +117,7 @@ pub(crate) fn cluster() -> Cluster {
         acknowledged: None,
         branches: Vec::new(),
         components: Vec::new(),
-        random_state: 0,
+        random: fastrand::Rng::with_seed(0),
         writer: None,
         drain_ticks: 2,
         free_bytes: 1 << 30,

@@ -362,7 +362,7 @@ fn the_next_operator_can_always_continue_after_one_was_killed() {
     for seed in seeds(60) {
         let mut next = random(seed);
         let mut cluster = cluster();
-        cluster.own.random_state = seed;
+        cluster.own.random.seed(!seed);
         for event in 0..10 {
             let members = u16::try_from(cluster.pods.len()).unwrap();
             match next(11) {

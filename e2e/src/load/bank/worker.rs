@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use super::super::Stop;
 use super::report::{NO_MEMBER, pings_first};
@@ -227,11 +229,7 @@ async fn transfer(conn: &mut Conn, id: u64, accounts: u32, slow: &mut Slow<'_>) 
 
 /// Returns source, target and amount, pseudorandom but always the same for an ID.
 pub(super) fn details(id: u64, accounts: u32) -> [u32; 3] {
-    // SplitMix64's mixer (Steele et al., 2014).
-    let mut mixed = id.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^= mixed >> 31;
+    let mut mixed = SplitMix64::seed_from_u64(id).next_u64();
     let mut take = |below: u32| {
         let taken = mixed % u64::from(below);
         mixed /= u64::from(below);

@@ -18,11 +18,7 @@ struct Small {
 }
 
 impl Small {
-    async fn start(instances: usize) -> Option<Self> {
-        if Command::new("id").arg("-u").output().unwrap().stdout != b"0\n" {
-            println!("not run: mounting a small volume needs root");
-            return None;
-        }
+    async fn start(instances: usize) -> Self {
         let init_sql = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
         let cluster = Cluster::new(&Layout { shards: vec![instances], init_sql, ..Layout::default() });
         let mounts = cluster.shards[0].iter().map(Instance::data).collect();
@@ -31,10 +27,13 @@ impl Small {
             std::fs::create_dir(mount).unwrap();
             let status =
                 Command::new("mount").args(["-t", "tmpfs", "-o", "size=512m", "tmpfs"]).arg(mount).status();
-            assert!(status.unwrap().success());
+            assert!(
+                status.is_ok_and(|it| it.success()),
+                "cannot mount a tmpfs: this test needs root on Linux"
+            );
         }
         small.cluster.start_all().await;
-        Some(small)
+        small
     }
 
     async fn primary(&self) -> Client {
@@ -87,7 +86,7 @@ fn insert(first: i64, count: i64) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete() {
-    let Some(mut small) = Small::start(2).await else { return };
+    let mut small = Small::start(2).await;
     let (session, mut rows) = (small.cluster.session().await, 0);
     let refusal = loop {
         match session.batch_execute(&insert(rows, 500)).await {
@@ -112,7 +111,7 @@ async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_survives_a_statement_larger_than_its_volume_and_a_volume_without_a_free_byte() {
-    let Some(mut small) = Small::start(2).await else { return };
+    let mut small = Small::start(2).await;
     small.run(&insert(0, 1000)).await;
     // The manager is too late to cancel it.
     let (primary, session) = (small.cluster.primary(0).await, small.primary().await);
@@ -163,7 +162,7 @@ async fn slots(session: &Client) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
-    let Some(mut small) = Small::start(3).await else { return };
+    let mut small = Small::start(3).await;
     let copies = |small: &Small| {
         std::fs::read_to_string(small.cluster.shards[0][2].log())
             .unwrap()
@@ -201,7 +200,7 @@ async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
-    let Some(mut small) = Small::start(2).await else { return };
+    let mut small = Small::start(2).await;
     let old = small.cluster.primary(0).await;
     small.primary().await.batch_execute("INSERT INTO data VALUES (1)").await.unwrap();
     small.cluster.shards[0][old].kill();

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+
 use crate::broken::BrokenRule;
 use crate::core::{Raft, State};
 use crate::effects::Refusal;
@@ -134,7 +137,8 @@ impl Raft {
             self.hard.term.0,
             self.attempt,
         ];
-        let random = parts.iter().fold(self.settings.seed, |state, part| mix(state ^ part));
+        let mix = |state: u64, part: &u64| SplitMix64::seed_from_u64(state ^ part).next_u64();
+        let random = parts.iter().fold(self.settings.seed, mix);
         let short = self.settings.heartbeat_ticks.saturating_mul(2);
         let (least, range) = match self.short_timeout_ticks {
             0 => (self.settings.election_ticks, self.settings.election_ticks),
@@ -353,12 +357,4 @@ impl Raft {
             self.campaign(Campaign::Transfer);
         }
     }
-}
-
-/// SplitMix64 (Steele, Lea, Flood 2014).
-fn mix(state: u64) -> u64 {
-    let z = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }

@@ -272,23 +272,13 @@ fn only_commands_that_grow_the_state_are_rejected_on_a_full_disk() {
     assert!(!grows(command::Kind::Progress(Progress::default())));
 }
 
-/// A small random number generator with the same results on all machines.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % sides
-    }
-}
-
 #[test]
 fn every_missing_copy_is_queued_and_snapshots_are_complete() {
-    let (mut fixture, mut random) = (Fixture::new(), Random(1));
+    let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(1));
     for step in 0..4000 {
-        let (key, node) = (u128::from(random.below(40)), u16::try_from(random.below(4)).unwrap());
-        match random.below(8) {
-            0 if random.below(20) == 0 => drop(fixture.join(node, 1)),
+        let (key, node) = (random.u128(..40), random.u16(..4));
+        match random.u64(..8) {
+            0 if random.u64(..20) == 0 => drop(fixture.join(node, 1)),
             1 => drop(fixture.delete(key)),
             2 | 3 => drop(fixture.progress(node, &[key], &[key + 1], &[key + 2])),
             4 => drop(fixture.damaged(node, key)),

@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::stream;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quartet_serve::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -22,8 +23,20 @@ use crate::read::Reader;
 use crate::refusals::no_such_file;
 use crate::storage::Storage;
 
-/// Characters that need no escaping in a file name in a header (RFC 8187, `attr-char`).
-const PLAIN: &[u8] = b"!#$&+-.^_`|~";
+/// What is escaped in a file name in a header: all but `attr-char` of RFC 8187.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'!')
+    .remove(b'#')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'^')
+    .remove(b'_')
+    .remove(b'`')
+    .remove(b'|')
+    .remove(b'~');
 
 pub(super) async fn head(
     State(storage): State<Arc<Storage>>,
@@ -174,16 +187,7 @@ fn file_headers(file: &File) -> [(HeaderName, String); 5] {
 }
 
 fn escape_filename(name: &str) -> String {
-    use std::fmt::Write;
-    name.bytes().fold(String::new(), |mut text, byte| {
-        if byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) {
-            text.push(byte.into());
-        } else {
-            // Writing to a string never fails.
-            let _ = write!(text, "%{byte:02X}");
-        }
-        text
-    })
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
 
 /// Whether the client already has the file (`If-None-Match`).

@@ -1,6 +1,7 @@
 //! Compares the table with a naive model of the rules on random histories. A second table is snapshotted and restored
 //! in between and must behave the same.
 
+use fastrand::Rng;
 use prost::Message as _;
 use quartet_client::queue::dead_letter_queue;
 
@@ -208,39 +209,23 @@ impl Model {
     }
 }
 
-/// Steele and others, "Fast splittable pseudorandom number generators" (2014).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % limit
-    }
-
-    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        &from[usize::try_from(self.below(from.len() as u64)).unwrap()]
-    }
-}
-
-fn draw(random: &mut Random, leases: &[(String, Delivery)]) -> command::Kind {
-    let queue = (*random.pick(&QUEUES)).to_owned();
-    let wait_ms = if random.below(2) == 0 { 0 } else { random.below(1500) };
-    match random.below(12) {
+fn draw(random: &mut Rng, leases: &[(String, Delivery)]) -> command::Kind {
+    let queue = random.choice(QUEUES).unwrap().to_owned();
+    let wait_ms = if random.u64(..2) == 0 { 0 } else { random.u64(..1500) };
+    match random.u64(..12) {
         0..=3 => {
-            let message = |random: &mut Random| NewMessage {
-                delay_ms: if random.below(4) == 0 { random.below(900) } else { 0 },
-                deduplication_id: (random.below(3) == 0).then(|| random.below(20).to_string()),
-                group: (random.below(2) == 0).then(|| random.below(3).to_string()),
+            let message = |random: &mut Rng| NewMessage {
+                delay_ms: if random.u64(..4) == 0 { random.u64(..900) } else { 0 },
+                deduplication_id: (random.u64(..3) == 0).then(|| random.u64(..20).to_string()),
+                group: (random.u64(..2) == 0).then(|| random.u64(..3).to_string()),
                 ..text("body")
             };
-            let messages = (0..=random.below(3)).map(|_| message(random)).collect();
+            let messages = (0..=random.u64(..3)).map(|_| message(random)).collect();
             command::Kind::Publish(Publish { queue, messages, published_at_ms: 0, bytes_max: u64::MAX })
         }
         4..=6 => command::Kind::Consume(Consume {
             queue,
-            max: u32::try_from(1 + random.below(3)).unwrap(),
+            max: 1 + random.u32(..3),
             wait_ms,
             visibility_timeout_ms: TIMEOUT_MS,
             deliveries_max: DELIVERIES_MAX,
@@ -249,17 +234,17 @@ fn draw(random: &mut Random, leases: &[(String, Delivery)]) -> command::Kind {
         7..=10 if !leases.is_empty() => {
             // Mostly recent receipts, because older ones are stale.
             let recent = &leases[leases.len().saturating_sub(6)..];
-            let (queue, first) = random.pick(recent).clone();
+            let (queue, first) = random.choice(recent).unwrap().clone();
             let others = recent.iter().filter(|(of, _)| *of == queue).map(|(_, delivery)| *delivery);
             let deliveries: Vec<_> =
-                if random.below(2) == 0 { vec![first] } else { others.chain([first]).collect() };
-            match random.below(5) {
+                if random.u64(..2) == 0 { vec![first] } else { others.chain([first]).collect() };
+            match random.u64(..5) {
                 0 => command::Kind::Extend(Extend { queue, deliveries, visibility_timeout_ms: 700 }),
-                1 | 2 => command::Kind::Nack(Nack { queue, deliveries, delay_ms: random.below(2) * 300 }),
+                1 | 2 => command::Kind::Nack(Nack { queue, deliveries, delay_ms: random.u64(..2) * 300 }),
                 _ => command::Kind::Ack(Ack { queue, deliveries }),
             }
         }
-        _ if random.below(30) == 0 => command::Kind::Delete(queue),
+        _ if random.u64(..30) == 0 => command::Kind::Delete(queue),
         _ => command::Kind::Consume(Consume {
             queue,
             max: 1,
@@ -274,11 +259,11 @@ fn draw(random: &mut Random, leases: &[(String, Delivery)]) -> command::Kind {
 #[test]
 fn random_histories_match_the_model_and_survive_snapshots() {
     for seed in 0..200 {
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         let (mut model, mut bench, mut restored) = (Model::default(), Bench::new(), Bench::new());
         let mut leases = Vec::new();
         for step in 0..150 {
-            let ms = if random.below(200) == 0 { DEDUPLICATION_MS } else { random.below(400) };
+            let ms = if random.u64(..200) == 0 { DEDUPLICATION_MS } else { random.u64(..400) };
             model.pass(ms);
             let passed = bench.pass(ms);
             assert_eq!(passed, std::mem::take(&mut model.answers), "seed {seed} step {step}: {ms} ms pass");
@@ -295,7 +280,7 @@ fn random_histories_match_the_model_and_survive_snapshots() {
                     leases.extend(new.into_iter().map(|lease| (queue.clone(), delivery(lease))));
                 }
             }
-            if random.below(10) == 0 {
+            if random.u64(..10) == 0 {
                 let snapshot = restored.table.snapshot().encode_to_vec();
                 assert_eq!(snapshot, bench.table.snapshot().encode_to_vec());
                 let snapshot = Snapshot::decode(snapshot.as_slice()).unwrap();

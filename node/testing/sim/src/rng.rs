@@ -1,24 +1,17 @@
-//! Random numbers from a seed: xoshiro256** (Blackman, Vigna 2018), seeded by SplitMix64.
+//! The choices of a simulation, from its seed.
 
-pub(crate) struct Rng([u64; 4]);
+use rand_xoshiro::Xoshiro256StarStar;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
+
+pub(crate) struct Rng(Xoshiro256StarStar);
 
 impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut state = seed;
-        Self([0; 4].map(|_: u64| split_mix(&mut state)))
+        Self(Xoshiro256StarStar::seed_from_u64(seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        let s = &mut self.0;
-        let result = s[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
-        let t = s[1] << 17;
-        s[2] ^= s[0];
-        s[3] ^= s[1];
-        s[1] ^= s[2];
-        s[0] ^= s[3];
-        s[2] ^= t;
-        s[3] = s[3].rotate_left(45);
-        result
+        self.0.next_u64()
     }
 
     /// A number in [0, bound), or 0 if `bound` is 0.
@@ -51,14 +44,6 @@ impl Rng {
         });
         chosen.map(|(one, _)| *one)
     }
-}
-
-fn split_mix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let z = *state;
-    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ fn no_acknowledged_data_is_lost_with_random_hosts() {
     for seed in seeds.clone() {
         let mut next = random(seed);
         let mut cluster = cluster().settled();
-        cluster.own.random_state = seed;
+        cluster.own.random.seed(!seed);
         for _ in 0..25 {
             let ordinal = u16::try_from(next(3)).unwrap();
             match next(8) {

@@ -240,7 +240,7 @@ impl State {
     fn list(&self, path: &str, query: &str) -> Value {
         let selector =
             query.split('&').find_map(|pair| pair.strip_prefix("labelSelector=")).unwrap_or_default();
-        let selector = selector.replace("%3D", "=").replace("%2C", ",").replace("%2F", "/");
+        let selector = percent_encoding::percent_decode_str(selector).decode_utf8().unwrap();
         let matches = |object: &Value| {
             selector.split(',').filter(|pair| !pair.is_empty()).all(|pair| {
                 let (key, value) = pair.split_once('=').unwrap();

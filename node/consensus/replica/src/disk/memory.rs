@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+
 use super::{Disk, DiskFile};
 
 const SECTOR_BYTES: usize = 512;
@@ -70,7 +73,7 @@ impl MemoryDisk {
 
     /// Simulates a power failure. Open files become unusable. Unsynced data is kept, lost or torn.
     pub fn crash(&self, seed: u64) {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut state = self.state();
         state.generation += 1;
         state.operations_left = None;
@@ -379,16 +382,16 @@ impl Inode {
     }
 }
 
-/// SplitMix64.
-pub(crate) struct Random(pub(crate) u64);
+/// The choices of a crash.
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(SplitMix64::seed_from_u64(seed))
+    }
+
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     pub(crate) fn below(&mut self, bound: usize) -> usize {

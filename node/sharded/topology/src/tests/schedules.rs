@@ -1,23 +1,9 @@
 //! Simulates random writes, crashes, network failures and lost volumes.
 
+use fastrand::Rng;
+
 use super::{Fixture, SYSTEM};
 use crate::message::{Assignment, Duty, Id, Kind, Outcome, Report, Role, StandbySet};
-
-/// xorshift64*: the same seed gives the same schedule.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % bound
-    }
-
-    fn one_in(&mut self, bound: u64) -> bool {
-        self.below(bound) == 0
-    }
-}
 
 #[derive(Clone, Default)]
 struct Instance {
@@ -38,7 +24,7 @@ struct Instance {
 
 struct Simulation {
     fixture: Fixture,
-    random: Random,
+    random: Rng,
     instances: Vec<Instance>,
     sync: bool,
     next_write: u64,
@@ -53,7 +39,7 @@ impl Simulation {
     fn new(seed: u64, count: u32, sync: bool) -> Self {
         let mut simulation = Self {
             fixture: Fixture::default(),
-            random: Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
+            random: Rng::with_seed(seed),
             instances: Vec::new(),
             sync,
             next_write: 0,
@@ -78,7 +64,7 @@ impl Simulation {
 
     fn step(&mut self, faults: bool) {
         self.now += 50;
-        if !faults || !self.random.one_in(20) {
+        if !faults || self.random.u8(..20) != 0 {
             self.fixture.now += 50;
         }
         if faults {
@@ -87,7 +73,7 @@ impl Simulation {
         for n in 0..self.instances.len() {
             if self.instances[n].alive {
                 self.expire(n);
-                if !faults || self.random.one_in(4) {
+                if !faults || self.random.u8(..4) == 0 {
                     self.send_report(n, faults);
                 }
                 self.replicate(n, if faults { 9 } else { 100 });
@@ -99,15 +85,15 @@ impl Simulation {
     }
 
     fn fault(&mut self) {
-        let n = usize::try_from(self.random.below(self.instances.len() as u64)).unwrap();
-        if self.random.one_in(60) {
+        let n = self.random.usize(..self.instances.len());
+        if self.random.u8(..60) == 0 {
             self.instances[n].cut = !self.instances[n].cut;
         }
-        if !self.random.one_in(if self.instances[n].alive { 80 } else { 120 }) {
+        if self.random.u8(..if self.instances[n].alive { 80 } else { 120 }) != 0 {
             return;
         }
         // Often two at once, as if they shared a host.
-        if self.random.one_in(3) {
+        if self.random.u8(..3) == 0 {
             self.toggle((n + 1) % self.instances.len());
         }
         self.toggle(n);
@@ -125,7 +111,7 @@ impl Simulation {
         let others = self.instances.iter().enumerate().any(|(other, instance)| other != n && instance.alive);
         // One volume at a time, and never that of the last primary: data without any copy is always lost.
         let led = self.instances.iter().map(|instance| instance.report.led).max();
-        if others && self.random.one_in(10) && Some(self.instances[n].report.led) != led {
+        if others && self.random.u8(..10) == 0 && Some(self.instances[n].report.led) != led {
             let count = self.instances[n].report.instances;
             let alive = self.instances[n].alive;
             self.instances[n] = Instance { alive, ..self.empty(u32::try_from(n).unwrap(), count) };
@@ -141,7 +127,7 @@ impl Simulation {
     }
 
     fn send_report(&mut self, n: usize, faults: bool) {
-        let late = faults && self.random.one_in(4);
+        let late = faults && self.random.u8(..4) == 0;
         let instance = &mut self.instances[n];
         let now = self.now;
         let (sent, report) = instance.sent.take().unwrap_or_else(|| {
@@ -157,7 +143,7 @@ impl Simulation {
         }
         // Rejected while a previous incarnation counts as running.
         let Outcome::Assignment(assignment) = self.fixture.command(Kind::Report(report)) else { return };
-        if !(faults && self.random.one_in(10)) {
+        if !(faults && self.random.u8(..10) == 0) {
             self.apply_assignment(n, sent, &assignment);
         }
     }
@@ -251,7 +237,7 @@ impl Simulation {
             return;
         }
         // In bursts. On average a little faster than the primary writes.
-        let count = if self.random.one_in(3) { self.random.below(pace) } else { 0 };
+        let count = if self.random.u8(..3) == 0 { self.random.u64(..pace) } else { 0 };
         let count = usize::try_from(count).unwrap();
         let (primary, instance) = (&self.instances[upstream], &self.instances[n]);
         let common = common(&instance.wal, &primary.wal);

@@ -1,23 +1,20 @@
 use quartet_history::cache::{CacheAnswer, CacheOperation, CacheRequest, Violation, check};
 use quartet_history::{Operation, Outcome as Known};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 use super::cluster::{Broken, Cluster};
 use crate::{Failure, Found, Outcome};
 
-/// SplitMix64 (Steele, Lea and Flood, 2014).
-struct Rng(u64);
+struct Rng(SplitMix64);
 
 impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    fn new(seed: u64) -> Self {
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+        self.0.next_u64() % limit
     }
 }
 
@@ -36,14 +33,14 @@ struct Run {
 
 impl Run {
     fn new(seed: u64, broken: Option<Broken>) -> Self {
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let mut cluster = Cluster::new(3);
         cluster.broken = broken;
         cluster.clears = rng.below(2) == 0;
         for node in &mut cluster.nodes {
             node.speed = [950, 1000, 1050][usize::try_from(rng.below(3)).unwrap()];
         }
-        let (mut weather, loss) = (Rng(rng.next()), rng.below(60));
+        let (mut weather, loss) = (Rng::new(rng.0.next_u64()), rng.below(60));
         cluster.delay = Box::new(move || {
             let delay = match weather.below(50) {
                 0 => weather.below(3_000_000),

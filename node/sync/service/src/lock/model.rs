@@ -1,6 +1,7 @@
 //! Compares the table with a naive model of the rules on random histories. A second table is snapshotted and restored
 //! in between and must behave the same.
 
+use fastrand::Rng;
 use quartet_raft::LogTime;
 
 use super::answer::Kind as Reply;
@@ -254,62 +255,46 @@ fn comparable(answers: &[(u64, Reply)]) -> Vec<(u64, &'static str, u64)> {
     all
 }
 
-/// xorshift64*
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % bound
-    }
-
-    fn one_of<'a>(&mut self, words: &[&'a str]) -> &'a str {
-        words[usize::try_from(self.below(words.len() as u64)).unwrap()]
-    }
-
-    fn command(&mut self, ticket: u64, model: &Model) -> command::Kind {
-        let resource = self.one_of(&RESOURCES).to_owned();
-        let owner = self.one_of(&OWNERS).to_owned();
-        let known = model.hold(&resource, &owner).map_or(0, |hold| hold.token);
-        let token = if self.below(8) == 0 { known + 1 } else { known };
-        let longest = if self.below(2) == 0 { 60 } else { 2000 };
-        let ttl_ms = 1 + self.below(longest);
-        match self.below(20) {
-            0..10 => command::Kind::Acquire(Acquire {
-                resource,
-                owner,
-                mode: if self.below(3) == 0 { Mode::Exclusive } else { Mode::Shared }.into(),
-                ttl_ms,
-                wait_ms: if self.below(4) == 0 { 0 } else { 1 + self.below(80) },
-                request: ticket.to_le_bytes().to_vec(),
-            }),
-            10..13 => command::Kind::Renew(Renew { resource, owner, token, ttl_ms }),
-            13..17 => {
-                let token = (self.below(2) == 0).then_some(token);
-                command::Kind::Release(Release { resource, owner, token })
-            }
-            17 => command::Kind::ReleaseOwner(ReleaseOwner { owner }),
-            _ => {
-                // An earlier request or a future one.
-                let request = (ticket + self.below(4)).saturating_sub(self.below(9)).to_le_bytes().to_vec();
-                command::Kind::CancelWait(CancelWait { resource, request, cycle: Vec::new() })
-            }
+fn random_command(random: &mut Rng, ticket: u64, model: &Model) -> command::Kind {
+    let resource = random.choice(RESOURCES).unwrap().to_owned();
+    let owner = random.choice(OWNERS).unwrap().to_owned();
+    let known = model.hold(&resource, &owner).map_or(0, |hold| hold.token);
+    let token = if random.u64(..8) == 0 { known + 1 } else { known };
+    let longest = if random.u64(..2) == 0 { 60 } else { 2000 };
+    let ttl_ms = 1 + random.u64(..longest);
+    match random.u64(..20) {
+        0..10 => command::Kind::Acquire(Acquire {
+            resource,
+            owner,
+            mode: if random.u64(..3) == 0 { Mode::Exclusive } else { Mode::Shared }.into(),
+            ttl_ms,
+            wait_ms: if random.u64(..4) == 0 { 0 } else { 1 + random.u64(..80) },
+            request: ticket.to_le_bytes().to_vec(),
+        }),
+        10..13 => command::Kind::Renew(Renew { resource, owner, token, ttl_ms }),
+        13..17 => {
+            let token = (random.u64(..2) == 0).then_some(token);
+            command::Kind::Release(Release { resource, owner, token })
+        }
+        17 => command::Kind::ReleaseOwner(ReleaseOwner { owner }),
+        _ => {
+            // An earlier request or a future one.
+            let request = (ticket + random.u64(..4)).saturating_sub(random.u64(..9)).to_le_bytes().to_vec();
+            command::Kind::CancelWait(CancelWait { resource, request, cycle: Vec::new() })
         }
     }
 }
 
 fn run(seed: u64, coverage: &mut std::collections::BTreeMap<&'static str, u64>) {
-    let mut random = Random(seed | 1);
+    let mut random = Rng::with_seed(seed);
     let (mut bench, mut twin, mut model) = (Bench::new(), Bench::new(), Model::default());
     for step in 0..400 {
-        let ms = [0, 0, 1, 5, 40][usize::try_from(random.below(5)).unwrap()];
+        let ms = [0, 0, 1, 5, 40][random.usize(..5)];
         model.pass(ms);
         let passed = bench.pass(ms);
         assert_eq!(twin.pass(ms), passed, "restored, seed {seed} step {step}");
 
-        let command = random.command(step + 1, &model);
+        let command = random_command(&mut random, step + 1, &model);
         let (ticket, answers) = bench.run(command.clone());
         assert_eq!(twin.run(command.clone()), (ticket, answers.clone()), "restored, seed {seed} step {step}");
         model.run(ticket, &command);
@@ -328,7 +313,7 @@ fn run(seed: u64, coverage: &mut std::collections::BTreeMap<&'static str, u64>) 
         };
         assert_eq!(bench.table.deadline(), due(&model).map(LogTime), "seed {seed} step {step}");
         assert_eq!((bench.table.held(), bench.table.waiting()), (model.holds.len(), model.waits.len()));
-        if random.below(10) == 0 {
+        if random.u64(..10) == 0 {
             twin.table = Table::restored(twin.table.snapshot()).unwrap();
         }
         assert_eq!(twin.table.snapshot(), bench.table.snapshot(), "seed {seed} step {step}");
@@ -340,7 +325,7 @@ fn random_histories_match_the_model_and_survive_snapshots() {
     let mut coverage = std::collections::BTreeMap::new();
     let seeds = sample(500);
     for seed in 1..=seeds {
-        run(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed), &mut coverage);
+        run(seed, &mut coverage);
     }
     let outcomes = [
         "granted",

@@ -68,7 +68,7 @@ struct Runs {
 
 impl Runs {
     fn run(&mut self, seed: u64) {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let (disk, mut store) = new_store();
         let mut model = Opened { identity: Some(identity()), ..Opened::default() };
         for crash in 0..3 {

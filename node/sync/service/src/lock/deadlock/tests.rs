@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use fastrand::Rng;
 use quartet_raft::{Index, LogTime};
 use quartet_replica::At;
 
@@ -156,33 +157,20 @@ impl World {
     }
 }
 
-/// xorshift64*
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        let drawn = self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33;
-        usize::try_from(drawn).unwrap() % bound
-    }
-
-    fn step(&mut self, world: &mut World) {
-        let partition = self.below(PARTITIONS);
-        let resource = RESOURCES[self.below(RESOURCES.len())];
-        let owner = OWNERS[self.below(OWNERS.len())];
-        let mode = if self.below(2) == 0 { Mode::Exclusive } else { Mode::Shared };
-        match self.below(16) {
-            0..11 => drop(world.acquire((partition, resource), owner, mode)),
-            11..15 => {
-                let release = Release { resource: resource.into(), owner: owner.into(), token: None };
-                world.run(partition, command::Kind::Release(release));
-            }
-            _ => {
-                let release = ReleaseOwner { owner: owner.into() };
-                world.run(partition, command::Kind::ReleaseOwner(release));
-            }
+fn random_step(random: &mut Rng, world: &mut World) {
+    let partition = random.usize(..PARTITIONS);
+    let resource = RESOURCES[random.usize(..RESOURCES.len())];
+    let owner = OWNERS[random.usize(..OWNERS.len())];
+    let mode = if random.usize(..2) == 0 { Mode::Exclusive } else { Mode::Shared };
+    match random.usize(..16) {
+        0..11 => drop(world.acquire((partition, resource), owner, mode)),
+        11..15 => {
+            let release = Release { resource: resource.into(), owner: owner.into(), token: None };
+            world.run(partition, command::Kind::Release(release));
+        }
+        _ => {
+            let release = ReleaseOwner { owner: owner.into() };
+            world.run(partition, command::Kind::ReleaseOwner(release));
         }
     }
 }
@@ -191,11 +179,11 @@ impl Random {
 fn every_deadlock_is_found_and_ended_by_cancelling_one_of_its_waits() {
     let (mut ended, seeds) = (0, sample(300));
     for seed in 1..=seeds {
-        let mut random = Random(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed) | 1);
+        let mut random = Rng::with_seed(seed);
         let mut world = World::default();
         for _ in 0..6 {
             for _ in 0..12 {
-                random.step(&mut world);
+                random_step(&mut random, &mut world);
             }
             ended += u64::try_from(world.resolve(seed)).unwrap();
         }
@@ -207,14 +195,14 @@ fn every_deadlock_is_found_and_ended_by_cancelling_one_of_its_waits() {
 fn a_cycle_that_is_read_twice_was_a_real_deadlock() {
     let (mut real, mut gone, seeds) = (0, 0, sample(1500));
     for seed in 1..=seeds {
-        let mut random = Random(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed) | 1);
+        let mut random = Rng::with_seed(seed);
         let mut world = World::default();
         for _ in 0..15 {
-            random.step(&mut world);
+            random_step(&mut random, &mut world);
         }
         let mut between = |world: &mut World| {
-            for _ in 0..random.below(4) {
-                random.step(world);
+            for _ in 0..random.usize(..4) {
+                random_step(&mut random, world);
             }
         };
         let holders = world.holders(&mut between);
