@@ -255,6 +255,8 @@ async fn sharded(window: &Window) -> Result<()> {
         Ok(())
     })
     .await?;
+    window.shows("#routers", "store-router-0").await?;
+    window.shows("#statements", "one primary").await?;
     window.screenshot("shardeddatabase").await
 }
 

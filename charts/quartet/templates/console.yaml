@@ -172,5 +172,6 @@ spec:
         - {port: 8080, protocol: TCP}
         - {port: 3306, protocol: TCP}
         - {port: 5432, protocol: TCP}
+        - {port: 8300, protocol: TCP}
 {{- end }}
 {{- end }}

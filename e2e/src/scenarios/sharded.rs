@@ -46,6 +46,8 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
         ensure!(found == [ids], "{service} has {found:?}");
     }
     all_rows(&mut client, 10).await?;
+    // The metric of errors exists after the first one.
+    ensure!(client.rows("SELECT 1 / 0").await.is_err(), "a division by zero succeeded");
     monitoring::exported(&stage, "shardeddatabase").await?;
 
     let before = cluster.primary(0).await?;

@@ -119,6 +119,8 @@ pub struct GaleraMember {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Sharded {
     pub shards: Vec<Shard>,
+    /// With the addresses of their metrics.
+    pub routers: Vec<Member>,
     /// Table that the page writes to.
     pub table: Option<Table>,
     /// Delay before replicas apply a row.

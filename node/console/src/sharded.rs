@@ -1,8 +1,11 @@
-//! The page of a ShardedDatabase: its shards, and a form to write and read rows.
+//! The page of a ShardedDatabase: its shards and routers, and a form to write and read rows.
+
+mod routers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -13,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
-use crate::api::{Api, Failure, TIMEOUT, chain, detail};
+use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::fleet::{Database, Detail, Resource, Shard, Sharded, Table};
 use crate::live::Search;
 use crate::page::{Frame, TableRow, bytes, state, table};
@@ -29,6 +32,7 @@ const RETRIED: [Option<&SqlState>; 2] =
 #[derive(Debug, Serialize)]
 struct PageData {
     shards: Vec<Shard>,
+    routers: Vec<routers::SeenRouter>,
     /// Rows of all shards, read from replicas. The newest first.
     rows: Vec<Row>,
     /// Number of rows that the replicas have not applied yet.
@@ -51,16 +55,17 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/sharded/{namespace}/{name}/rows", get(seen).post(write))
 }
 
-async fn seen(resource: Resource) -> Result<Json<PageData>, Failure> {
-    Ok(Json(load(detail!(resource, ShardedDatabase)).await))
+async fn seen(State(api): Shared, resource: Resource) -> Result<Json<PageData>, Failure> {
+    Ok(Json(load(&api, detail!(resource, ShardedDatabase)).await))
 }
 
-async fn load(sharded: Sharded) -> PageData {
-    let (rows, not_yet_on_replicas, problem) = match read(&sharded).await {
+async fn load(api: &Api, sharded: Sharded) -> PageData {
+    let (routers, read) = tokio::join!(routers::load(api, &sharded.routers), read(&sharded));
+    let (rows, not_yet_on_replicas, problem) = match read {
         Ok((rows, late)) => (rows, late, None),
         Err(failure) => (Vec::new(), Vec::new(), Some(failure.text().to_owned())),
     };
-    PageData { shards: sharded.shards, rows, not_yet_on_replicas, problem }
+    PageData { shards: sharded.shards, routers, rows, not_yet_on_replicas, problem }
 }
 
 /// Reads outside of transactions go to replicas, others to primaries.
@@ -209,8 +214,8 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     Frame { above, ..Frame::new("Search rows") }
 }
 
-pub(crate) async fn content(_: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let seen = load(detail!(resource, ShardedDatabase)).await;
+pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
+    let seen = load(api, detail!(resource, ShardedDatabase)).await;
     let wanted = search.q.trim().to_lowercase();
     let is_wanted =
         |row: &&Row| wanted.is_empty() || row.id == wanted || row.value.to_lowercase().contains(&wanted);
@@ -227,6 +232,7 @@ pub(crate) async fn content(_: &Api, resource: Resource, search: &Search) -> Res
             @if let Some(problem) = &seen.problem { p.notice.warn { (problem) } }
             @else { (table(&["Id", "Value", "Read from"], &rows, "There are no rows.")) }
         }
+        (routers::content(&seen.routers))
     })
 }
 

@@ -75,12 +75,17 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
 /// Addresses of the client Service and of each member.
 fn members(obj: &impl ResourceExt, replicas: i32, port: u16) -> Members {
     let (name, namespace) = (obj.name_any(), obj.namespace().unwrap_or_default());
-    let member = |ordinal| Member {
-        name: format!("{name}-{ordinal}"),
-        url: format!("http://{}:{port}", names::host(&name, &namespace, ordinal)),
-    };
-    let members = (0..u16::try_from(replicas).unwrap_or(0)).map(member).collect();
+    let members = pods(&name, &namespace, replicas, port);
     Members { clients: format!("http://{name}.{namespace}.svc:{port}"), members }
+}
+
+/// Addresses of the pods of a StatefulSet.
+fn pods(set: &str, namespace: &str, replicas: i32, port: u16) -> Vec<Member> {
+    let member = |ordinal| Member {
+        name: names::member(set, ordinal),
+        url: format!("http://{}:{port}", names::host(set, namespace, ordinal)),
+    };
+    (0..u16::try_from(replicas).unwrap_or(0)).map(member).collect()
 }
 
 fn of_sync(obj: &SyncCluster) -> Shown {
@@ -145,7 +150,10 @@ fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
             .collect(),
     };
     let first = spec.databases.first().map(|database| database.name.as_str());
+    let routers = format!("{}-{}", obj.name_any(), sharded_database::ROUTER);
+    let namespace = obj.namespace().unwrap_or_default();
     let detail = Sharded {
+        routers: pods(&routers, &namespace, spec.router.replicas, sharded_database::TOPOLOGY_PORT),
         shards: status.map(|status| status.shards.iter().map(shard).collect()).unwrap_or_default(),
         table: spec.sharding.first().map(|it| Table { name: it.table.clone(), column: it.column.clone() }),
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),

@@ -137,9 +137,10 @@ impl Shown {
         let table = settings.tables.first();
         let table = table.map(|table| Table { name: table.table.clone(), column: table.column.clone() });
         let apply_delay_ms = spec.apply_delay_ms();
-        let detail = Sharded { shards: Vec::new(), table, apply_delay_ms, database };
         let instances = usize::from(spec.shards) * usize::from(spec.instances());
         let topology = access.members.first().map(|member| format!("http://{member}")).unwrap_or_default();
+        let routers = vec![Member { name: format!("{}-router-0", spec.name), url: topology.clone() }];
+        let detail = Sharded { shards: Vec::new(), routers, table, apply_delay_ms, database };
         Self::new(&spec.name, instances, Detail::ShardedDatabase(detail), topology)
     }
 

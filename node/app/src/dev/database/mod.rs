@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -14,6 +14,7 @@ use clap::Args;
 use futures::FutureExt;
 use quartet_client::database::INTERNAL_USER;
 use quartet_postgres::Supervisor;
+use quartet_topology::MoreMetrics;
 use quartet_topology::client::Access;
 use quartet_topology::view::View;
 use tokio::net::TcpListener;
@@ -61,7 +62,9 @@ impl Database {
         let instances = spec.shards * spec.instances();
         let ports = peers(&data, 2 + 2 * instances)?;
         let (users, user) = watch::channel(());
-        let access = topology(&data, &ports, started, users).await?;
+        // The router needs the topology, which serves the router's metrics.
+        let measured = Arc::new(OnceLock::new());
+        let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
         started.shown.push(Shown::database(&spec, address, &access));
         let (inputs, access) = (watch::Sender::new(spec.inputs(&access)), watch::Sender::new(access));
         for number in 0..instances {
@@ -87,6 +90,7 @@ impl Database {
         };
         let settings = watch::Sender::new(Arc::new(spec.settings()));
         let router = quartet_router::Router::new(options, settings.subscribe(), view.clone());
+        measured.get_or_init(|| Arc::clone(&router));
         let serving = client_threads()?.spawn(router.serve(listener, started.stops.clone(), DRAIN));
         started.serve(async move {
             // Receivers end when a sender is dropped.
@@ -130,12 +134,19 @@ async fn topology(
     ports: &BTreeMap<u16, String>,
     started: &mut Started,
     users: watch::Sender<()>,
+    router: Arc<OnceLock<Arc<quartet_router::Router>>>,
 ) -> anyhow::Result<Access> {
     let file = data.join("token");
     let token = token(&file)?;
     let (peers, http) = (ports.clone().into_iter().take(1).collect(), super::address(ports, 1)?);
     let member = settings(data.join("topology"), "topology", 1, 0, http, peers)?;
-    let (member, (stop, stops)) = (quartet_topology::start(member, file).await?, watch::channel(0));
+    let metrics: MoreMetrics = Arc::new(move |registry| {
+        if let Some(router) = router.get() {
+            router.register_metrics(registry);
+        }
+    });
+    let member = quartet_topology::start_with(member, file, metrics).await?;
+    let (stop, stops) = watch::channel(0);
     started.serve(async move { Ok(member.serve_until(stops).await?) });
     let mut signals = started.stops.clone();
     tokio::spawn(async move {
