@@ -143,7 +143,7 @@ impl Simulation {
         }
         // Rejected while a previous incarnation counts as running.
         let Outcome::Assignment(assignment) = self.fixture.command(Kind::Report(report)) else { return };
-        if !(faults && self.random.u8(..10) == 0) {
+        if !faults || self.random.u8(..10) != 0 {
             self.apply_assignment(n, sent, &assignment);
         }
     }
