@@ -119,6 +119,8 @@ fn plan_template(schema: &Schema, template: &str) -> Option<(Statement, Plan)> {
         && scan.relations.iter().all(|(space, name)| schema.location(space, name) != Location::Catalog)
         && schema.knows(scan);
     let plan = is_plain.then(|| super::plan(schema, &statement).ok()).flatten();
+    // A SELECT that uses a sequence, through a view, is recognized by its syntax tree.
+    let plan = plan.filter(|plan| plan.reads || scan.changes > 0);
     statement.depth.with_stack(|| statement.node = NodeEnum::AStar(AStar {}));
     (statement.text, statement.offset) = (String::new(), 0);
     Some((statement, plan.filter(|plan| !plan.effects.changes_session())?))
