@@ -42,7 +42,7 @@ use session::{Bench, Difference, Run};
 /// For each number of shards.
 const SESSIONS: usize = 25;
 /// A router that refuses everything never gives a wrong answer.
-const REFUSED_PERCENT_MAX: usize = 5;
+const REFUSED_PERCENT_MAX: usize = 3;
 /// Neither does one that gets only invalid statements.
 const FAILED_PERCENT_MAX: usize = 30;
 
