@@ -1,5 +1,7 @@
 //! A client that shows every message of the server.
 
+pub(crate) mod copy;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};

@@ -26,6 +26,7 @@ mod request;
 mod servers;
 mod session;
 mod tables;
+mod transfer;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -97,6 +98,9 @@ impl Options {
 
 fn explore(shards: usize, options: &Options, oracle: &Oracle, totals: &Mutex<Totals>) {
     let product = (shards > 0).then(|| Product::start(shards));
+    if let Some(product) = product.as_ref().filter(|_| shards > 1) {
+        transfer::check(product, oracle, options.seed);
+    }
     let mut bench = Bench::new(product.as_ref(), oracle);
     let rng_seed = RngSeed::Fixed(options.seed.wrapping_mul(100).wrapping_add(shards as u64));
     let mut runner = TestRunner::new(Config { rng_seed, failure_persistence: None, ..Config::default() });

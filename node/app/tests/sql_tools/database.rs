@@ -23,6 +23,12 @@ impl Database {
         Self { name: name.into(), server: shared(&PRODUCT, || Server::product(&manifest(2, &specs()))) }
     }
 
+    /// A database of the tool, on servers of its own.
+    pub(crate) fn with_shards(tool: &str, name: &str, shards: usize) -> Self {
+        let server = Server::product(&manifest(shards, &[folder(tool).join("spec.yaml")]));
+        Self { name: name.into(), server: Arc::new(server) }
+    }
+
     /// A new database in one plain PostgreSQL.
     pub(crate) fn plain(name: &str) -> Self {
         static POSTGRES: Mutex<Weak<Server>> = Mutex::new(Weak::new());

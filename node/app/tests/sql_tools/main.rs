@@ -22,7 +22,9 @@ mod packages;
 
 mod asyncpg;
 mod django;
+mod dump;
 mod jdbc;
 mod node_postgres;
+mod pgbench;
 mod psql;
 mod sqlalchemy;

@@ -8,6 +8,8 @@
 //! | `instance`, `shards` | a connection to one PostgreSQL; the pool of sessions, and the router's own connections |
 //! | `catalog`, `guard` | what a database contains; what makes its shards reject misplaced rows |
 //! | `commit` | two-phase commit, its recovery, and reads that never see half of it |
+//! | `copy` | the data formats of COPY. Pure |
+//! | `notifications` | listens on the shards for all sessions |
 //! | `deadlock`, `broadcast`, `sessions` | what concerns sessions of several routers |
 //!
 //! Not in this crate: the choice of a primary, which `quartet_topology` makes.
@@ -15,11 +17,13 @@
 mod broadcast;
 mod catalog;
 mod commit;
+mod copy;
 mod deadlock;
 mod guard;
 pub mod inputs;
 mod instance;
 mod metrics;
+mod notifications;
 mod plan;
 mod server;
 mod session;

@@ -16,6 +16,7 @@ use crate::catalog::{self, Catalogs};
 use crate::commit::{gate, recovery};
 use crate::deadlock::{self, Waiters};
 use crate::metrics::Metrics;
+use crate::notifications::Notifications;
 use crate::plan::Parsed;
 use crate::session::{self, SequenceReaders};
 use crate::sessions::{CancelKey, Sessions};
@@ -51,6 +52,7 @@ pub struct Router {
     pub(crate) parsed: Parsed,
     pub(crate) catalogs: Catalogs,
     pub(crate) sessions: Sessions,
+    pub(crate) notifications: Notifications,
     pub(crate) waiters: Waiters,
     pub(crate) gate_turns: Semaphore,
     cancel_turns: Semaphore,
@@ -81,6 +83,7 @@ impl Router {
             parsed: Parsed::default(),
             catalogs: Catalogs::default(),
             sessions: Sessions::default(),
+            notifications: Notifications::default(),
             waiters: Waiters::default(),
             gate_turns: Semaphore::new(gate::READERS),
             cancel_turns: Semaphore::new(CANCELS),

@@ -1,2 +1,2 @@
 databases: [{name: psql}]
-sharding: [{table: notes, column: id, hash: {}}]
+sharding: [{table: memos, column: id, hash: {}}, {table: happenings, column: id, hash: {}}]

@@ -9,12 +9,14 @@
 //! The constraint's comment says how the table is distributed. The spec only decides for tables that have none.
 
 mod align;
+mod hide;
 mod new_database;
 mod statements;
 
 use std::sync::Arc;
 
 pub(crate) use align::{Effort, align};
+pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 use quartet_client::sharding::Settings;
 use statements::{CONSTRAINT, Wanted};
 

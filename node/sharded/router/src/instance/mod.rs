@@ -2,6 +2,7 @@
 //!
 //! No wait is without end: it ends when the instance loses its role, and passes on a client's request to cancel.
 
+mod copy;
 mod error;
 mod login;
 

@@ -23,9 +23,11 @@ pub(crate) fn shared_time(sql: &str, sent: Option<&str>) -> Option<String> {
             continue;
         }
         let (name, called) = (word(at), word(at + 1) == "(");
+        // The spelling stays, so that a definition can be shown as it was written.
+        let spelled = sql.get(span(&tokens[at])).unwrap_or_default();
         let (replacement, last) = match (name.trim_matches('"'), sent) {
-            (name @ ("now" | "transaction_timestamp"), _) if called && word(at + 2) == ")" => {
-                (format!("quartet.{name}"), at)
+            ("now" | "transaction_timestamp", _) if called && word(at + 2) == ")" => {
+                (format!("quartet.{spelled}"), at)
             }
             ("statement_timestamp", Some(sent)) if called && word(at + 2) == ")" => {
                 (format!("quartet.statement_timestamp({sent}"), at + 1)
@@ -33,7 +35,7 @@ pub(crate) fn shared_time(sql: &str, sent: Option<&str>) -> Option<String> {
             ("current_timestamp" | "current_date" | "current_time" | "localtimestamp" | "localtime", _)
                 if !name.starts_with('"') =>
             {
-                (format!("quartet.\"{name}\"{}", if called { "" } else { "()" }), at)
+                (format!("quartet.{spelled}{}", if called { "" } else { "()" }), at)
             }
             _ => continue,
         };
@@ -70,8 +72,8 @@ mod tests {
     fn only_calls_of_the_clock_are_replaced() {
         let sql =
             "SELECT NOW (), pg_catalog.now(), CURRENT_TIMESTAMP(3), current_date, statement_timestamp()";
-        let shared = "SELECT quartet.now (), quartet.now(), quartet.\"current_timestamp\"(3), \
-                      quartet.\"current_date\"(), quartet.statement_timestamp('x')";
+        let shared = "SELECT quartet.NOW (), quartet.now(), quartet.CURRENT_TIMESTAMP(3), \
+                      quartet.current_date(), quartet.statement_timestamp('x')";
         assert_eq!(shared_time(sql, Some("'x'")).as_deref(), Some(shared));
         assert_eq!(shared_time(shared, None), None);
         let others = "SELECT 'now()', now, own.now(), \"localtime\", 1 AS current_date /* now() */";

@@ -27,6 +27,7 @@ mod schema;
 mod shape;
 mod statement;
 mod template;
+mod utility;
 
 pub(crate) use body::Body;
 pub(crate) use clock::{is_now_input, now_literals, shared_time};
@@ -46,6 +47,7 @@ pub(crate) use schema::{RelationEffects, Schema, Table};
 pub(crate) use shape::Shape;
 pub(crate) use statement::{Action, Command, Statement, Step, read, read_one, tokens};
 pub(crate) use template::{Parsed, Templates, may_have_template};
+pub(crate) use utility::{Outline, TableCopy, read_part};
 
 use crate::wire::SqlError;
 use schema::Location;

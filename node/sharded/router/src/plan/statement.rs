@@ -38,6 +38,15 @@ pub(crate) enum Action {
     CloseAll,
     /// One prepared statement, or all of them.
     Deallocate(Option<String>),
+    Declare,
+    /// FETCH or MOVE.
+    Fetch,
+    Close,
+    Copy,
+    Prepare,
+    Execute,
+    /// LISTEN or UNLISTEN.
+    Listen,
     /// Runs on shard 0.
     FirstShard,
     AllShards(Command),
@@ -146,7 +155,15 @@ impl Statement {
 
     /// Whether PostgreSQL returns the result. The router runs all other statements itself.
     pub(crate) fn returns_result(&self) -> bool {
-        matches!(self.action, Action::Query | Action::Explain | Action::FirstShard)
+        matches!(
+            self.action,
+            Action::Query
+                | Action::Explain
+                | Action::FirstShard
+                | Action::Execute
+                | Action::Declare
+                | Action::Fetch
+        )
     }
 
     pub(crate) fn is_start_transaction(&self) -> bool {
@@ -224,6 +241,9 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
         | NodeEnum::MergeStmt(_)
         | NodeEnum::DoStmt(_)
         | NodeEnum::CallStmt(_) => Action::Query,
+        NodeEnum::ExplainStmt(explain) if !super::utility::is_explainable(explain.query.as_deref()) => {
+            return Err(unsupported("EXPLAIN of EXECUTE or DECLARE", "Explain the query itself."));
+        }
         NodeEnum::ExplainStmt(_) => Action::Explain,
         NodeEnum::TransactionStmt(step) => Action::Transaction(transaction(step)?),
         NodeEnum::VariableSetStmt(set) => setting(set)?,
@@ -232,9 +252,8 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
         NodeEnum::DiscardStmt(_) | NodeEnum::VariableShowStmt(_) | NodeEnum::NotifyStmt(_) => {
             Action::FirstShard
         }
-        // Connection pools send these two.
         NodeEnum::ClosePortalStmt(close) if close.portalname.is_empty() => Action::CloseAll,
-        NodeEnum::UnlistenStmt(_) => Action::FirstShard,
+        NodeEnum::ListenStmt(_) | NodeEnum::UnlistenStmt(_) => Action::Listen,
         NodeEnum::DeallocateStmt(one) => Action::Deallocate((!one.isall).then(|| one.name.clone())),
         NodeEnum::TruncateStmt(_) => Action::AllShards(Command::Truncate),
         NodeEnum::LockStmt(_) => Action::AllShards(Command::Lock),
@@ -246,18 +265,21 @@ fn action(node: &NodeEnum) -> Result<Action, SqlError> {
         NodeEnum::AlterRoleStmt(alter) if alter.options.iter().any(is_password) => {
             return Err(unsupported("changing a password in SQL", "Change it in the user's Secret."));
         }
-        NodeEnum::CopyStmt(_) => {
-            return Err(unsupported("COPY", "Use INSERT with many rows in VALUES, or SELECT."));
+        NodeEnum::CopyStmt(copy) if copy.is_program || !copy.filename.is_empty() => {
+            return Err(unsupported(
+                "COPY with a file or program",
+                "Use STDIN or STDOUT, or \\copy in psql.",
+            ));
         }
+        NodeEnum::CopyStmt(_) => Action::Copy,
         NodeEnum::CreateTableAsStmt(_) => {
             return Err(unsupported("CREATE MATERIALIZED VIEW", "Use a view, or CREATE TABLE AS."));
         }
-        NodeEnum::PrepareStmt(_) | NodeEnum::ExecuteStmt(_) => {
-            return Err(unsupported("PREPARE in SQL", "Use the prepared statements of the client library."));
-        }
-        NodeEnum::DeclareCursorStmt(_) | NodeEnum::FetchStmt(_) | NodeEnum::ClosePortalStmt(_) => {
-            return Err(unsupported("DECLARE CURSOR", "Read the rows in parts, with WHERE and LIMIT."));
-        }
+        NodeEnum::PrepareStmt(_) => Action::Prepare,
+        NodeEnum::ExecuteStmt(_) => Action::Execute,
+        NodeEnum::DeclareCursorStmt(_) => Action::Declare,
+        NodeEnum::FetchStmt(_) => Action::Fetch,
+        NodeEnum::ClosePortalStmt(_) => Action::Close,
         NodeEnum::CreatedbStmt(_) | NodeEnum::DropdbStmt(_) => {
             return Err(unsupported(
                 "creating or dropping a database",
@@ -304,9 +326,10 @@ fn transaction(step: &TransactionStmt) -> Result<Step, SqlError> {
 
 fn setting(set: &VariableSetStmt) -> Result<Action, SqlError> {
     match set.kind() {
-        _ if set.name == "TRANSACTION SNAPSHOT" => {
-            Err(unsupported("SET TRANSACTION SNAPSHOT", "A snapshot belongs to one shard."))
-        }
+        _ if set.name == "TRANSACTION SNAPSHOT" => Err(unsupported(
+            "SET TRANSACTION SNAPSHOT",
+            "A snapshot belongs to one shard. Run pg_dump without --jobs.",
+        )),
         _ if set.name.to_lowercase().starts_with("quartet.") => {
             Err(unsupported(&format!("setting {}", set.name), "The router uses this setting."))
         }

@@ -1,6 +1,6 @@
 //! The connection to a client.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 
 use bytes::BytesMut;
@@ -8,6 +8,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
+use super::filter::Filter;
 use crate::instance::{QueryError, keep_alive};
 use crate::wire::{Backend, Frame, Frames, Frontend, SqlError, SqlState, put_complete, put_text};
 
@@ -17,12 +18,16 @@ const KEPT_BYTES: usize = 8 << 10;
 
 pub(super) struct Client {
     pub(super) frames: Frames<OwnedReadHalf, Frontend>,
+    /// Messages that were read ahead.
+    pub(super) pending: VecDeque<Frame<Frontend>>,
     writer: OwnedWriteHalf,
     pub(super) out: BytesMut,
     /// Number of flushes. Output that was flushed cannot be withdrawn.
     flushed: u64,
     /// The result is returned in parts, so nothing may be flushed before it is complete.
     pub(super) in_parts: bool,
+    /// With the position in `out` up to which it has been applied.
+    filter: Option<(Filter, usize)>,
     /// Settings that were reported to the client.
     reported: HashMap<String, String>,
 }
@@ -39,10 +44,46 @@ impl Client {
         keep_alive(&stream)?;
         let (reader, writer) = stream.into_split();
         let (frames, out) = (Frames::new(reader), BytesMut::new());
-        Ok(Self { frames, writer, out, flushed: 0, in_parts: false, reported: HashMap::new() })
+        Ok(Self {
+            frames,
+            pending: VecDeque::new(),
+            filter: None,
+            writer,
+            out,
+            flushed: 0,
+            in_parts: false,
+            reported: HashMap::new(),
+        })
+    }
+
+    /// The next message, where the connection must not end.
+    pub(super) async fn next(&mut self) -> Result<Frame<Frontend>, QueryError> {
+        if let Some(frame) = self.pending.pop_front() {
+            return Ok(frame);
+        }
+        let frame = self.frames.next().await.map_err(QueryError::Client)?;
+        frame.ok_or_else(|| QueryError::Client(io::ErrorKind::UnexpectedEof.into()))
+    }
+
+    /// Applies the filter to all rows until [`Self::end_filter`].
+    pub(super) fn begin_filter(&mut self, filter: Filter) {
+        self.filter = Some((filter, self.out.len()));
+    }
+
+    pub(super) fn has_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    pub(super) fn end_filter(&mut self) {
+        if let Some((filter, start)) = self.filter.take() {
+            filter.apply(&mut self.out, start);
+        }
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), QueryError> {
+        if let Some((filter, start)) = &mut self.filter {
+            filter.apply(&mut self.out, std::mem::take(start));
+        }
         self.writer.write_all(&self.out).await.map_err(QueryError::Client)?;
         self.out.clear();
         self.flushed += 1;

@@ -70,10 +70,10 @@ impl Session {
             Action::Transaction(step) => return self.step(step, statement).await,
             Action::Set(name) => self.set(statement, name.as_ref()).await?,
             Action::DiscardAll => self.discard_all().await?,
-            Action::CloseAll => {
-                self.portals.clear();
-                "CLOSE CURSOR ALL".into()
-            }
+            Action::Declare => Box::pin(self.declare(execution)).await?,
+            Action::Fetch => Box::pin(self.fetch_cursor(execution)).await?,
+            Action::Close => Box::pin(self.close_cursor(statement)).await?,
+            Action::CloseAll => Box::pin(self.close_all()).await?,
             Action::Deallocate(Some(name)) if self.close_statement(name) => "DEALLOCATE".into(),
             Action::Deallocate(Some(name)) => {
                 return Err(SqlError::new(
@@ -90,6 +90,10 @@ impl Session {
                 }
                 "DEALLOCATE ALL".into()
             }
+            Action::Copy => Box::pin(self.copy(execution)).await?,
+            Action::Prepare => Box::pin(self.prepare_named(statement)).await?,
+            Action::Execute => Box::pin(self.execute_named(execution)).await?,
+            Action::Listen => Box::pin(self.listen(statement)).await?,
             Action::Refused(error) => return Err(error.clone().into()),
             Action::AllShards(command) => Box::pin(self.command(statement, *command)).await?,
             Action::FirstShard => {
@@ -132,6 +136,9 @@ impl Session {
     }
 
     pub(super) async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        if self.reads_catalog(execution.statement).await? {
+            return Box::pin(self.introspect(execution)).await;
+        }
         let replaced = self.without_now(execution).await?;
         let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
             replaced.as_ref().map(|(it, bind)| (&**it, bind))
@@ -278,6 +285,9 @@ impl Session {
         let (oids, types) = (self.oids(catalog, connection).await?, prepared.types());
         let request =
             Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
+        if self.cursors.is_opening() {
+            return Box::pin(self.open_cursor(catalog, request, &[connection])).await;
+        }
         if self.is_in_parts(planned) {
             return Box::pin(self.open_parts(planned, request, &[connection])).await;
         }

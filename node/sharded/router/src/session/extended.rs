@@ -48,12 +48,11 @@ impl Session {
     /// Reads all messages up to Sync or Flush first, to know whether several statements form one transaction.
     pub(super) async fn extended(&mut self, first: Frame<Frontend>) -> Result<(), QueryError> {
         let (mut frames, mut bytes) = (vec![first], 0);
-        while !matches!(
-            frames.last(),
-            Some(Frame { tag: Frontend::Sync | Frontend::Flush | Frontend::Query | Frontend::Terminate, .. })
-        ) {
-            let frame = self.client.frames.next().await.map_err(QueryError::Client)?;
-            let frame = frame.ok_or_else(|| QueryError::Client(std::io::ErrorKind::UnexpectedEof.into()))?;
+        // It also ends at the data of a COPY.
+        let goes_on =
+            [Frontend::Parse, Frontend::Bind, Frontend::Describe, Frontend::Execute, Frontend::Close];
+        while frames.last().is_some_and(|frame| goes_on.contains(&frame.tag)) {
+            let frame = self.client.next().await?;
             bytes += frame.body.len() + size_of::<Frame>();
             if bytes > GROUP_LIMIT {
                 return Err(SqlError::fatal(
@@ -67,7 +66,8 @@ impl Session {
         let executions = frames.iter().filter(|frame| frame.tag == Frontend::Execute).count();
         let group =
             Group { executions, synced: matches!(frames.last(), Some(Frame { tag: Frontend::Sync, .. })) };
-        for frame in frames {
+        self.client.pending = frames.into();
+        while let Some(frame) = self.client.pending.pop_front() {
             match frame.tag {
                 Frontend::Sync => self.sync().await?,
                 Frontend::Terminate => {
@@ -116,6 +116,9 @@ impl Session {
                 if kind == Subject::Statement {
                     return self.describe_statement(&name).await;
                 }
+                if self.cursors.has(&name) {
+                    return Box::pin(self.describe_cursor(&name)).await;
+                }
                 // Usually the next message is Execute, which returns the description together with the rows.
                 self.portals.get_mut(&name).ok_or_else(|| no_portal(&name))?.describe = true;
                 Ok(())
@@ -144,14 +147,6 @@ impl Session {
         if name.is_empty() {
             self.statements.remove("");
         }
-        if self.statements.len() >= OPEN_LIMIT {
-            return Err(SqlError::new(
-                SqlState::CONFIGURATION_LIMIT_EXCEEDED,
-                "too many prepared statements",
-            )
-            .hint("Close unused prepared statements.")
-            .into());
-        }
         let mut statements = self.read(text).await?;
         if statements.len() > 1 {
             return Err(SqlError::new(
@@ -172,6 +167,20 @@ impl Session {
             self.describe(&prepared).await?;
             self.share_number(&mut prepared);
         }
+        self.add_statement(name, prepared)?;
+        Backend::ParseComplete.write(&mut self.client.out);
+        Ok(())
+    }
+
+    pub(super) fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) -> Result<(), QueryError> {
+        if self.statements.len() >= OPEN_LIMIT {
+            return Err(SqlError::new(
+                SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+                "too many prepared statements",
+            )
+            .hint("Close unused prepared statements.")
+            .into());
+        }
         if self.statements.contains_key(&name) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_PSTATEMENT,
@@ -180,11 +189,10 @@ impl Session {
             .into());
         }
         self.statements.insert(name, prepared);
-        Backend::ParseComplete.write(&mut self.client.out);
         Ok(())
     }
 
-    fn statement(&self, name: &str) -> Result<Arc<Prepared>, SqlError> {
+    pub(super) fn statement(&self, name: &str) -> Result<Arc<Prepared>, SqlError> {
         let missing = || {
             SqlError::new(
                 SqlState::INVALID_SQL_STATEMENT_NAME,

@@ -48,6 +48,12 @@ impl Session {
         let sql = self.with_shared_time(statement)(statement.text.clone());
         let filled = self.fetch(planned, &sql, types, connections, true).await?;
         self.secure_sequences(planned.plan.effects, connections[0])?;
+        if self.cursors.is_opening() {
+            return self
+                .open_cursor(planned.catalog, filled.request(), &connections[..1])
+                .await
+                .map_err(not_rewritable);
+        }
         let instance = self.connections.get(connections[0])?;
         filled.request().send(instance, &Oids::default(), false).await?;
         let tag = relay(&mut self.client, instance, &Oids::default(), None, Describe::Nothing).await;

@@ -1,6 +1,6 @@
 //! Runs a SELECT on multiple shards.
 
-use postgres_protocol::escape::escape_literal;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::Session;
 use super::arrays::arrays;
@@ -30,7 +30,9 @@ impl Session {
         let (is_own, mark) = (self.transaction.is_none(), self.client.mark());
         let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
         let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
-        if matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type) {
+        let cannot_merge =
+            matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type);
+        if cannot_merge || (matches!(strategy, Strategy::Rows) && self.cursors.must_scroll()) {
             strategy = &Strategy::Fetched;
         }
         if planned.execution.statement.adds_data() {
@@ -160,20 +162,18 @@ impl Session {
     ) -> Result<String, QueryError> {
         let Execution { statement, bind, .. } = planned.execution;
         let sql = self.with_shared_time(statement)(statement.text.clone());
+        let request = Request { number: None, sql: &sql, types: &description.parameters, bind };
+        if self.cursors.is_opening() {
+            return self.open_cursor(planned.catalog, request, connections).await;
+        }
         if self.is_in_parts(planned) {
-            let request = Request { number: None, sql: &sql, types: &description.parameters, bind };
             return self.open_parts(planned, request, connections).await;
         }
         for connection in &connections[1..] {
             // Its rows wait unread for as long as those of the shards before it take.
             self.connections.get(*connection)?.queue("SET LOCAL tcp_user_timeout = 0")?;
         }
-        self.start(
-            planned,
-            Request { number: None, sql: &sql, types: &description.parameters, bind },
-            connections,
-        )
-        .await?;
+        self.start(planned, request, connections).await?;
         let mut count = 0;
         for connection in connections {
             self.take_turn(planned, *connection).await?;
@@ -216,14 +216,25 @@ impl Session {
             types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
         }
         let bind = bind.and(arrays(responses, &columns)?);
+        let request = Request { number: None, sql: &sql, types: &types, bind: &bind };
+        let check = |found: &[Column]| {
+            let is_same = found.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid));
+            let why = "an expression has a different result type on multiple shards";
+            is_same
+                .then_some(())
+                .ok_or_else(|| SqlError::unsupported(why, "Cast it to the type that you need."))
+        };
+        if self.cursors.is_opening() {
+            check(&self.ask_at(*connection, &sql, &types, catalog).await?.columns)?;
+            let names: Vec<_> = description.columns.iter().map(|it| escape_identifier(&it.name)).collect();
+            let sql = format!("SELECT * FROM ({sql}) AS merged ({})", names.join(", "));
+            return self.open_cursor(catalog, Request { sql: &sql, ..request }, &[*connection]).await;
+        }
         let instance = self.connections.get(*connection)?;
-        Request { number: None, sql: &sql, types: &types, bind: &bind }.send(instance, &oids, false).await?;
+        request.send(instance, &oids, false).await?;
         space_left = BUFFER_LIMIT;
         let combined = buffer(&mut self.client.out, instance, &oids, &mut space_left).await?;
-        if !combined.columns.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid)) {
-            let why = "an expression has a different result type on multiple shards";
-            return Err(SqlError::unsupported(why, "Cast it to the type that you need.").into());
-        }
+        check(&combined.columns)?;
         for body in combined.rows {
             Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
         }

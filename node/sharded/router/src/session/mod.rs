@@ -5,14 +5,20 @@
 mod arrays;
 mod client;
 mod connections;
+mod copy;
+mod cursors;
 mod define;
 mod execute;
 mod explain;
 mod extended;
 mod fetch;
+mod filter;
 mod gather;
 mod insert;
+mod introspect;
+mod listen;
 mod modify;
+mod named;
 mod now;
 mod participants;
 mod parts;
@@ -74,6 +80,8 @@ pub(crate) struct Session {
     residue: Residue,
     /// Of the current statement.
     reach: Reach,
+    cursors: cursors::Cursors,
+    listening: listen::Listening,
     /// Last number of a statement or savepoint.
     counter: u64,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
@@ -126,6 +134,14 @@ impl Session {
                 }
                 () = wanted, if can_give_way => {
                     Box::pin(self.give_way()).await;
+                    continue;
+                }
+                notifications = self.listening.next(), if self.transaction.is_none() => {
+                    match notifications {
+                        Ok(notifications) => self.client.forward(&notifications),
+                        Err(error) => break error,
+                    }
+                    self.client.flush().await.map_err(|error| io::Error::other(error.describe()))?;
                     continue;
                 }
                 frame = self.client.frames.next() => frame,

@@ -15,8 +15,8 @@ use crate::plan::{Route, Strategy};
 use crate::wire::{Backend, Frame, SqlError, SqlState};
 
 /// The triggers of reference tables accept changes, and add them to the digest.
-const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
-const END_COPIES: &str = "SET LOCAL quartet.scope = ''; SHOW quartet.digest";
+pub(super) const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
+pub(super) const END_COPIES: &str = "SET LOCAL quartet.scope = ''; SHOW quartet.digest";
 
 /// What one shard runs.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl Session {
 }
 
 /// Another number of rows comes from a concurrent transaction, other values from the statement itself.
-fn copies_differ(same_count: bool) -> SqlError {
+pub(super) fn copies_differ(same_count: bool) -> SqlError {
     let why = "the statement would change this reference table differently on different shards";
     if same_count {
         return SqlError::unsupported(

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
+use pg_query::NodeEnum;
 use pg_query::protobuf::Token;
 use postgres_protocol::message::frontend;
 
@@ -173,7 +174,7 @@ impl Session {
         prepared: &Prepared,
         statement: &Statement,
     ) -> Result<(Arc<Catalog>, Arc<Plan>), QueryError> {
-        let mut catalog = self.catalog().await?;
+        let catalog = self.catalog().await?;
         let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(known) =
             known.filter(|(known, _)| prepared.is_from_template || Arc::ptr_eq(known, &catalog))
@@ -181,15 +182,22 @@ impl Session {
             self.note_plan(statement, &known.0, &known.1);
             return Ok(known);
         }
-        let is_shared =
-            self.direct.is_none() && self.transaction.as_ref().is_none_or(|it| it.catalog.is_none());
-        if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
-            catalog = self.router.reload(&self.database).await?;
-        }
+        let catalog = self.catalog_for(statement).await?;
         let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
         *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
         self.note_plan(statement, &planned.0, &planned.1);
         Ok(planned)
+    }
+
+    /// Reads the catalog again if it lacks a relation of the statement.
+    pub(super) async fn catalog_for(&self, statement: &Statement) -> Result<Arc<Catalog>, QueryError> {
+        let catalog = self.catalog().await?;
+        let is_shared =
+            self.direct.is_none() && self.transaction.as_ref().is_none_or(|it| it.catalog.is_none());
+        if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
+            return self.router.reload(&self.database).await;
+        }
+        Ok(catalog)
     }
 
     /// The statement's parameters and columns. As in PostgreSQL, it is an error if the columns have changed.
@@ -198,6 +206,13 @@ impl Session {
         else {
             return Ok(Arc::new(Description { parameters: prepared.types(), ..Description::default() }));
         };
+        match &statement.node {
+            NodeEnum::ExecuteStmt(call) => return Box::pin(self.describe_named(call)).await.map(Arc::new),
+            NodeEnum::FetchStmt(fetch) => {
+                return Box::pin(self.describe_fetch(&fetch.portalname, &statement.text)).await.map(Arc::new);
+            }
+            _ => {}
+        }
         let (catalog, settings, known) = (self.catalog().await?, self.state.changes, prepared.described());
         if let Some(known) =
             known.as_ref().filter(|it| Arc::ptr_eq(&it.catalog, &catalog) && it.settings == settings)

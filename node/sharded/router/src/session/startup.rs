@@ -71,6 +71,8 @@ pub(super) async fn start_session(
         residue: Residue::default(),
         reach: Reach::default(),
         temporary: std::collections::BTreeSet::new(),
+        cursors: super::cursors::Cursors::default(),
+        listening: super::listen::Listening::default(),
         counter: 0,
         written: HashMap::new(),
         skipping: false,

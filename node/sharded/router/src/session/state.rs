@@ -320,6 +320,8 @@ impl Session {
         }
         self.statements.clear();
         self.portals.clear();
+        self.cursors = super::cursors::Cursors::default();
+        self.listening = super::listen::Listening::default();
         // Custom settings stay defined, with an empty value.
         let names = Arc::unwrap_or_clone(std::mem::take(&mut self.state.values)).into_keys();
         self.state.holds_locks = false;

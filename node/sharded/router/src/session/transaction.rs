@@ -197,6 +197,8 @@ impl Session {
         transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
         let first = transaction.participants.first().map(|participant| participant.connection);
         self.state.changes += 1;
+        self.cursors.roll_back_to(number);
+        self.listening.roll_back_to(number);
         let name = postgres_protocol::escape::escape_identifier(name);
         self.on_participants(&format!("ROLLBACK TO {name}"), None).await?;
         if let Some(first) = first {
@@ -282,6 +284,8 @@ impl Session {
     /// Ends the transaction on the shards where it is still open.
     async fn end(&mut self, sql: &str) {
         let Some(transaction) = self.transaction.take() else { return };
+        self.cursors.end_transaction(sql == "COMMIT");
+        self.listening.end_transaction(sql == "COMMIT");
         let mut instances = self.connections.several(&transaction.connections(|_| true));
         if instances.len() > 1 && !transaction.touched.is_empty() {
             // Its settings may have ended differently, for example on a shard that was prepared.

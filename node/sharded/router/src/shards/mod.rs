@@ -157,6 +157,13 @@ pub(crate) fn unreachable(shard: u16, why: &str) -> SqlError {
         .hint("The statement was not sent. Try again.")
 }
 
+impl Admin<'_> {
+    /// For long use: the connection no longer counts as one of the pool.
+    pub(crate) fn detach(mut self) -> Instance {
+        self.instance.remove(0)
+    }
+}
+
 impl Deref for Admin<'_> {
     type Target = Instance;
 

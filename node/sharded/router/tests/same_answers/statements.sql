@@ -281,8 +281,8 @@
 = CREATE TABLE IF NOT EXISTS another (n, total) AS SELECT customer, sum(amount) FROM orders GROUP BY 1
 = SELECT * FROM other, another
 = DROP TABLE other, another
-! COPY data TO STDOUT
-! DECLARE c CURSOR FOR SELECT * FROM data
+! COPY data TO 'data.csv'
+= DECLARE c CURSOR FOR SELECT * FROM data
 ! CREATE UNIQUE INDEX ON data (value)
 ! CREATE SCHEMA more CREATE TABLE data (a int)
 ! ALTER TABLE data ADD COLUMN n serial

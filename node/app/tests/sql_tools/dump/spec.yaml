@@ -1,0 +1,6 @@
+databases: [{name: dump}, {name: dump_restored}]
+sharding:
+  - {table: customers, column: id, hash: {}}
+  - {table: purchases, column: customer, hash: {}}
+  - {table: visits, column: page, hash: {}}
+referenceTables: [countries]

@@ -1,0 +1,5 @@
+databases: [{name: pgbench}]
+sharding:
+  - {table: pgbench_accounts, column: aid, hash: {}}
+  - {table: pgbench_tellers, column: tid, hash: {}}
+  - {table: pgbench_history, column: aid, hash: {}}
