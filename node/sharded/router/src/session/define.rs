@@ -21,6 +21,11 @@ use crate::wire::{Bind, SqlError, SqlState};
 /// The guards accept the statement, because it runs on all shards.
 const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
 const END_SCOPE: &str = "SET LOCAL quartet.scope = ''";
+/// A restore turns `row_security` off. The guards' policies would then fail the check of a new foreign key.
+const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security', \
+    pg_catalog.current_setting('row_security'), true); SET LOCAL row_security = on";
+const RESTORE_POLICIES: &str =
+    "SELECT pg_catalog.set_config('row_security', pg_catalog.current_setting('quartet.row_security'), true)";
 /// Keeps routers from updating the guards at the same time.
 const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
 
@@ -71,7 +76,14 @@ impl Session {
             if self.direct.is_none() {
                 self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
             }
+            let has_policies = is_checked && connection.shard > 0;
+            if has_policies {
+                self.connections.get(*connection)?.queue(ALLOW_POLICIES)?;
+            }
             tag = self.command_at(*connection, statement, time && !self.has_own_time(*connection)).await?;
+            if has_policies {
+                self.connections.get(*connection)?.queue(RESTORE_POLICIES)?;
+            }
         }
         let mut instances = self.connections.several(&connections);
         if is_checked {
