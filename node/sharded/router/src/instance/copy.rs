@@ -31,7 +31,7 @@ impl Instance {
                 lost = self.topology.until_lost(&self.target, WATCH_INTERVAL) => return Err(lost),
                 _ = self.interrupts.raised(), if !is_canceled => {
                     timeout(CANCEL_TIMEOUT, cancel(&self.target.address, self.process)).await.ok();
-                    is_canceled = true;
+                    (is_canceled, self.canceled) = (true, Some(std::time::Instant::now()));
                 }
             }
         }

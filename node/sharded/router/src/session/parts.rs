@@ -27,6 +27,7 @@ impl Session {
     /// Whether the execution must call [`Self::open_parts`] and not read the rows.
     pub(super) fn is_in_parts(&self, planned: Planned<'_>) -> bool {
         planned.execution.bind.delivery == Delivery::PartsWanted
+            && !self.client.has_filter()
             && !planned.plan.effects.changes_session()
             && self.transaction.as_ref().is_some_and(|it| !it.is_single_statement())
     }
