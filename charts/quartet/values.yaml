@@ -45,7 +45,7 @@ image:
 # -- Secrets with registry credentials for the operator's own pods: [{name: …}]
 imagePullSecrets: []
 
-# -- Namespace to watch. Default: all namespaces. If set, the operator has a Role in this namespace instead of a ClusterRole.
+# -- Namespace to watch. Default: all namespaces. If set, the operator has a Role there, and its ClusterRole only reads classes.
 # The namespace must exist.
 watchNamespace: ""
 
@@ -159,7 +159,7 @@ metrics:
     annotations: {}
 
 console:
-  # -- Run the web console, at the Service quartet-console.
+  # -- Run the web console, at the Service RELEASE-console.
   enabled: true
   # -- Allow changes from these pages: locks, messages, files, rows.
   write: false

@@ -70,15 +70,26 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         }
         for extension in &database.extensions {
             let what = format!("extension {extension} of database {}", database.name);
-            let create = format!("CREATE EXTENSION IF NOT EXISTS {} CASCADE", escape_identifier(extension));
-            let inside = local.connect(&database.name).await.map_err(failed(&what))?;
-            inside.batch_execute(&create).await.map_err(failed(&what))?;
+            ensure_extension(local, &database.name, extension, owner).await.map_err(failed(&what))?;
         }
         let what = format!("initSql of database {}", database.name);
         initialise(local, database, owner).await.map_err(failed(&what))?;
         hand_over(&session, &database.name).await.map_err(failed(&what))?;
     }
     Ok(())
+}
+
+/// Most extensions need a superuser. The database's owner gets them, because a restore sets their comments. No statement
+/// changes the owner of an extension.
+async fn ensure_extension(local: &Local, database: &str, name: &str, owner: &str) -> Result<(), SqlError> {
+    let sql = format!(
+        "CREATE EXTENSION IF NOT EXISTS {} CASCADE; SET LOCAL search_path = pg_catalog, pg_temp; \
+         UPDATE pg_extension SET extowner = (SELECT oid FROM pg_roles WHERE rolname = {}) \
+         WHERE extname <> 'plpgsql' AND pg_get_userbyid(extowner) = current_user",
+        escape_identifier(name),
+        escape_literal(owner)
+    );
+    Ok(local.connect(database).await?.batch_execute(&sql).await?)
 }
 
 /// The database's locale as ICU names it. None for the order of bytes. ICU itself accepts any name.

@@ -35,8 +35,9 @@ fn a_dump_is_that_of_one_postgresql_and_restores_anywhere() {
     run(restored.psql().arg("--file").arg(file("plain.sql")));
     check(&restored);
     restore(&restored, "sharded", &["--clean", "--single-transaction"]);
-    let next = "INSERT INTO customers (name) VALUES ('next') RETURNING id, nextval('invoices')";
-    assert_eq!(restored.sql(next), plain.sql(next));
+    for next in ["INSERT INTO customers (name) VALUES ('next') RETURNING id", "SELECT nextval('invoices')"] {
+        assert_eq!(restored.sql(next), plain.sql(next));
+    }
 
     let parallel = sharded
         .command("pg_dump")

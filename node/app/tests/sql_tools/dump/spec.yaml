@@ -1,4 +1,4 @@
-databases: [{name: dump}, {name: dump_restored}]
+databases: [{name: dump}, {name: dump_restored, extensions: [pg_trgm]}]
 sharding:
   - {table: customers, column: id, hash: {}}
   - {table: purchases, column: customer, hash: {}}
