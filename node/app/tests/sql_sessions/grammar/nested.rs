@@ -33,6 +33,7 @@ impl Grammar<'_> {
             "MERGE INTO # a USING (SELECT 2 AS v) b ON a.k = & WHEN MATCHED THEN UPDATE SET v = b.v",
             "MERGE INTO # a USING (SELECT) b ON a.k = & WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT (k) VALUES (&)",
             "WITH gone AS (DELETE FROM # a WHERE k = & RETURNING v) INSERT INTO audit SELECT 'gone', v FROM gone RETURNING v",
+            "WITH gone AS (DELETE FROM # a WHERE k = & RETURNING v) INSERT INTO audit SELECT 'gone', v FROM gone",
             "WITH old AS (DELETE FROM # a WHERE k = & RETURNING k, v) INSERT INTO # (k, u) SELECT k, NULL FROM old RETURNING k",
             "INSERT INTO # (k, v) VALUES (&, (SELECT count(*) FROM @ b WHERE !)) ON CONFLICT DO NOTHING RETURNING v",
             "INSERT INTO # (k, s) SELECT k, s || 'x' FROM # a WHERE ? ORDER BY 1, 2 ON CONFLICT DO NOTHING",

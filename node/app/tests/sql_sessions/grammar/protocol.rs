@@ -115,7 +115,9 @@ impl Grammar<'_> {
             messages.extend(self.dice.chance(8).then_some(Message::Flush));
         }
         let has_rows = statement.effect == Effect::Reads || statement.text.contains("RETURNING");
-        if has_rows && self.dice.chance(20) {
+        // PostgreSQL refuses the second Execute of a write without rows.
+        let is_update = statement.text.starts_with("UPDATE");
+        if (has_rows || is_update) && self.dice.chance(20) {
             messages.push(Message::Execute { portal, rows: self.dice.pick(&[1, 2, 5]) });
             messages.extend(self.dice.chance(30).then_some(Message::Flush));
             if statement.order == Order::Total && self.dice.chance(40) {

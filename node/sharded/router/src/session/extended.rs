@@ -281,7 +281,10 @@ impl Session {
         if self.send_open(&name, limit).await? {
             return Ok(());
         }
-        let Some(Portal { stage: Stage::Started(rest, tag), .. }) = self.portals.get_mut(&name) else {
+        // As in PostgreSQL, only a portal with rows can be run again.
+        let can_run = is_first || prepared.statement.is_none() || self.has_rows(&name, &prepared).await?;
+        let portal = self.portals.get_mut(&name).filter(|_| can_run);
+        let Some(Portal { stage: Stage::Started(rest, tag), .. }) = portal else {
             return Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("portal \"{name}\" cannot be run"),
@@ -301,6 +304,15 @@ impl Session {
             self.portals.remove(&name);
         }
         Ok(())
+    }
+
+    async fn has_rows(&mut self, name: &str, prepared: &Prepared) -> Result<bool, QueryError> {
+        match self.portals.get(name).map(|portal| &portal.stage) {
+            Some(Stage::Started(rest, _)) if rest.is_empty() => {
+                Ok(self.describe(prepared).await?.rows.is_some())
+            }
+            _ => Ok(true),
+        }
     }
 
     /// Fetches the next rows from the shards. False if the portal is not open there.
