@@ -18,7 +18,6 @@ use super::prepared::Description;
 use super::response::{Describe, Request, put_columns, relay, rows_of, without_position};
 use super::transaction::{Kind, Transaction};
 use crate::catalog::Catalog;
-use crate::commit::gate::Gate;
 use crate::instance::QueryError;
 use crate::plan::{Action, Outline, Statement, read_part};
 use crate::wire::{SqlError, SqlState};
@@ -129,16 +128,9 @@ impl Session {
         cursor.shards = connections.iter().map(|connection| connection.shard).collect();
         let sql = format!("{start}{}", query.sql);
         let request = Request { number: None, sql: &sql, ..query };
-        // The gate must not wait for locks on tables.
-        for connection in connections {
-            let oids = self.oids(catalog, *connection).await?;
-            request.parse(self.connections.get(*connection)?, &oids).await?;
-        }
+        let (router, requests) = (self.router.clone(), vec![request; connections.len()]);
+        let gate = self.parse_and_close_gate(&router, catalog, &requests, connections).await?;
         let mut instances = self.connections.several(connections);
-        let has_snapshot = self.transaction.as_ref().is_some_and(|it| it.has_snapshot);
-        let targets: Vec<_> =
-            instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
-        let gate = Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?;
         let opens = instances.iter_mut().map(async |instance| {
             request.bind(instance).await?;
             Request::execute(instance).await?;

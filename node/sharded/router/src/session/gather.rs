@@ -15,6 +15,7 @@ use crate::catalog::{Catalog, Oids};
 use crate::commit::gate::Gate;
 use crate::instance::QueryError;
 use crate::plan::{Column, Merge, Statement, Strategy, shared_time};
+use crate::server::Router;
 use crate::shards::Role;
 use crate::wire::{Backend, Frame, SqlError, SqlState};
 
@@ -138,20 +139,33 @@ impl Session {
         requests: &[Request<'_>],
         connections: &[Connection],
     ) -> Result<(), QueryError> {
+        let router = self.router.clone();
+        let gate = self.parse_and_close_gate(&router, catalog, requests, connections).await?;
+        let mut instances = self.connections.several(connections);
+        let binds = instances.iter_mut().zip(requests).map(|(instance, request)| request.bind(instance));
+        let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
+        gate.open().await?;
+        bound.into_iter().collect()
+    }
+
+    /// The caller then takes the snapshots, and opens the gate.
+    pub(super) async fn parse_and_close_gate<'a>(
+        &mut self,
+        router: &'a Router,
+        catalog: &Catalog,
+        requests: &[Request<'_>],
+        connections: &[Connection],
+    ) -> Result<Gate<'a>, QueryError> {
         // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
         for (request, connection) in requests.iter().zip(connections) {
             let oids = self.oids(catalog, *connection).await?;
             request.parse(self.connections.get(*connection)?, &oids).await?;
         }
-        let mut instances = self.connections.several(connections);
+        let instances = self.connections.several(connections);
         let has_snapshot = self.transaction.as_ref().is_some_and(|it| it.has_snapshot);
         let targets: Vec<_> =
             instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
-        let gate = Gate::close(&self.router, &self.database, &targets, &self.handle.interrupts).await?;
-        let binds = instances.iter_mut().zip(requests).map(|(instance, request)| request.bind(instance));
-        let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
-        gate.open().await?;
-        bound.into_iter().collect()
+        Gate::close(router, &self.database, &targets, &self.handle.interrupts).await
     }
 
     async fn stream(
