@@ -25,8 +25,8 @@ pub const ENGINE: &[Program] = &[
     ("jq", "jq"),
 ];
 pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
-/// For the tests of ShardedDatabase that run as local processes.
-pub const POSTGRES: &[Program] = &[("pg_lsclusters", "postgresql")];
+/// For the tests of ShardedDatabase that run as local processes, and the archive of released volumes.
+pub const POSTGRES: &[Program] = &[("pg_lsclusters", "postgresql"), ("xz", "xz-utils")];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the client programs in node/app/tests/sql_tools.

@@ -158,7 +158,7 @@ pub(crate) fn unreachable(shard: u16, why: &str) -> SqlError {
 }
 
 impl Admin<'_> {
-    /// For long use: the connection no longer counts as one of the pool.
+    /// For long use: the connection does not count as one of the pool.
     pub(crate) fn detach(mut self) -> Instance {
         self.instance.remove(0)
     }

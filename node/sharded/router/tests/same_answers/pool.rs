@@ -208,7 +208,9 @@ fn a_client_of_a_full_pool_waits_and_then_gets_an_error() {
         assert_eq!(cluster.metric("router_errors_total{class=\"53\"}"), 1);
         assert_eq!(cluster.metric("router_pool_sessions{state=\"pinned\"}"), SLOTS as u64);
         let waiting = async || {
+            let began = std::time::Instant::now();
             while cluster.metric("router_pool_sessions{state=\"waiting\"}") == 0 {
+                assert!(began.elapsed().as_secs() < 60, "no client waits for the pool");
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             }
         };
