@@ -20,6 +20,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::storage::admin::StorageReport;
+
 pub const PORT: u16 = 8199;
 
 /// Header with the current addresses of the members' pods: `0=10.0.0.7,1=10.0.0.8`. A caching cluster DNS can be 30 s late.
@@ -51,6 +53,9 @@ pub struct MemberReport {
     /// A reason why no other member may be stopped now, although all are ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
+    /// Only from the leader of a StorageCluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageReport>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -268,6 +273,15 @@ impl MemberClient {
     ) -> Result<T, AdminError> {
         let body = self.send(reqwest::Method::GET, path, None::<&()>).await?;
         self.read(path, &body)
+    }
+
+    pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
+        &self,
+        path: &'static str,
+        body: &impl Serialize,
+    ) -> Result<T, AdminError> {
+        let answer = self.send(reqwest::Method::POST, path, Some(body)).await?;
+        self.read(path, &answer)
     }
 
     /// Sends a command that has no result.

@@ -1,5 +1,8 @@
 //! HTTP interface of a StorageCluster: types and a client.
 
+pub mod admin;
+pub mod s3;
+
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -105,6 +108,14 @@ pub struct NodeStatus {
     pub total_bytes: u64,
     /// Number of missing copies on this member.
     pub pending: u64,
+    /// Number of copies on this member.
+    #[serde(default)]
+    pub copies: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The member is being emptied before its removal.
+    #[serde(default)]
+    pub leaving: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,12 +168,24 @@ pub struct QueueItem {
     pub created_at: Timestamp,
     pub last_attempt: Option<Timestamp>,
     pub error_message: Option<String>,
+    /// The member that the copy is or was read from.
+    #[serde(default)]
+    pub source_node: Option<String>,
+}
+
+/// `GET /lost-files`
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostFiles {
+    /// Files without a good copy. The name of a block of an object is `s3://BUCKET/KEY`.
+    pub files: Vec<FileEntry>,
+    pub total: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum QueueStatus {
     Pending,
+    InProgress,
     /// Failed several times. It is still retried.
     Failed,
     Completed,
@@ -234,7 +257,7 @@ impl StorageClient {
         self.ask(Method::POST, self.url(&["nodes", "check"])).await
     }
 
-    /// Makes all missing copies of a member now, and waits for them.
+    /// Checks that the copies of a member exist, makes the missing ones, and waits for them.
     pub async fn recover(&self, node: &str) -> Result<Recovered, ClientError> {
         json(self.sent(self.http.post(self.url(&["nodes", node, "recover"]))).await?).await
     }
@@ -247,12 +270,17 @@ impl StorageClient {
         if let Some(status) = status {
             let status = match status {
                 QueueStatus::Pending => "PENDING",
+                QueueStatus::InProgress => "IN_PROGRESS",
                 QueueStatus::Failed => "FAILED",
                 QueueStatus::Completed => "COMPLETED",
             };
             url.query_pairs_mut().append_pair("status", status);
         }
         self.ask(Method::GET, url).await
+    }
+
+    pub async fn lost_files(&self) -> Result<LostFiles, ClientError> {
+        self.ask(Method::GET, self.url(&["lost-files"])).await
     }
 
     /// True if the member is ready.

@@ -34,6 +34,7 @@ pub(super) fn member(report: &engine::Report, about: &About, room: (u64, u64)) -
         draining: false,
         quiet: false,
         hold: None,
+        storage: None,
     }
 }
 

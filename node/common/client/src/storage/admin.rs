@@ -1,0 +1,127 @@
+//! What the operator and the console exchange with the members of a StorageCluster, in addition to [`crate::admin`].
+//!
+//! | request on port 8199 | does |
+//! |---|---|
+//! | `GET /v1/member` | the leader's report contains a [`StorageReport`] |
+//! | `POST /v1/storage/arrange` [`Arrange`] | sets which members hold copies, and their zones |
+//! | `GET /v1/storage/buckets` | [`BucketList`] |
+//! | `POST /v1/storage/objects` [`ListObjects`] | [`ObjectList`] |
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::admin::{AdminError, MemberClient};
+
+pub const MEMBERS_MAX: u16 = 32;
+/// Members with this ordinal or a higher one hold copies and serve clients, but stay learners of the naming service.
+pub const VOTERS_MAX: u16 = 5;
+
+/// The result of a linearizable read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StorageReport {
+    /// False while a member has a version without S3 and [`Arrange`].
+    pub upgraded: bool,
+    /// Increases with each change of the members that hold copies.
+    pub layout: u64,
+    /// As last arranged.
+    pub members: Option<u16>,
+    pub zones: BTreeMap<u16, String>,
+    /// Members that may hold copies, with the number of their copies. A member may be removed only if it is not listed
+    /// and its ordinal is at least `members`.
+    pub holders: BTreeMap<u16, u64>,
+    /// Files, and blocks of objects.
+    pub files: u64,
+    /// Those with fewer copies than they should have, including the lost ones.
+    pub under_replicated: u64,
+    /// Those without a good copy.
+    pub lost: u64,
+    /// The names of the first ten. An object is `s3://BUCKET/KEY`.
+    pub lost_names: Vec<String>,
+    /// Copies in the replication queue.
+    pub queued: u64,
+    /// Not all files have been compared with the current members, zones and number of copies yet.
+    pub rebalancing: bool,
+    /// None without a copy in MySQL.
+    pub mysql: Option<MysqlReport>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MysqlReport {
+    /// Time since the tables were last known to be current. Below 5 s while all is well.
+    pub lag_ms: u64,
+    /// The tables have been current at least once since this member became the leader.
+    pub synced: bool,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+/// Refused (409) if the cluster or the layout is another one, or if the cluster is not upgraded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Arrange {
+    pub cluster: Uuid,
+    /// [`StorageReport::layout`].
+    pub expected_layout: u64,
+    /// Members with a lower ordinal hold copies. All others are emptied, and cannot join.
+    pub members: u16,
+    /// Members that are not listed keep their zone.
+    pub zones: BTreeMap<u16, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketList {
+    pub buckets: Vec<BucketEntry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketEntry {
+    pub name: String,
+    pub created_at: Timestamp,
+    pub objects: u64,
+    pub size_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ListObjects {
+    pub bucket: String,
+    pub prefix: String,
+    /// `next` of the previous page.
+    pub after: String,
+    /// 1 to 1000.
+    pub limit: u32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectList {
+    pub objects: Vec<ObjectEntry>,
+    pub next: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectEntry {
+    pub key: String,
+    pub size_bytes: u64,
+    /// Without quotes.
+    pub etag: String,
+    pub modified_at: Timestamp,
+}
+
+impl MemberClient {
+    pub async fn arrange(&self, command: &Arrange) -> Result<(), AdminError> {
+        self.tell("/v1/storage/arrange", command).await
+    }
+
+    pub async fn buckets(&self) -> Result<BucketList, AdminError> {
+        self.ask("/v1/storage/buckets").await
+    }
+
+    pub async fn objects(&self, list: &ListObjects) -> Result<ObjectList, AdminError> {
+        self.exchange("/v1/storage/objects", list).await
+    }
+}
