@@ -90,8 +90,8 @@ filter?.addEventListener("submit", (event) => { event.preventDefault(); search()
 filter?.addEventListener("input", () => { clearTimeout(typing); typing = setTimeout(search, 250); });
 
 function search() {
-  const q = filter.elements.q.value;
-  history.replaceState(null, "", q ? "?" + new URLSearchParams({ q }) : location.pathname);
+  const fields = ["bucket", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
+  history.replaceState(null, "", fields.length ? "?" + new URLSearchParams(fields) : location.pathname);
   follow();
 }
 

@@ -26,6 +26,9 @@ pub struct Resource {
     pub members: String,
     pub version: String,
     pub created_at: Option<Timestamp>,
+    /// None if the resource has no S3, or the console has no key.
+    #[serde(skip)]
+    pub s3: Option<S3Login>,
     #[serde(flatten)]
     pub detail: Detail,
 }
@@ -166,6 +169,21 @@ pub struct Database {
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}:{}/{}", self.user, self.host, self.port, self.name)
+    }
+}
+
+/// The console's key for the S3 interface of a StorageCluster. It only has to allow reading.
+#[derive(Clone, PartialEq, Eq)]
+pub struct S3Login {
+    /// `HOST:PORT`
+    pub address: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+}
+
+impl fmt::Debug for S3Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.access_key_id, self.address)
     }
 }
 

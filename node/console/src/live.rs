@@ -33,6 +33,8 @@ pub(crate) struct Search {
     #[serde(default)]
     pub(crate) q: String,
     pub(crate) after: Option<String>,
+    /// On the page of a StorageCluster: the search is for objects in this bucket, not for files.
+    pub(crate) bucket: Option<String>,
 }
 
 /// Kind, namespace and name of a resource. None for the overview.

@@ -1,4 +1,7 @@
-//! The page of a StorageCluster: files, members and the replication queue.
+//! The page of a StorageCluster: members, files, buckets and the replication queue.
+
+mod buckets;
+mod s3;
 
 use std::sync::Arc;
 
@@ -11,10 +14,11 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
-use quartet_client::StorageClient;
 use quartet_client::storage::{
-    FileEntry, FileList, NodeState, NodeStatus, QueueItem, Recovered, ReplicationQueue, StoredFile,
+    FileEntry, FileList, LostFiles, NodeState, NodeStatus, QueueItem, QueueStatus, Recovered,
+    ReplicationQueue, StoredFile,
 };
+use quartet_client::{ClientError, StorageClient};
 use quartet_input::text::in_url;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -34,6 +38,9 @@ struct PageData {
     nodes: Vec<NodeStatus>,
     replication_queue: ReplicationQueue,
     files: FileList,
+    lost_files: LostFiles,
+    /// None if the console has no key.
+    s3: Option<buckets::Listing>,
 }
 
 pub(crate) fn routes() -> Router<Arc<Api>> {
@@ -65,10 +72,26 @@ async fn client(api: &Api, resource: Resource) -> Result<StorageClient, Failure>
 }
 
 async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData, Failure> {
+    let login = resource.s3.clone();
     let client = client(api, resource).await?;
-    let files = client.list(search.q.trim(), search.after.as_deref(), FILES);
-    let (nodes, queue, files) = tokio::try_join!(client.nodes(), client.replication_queue(None), files)?;
-    Ok(PageData { nodes: nodes.nodes, replication_queue: queue, files })
+    let of_files = of_files(search);
+    let files = client.list(of_files.q.trim(), of_files.after.as_deref(), FILES);
+    let lost = async {
+        match client.lost_files().await {
+            // Earlier versions do not have this route.
+            Err(ClientError::Refused { status: 404, .. }) => Ok(LostFiles::default()),
+            lost => lost,
+        }
+    };
+    let s3 = async { Ok(buckets::load(&api.http, login.as_ref(), search).await) };
+    let (nodes, replication_queue, files, lost_files, s3) =
+        tokio::try_join!(client.nodes(), client.replication_queue(None), files, lost, s3)?;
+    Ok(PageData { nodes: nodes.nodes, replication_queue, files, lost_files, s3 })
+}
+
+/// While a bucket is open, the search is for its objects.
+fn of_files(search: &Search) -> Search {
+    if search.bucket.is_some() { Search::default() } else { search.clone() }
 }
 
 #[derive(Deserialize)]
@@ -137,7 +160,7 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
             ul.uploads aria-live="polite" {}
         }
     };
-    Frame { above, ..Frame::new("Search files by prefix") }
+    Frame { above, ..Frame::new("Search by prefix") }
 }
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
@@ -149,7 +172,9 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     };
     Ok(html! {
         (nodes(&seen.nodes, &base, api.write))
-        (files(&seen.files, &base, &page, search, api.write))
+        (lost(&seen.lost_files))
+        @if let Some(s3) = &seen.s3 { (buckets::content(s3, &page, search)) }
+        @if search.bucket.is_none() { (files(&seen.files, &base, &page, search, api.write)) }
         (queue(&seen.replication_queue))
     })
 }
@@ -161,9 +186,11 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
         let used = node.total_bytes.saturating_sub(node.free_bytes);
         let cells = html! {
             td { b { (node.id) } " " span.quiet { (format!("{:?}", node.role).to_uppercase()) } }
-            td { (state(up, if up { "up" } else { "down" })) }
+            td { (state(up, if up { "up" } else { "down" })) @if node.leaving { " " span.tag { "leaving" } } }
+            td { @match &node.zone { Some(zone) => { (zone) } None => { span.quiet { "none" } } } }
             td { @match page::age(node.last_heartbeat) { Some(age) => { (age) " ago" } None => { span.quiet { "never" } } } }
             td { meter value=(used) max=(total) high=(total / 10 * 9) optimum="0" {} " " (bytes(node.free_bytes)) " free" }
+            td.number { (number(node.copies)) }
             td.number { (number(node.pending)) }
             @if write {
                 td {
@@ -176,8 +203,8 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
         TableRow::new(&node.id, cells)
     };
     let rows: Vec<_> = nodes.iter().map(row).collect();
-    let heads = ["Member", "State", "Heartbeat", "Disk", "Missing copies", ""];
-    let heads = if write { &heads[..] } else { &heads[..5] };
+    let heads = ["Member", "State", "Zone", "Heartbeat", "Disk", "Copies", "Missing copies", ""];
+    let heads = if write { &heads[..] } else { &heads[..7] };
     html! { section #nodes { h2 { "Members" } (table(heads, &rows, "There are no members.")) output {} } }
 }
 
@@ -214,12 +241,40 @@ fn files(list: &FileList, base: &str, page: &str, search: &Search, write: bool) 
     }
 }
 
+fn lost(lost: &LostFiles) -> Markup {
+    let row = |file: &FileEntry| {
+        let cells = html! {
+            td { (file.original_filename) }
+            td { code { (file.file_key) } }
+            td.number { (bytes(file.size_bytes)) }
+        };
+        TableRow::new(file.file_key, cells)
+    };
+    let rows: Vec<_> = lost.files.iter().take(ITEMS).map(row).collect();
+    html! {
+        @if lost.total > 0 {
+            section #lost {
+                h2 { "Lost files" }
+                p.notice.bad { "Files without a good copy: " (number(lost.total)) ". Restore them from a backup, or delete them." }
+                (table(&["File", "Key", "Size"], &rows, ""))
+            }
+        }
+    }
+}
+
 fn queue(queue: &ReplicationQueue) -> Markup {
     let row = |item: &QueueItem| {
+        let status = match item.status {
+            QueueStatus::Pending => "PENDING",
+            QueueStatus::InProgress => "IN_PROGRESS",
+            QueueStatus::Failed => "FAILED",
+            QueueStatus::Completed => "COMPLETED",
+        };
         let cells = html! {
             td { code { (item.file_key) } }
+            td { (item.source_node.as_deref().unwrap_or_default()) }
             td { (item.node) }
-            td { (format!("{:?}", item.status).to_uppercase()) }
+            td { (status) }
             td.number { (item.retry_count) }
             td { (item.error_message.as_deref().unwrap_or_default()) }
         };
@@ -229,8 +284,42 @@ fn queue(queue: &ReplicationQueue) -> Markup {
     html! {
         section #replication {
             h2 { "Replication queue" }
-            (table(&["File", "To", "Status", "Tries", "Last error"], &rows, "No copies are missing."))
+            (table(&["File", "From", "To", "Status", "Tries", "Last error"], &rows, "No copies are missing."))
             (page::shown(rows.len(), queue.total, "copies"))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    const TIME: &str = "2026-01-01T00:00:00Z";
+
+    fn has_all(markup: &Markup, parts: &[&str]) {
+        assert!(parts.iter().all(|part| markup.0.contains(part)), "{}", markup.0);
+    }
+
+    #[test]
+    fn members_show_their_zone_and_copies_their_source() {
+        let node = json!({"id": "node-4", "role": "BACKUP", "status": "UP", "free_bytes": 1, "total_bytes": 2,
+            "pending": 0, "copies": 1234, "zone": "east", "leaving": true});
+        has_all(&nodes(&[from_value(node).unwrap()], "", false), &[">east<", ">leaving<", ">1,234<"]);
+        let item = json!({"file_key": Uuid::nil(), "node": "node-1", "source_node": "node-4",
+            "status": "IN_PROGRESS", "retry_count": 0, "created_at": TIME});
+        has_all(
+            &queue(&from_value(json!({"items": [item], "total": 1})).unwrap()),
+            &[">node-4<", ">IN_PROGRESS<"],
+        );
+    }
+
+    #[test]
+    fn lost_files_are_shown_only_if_there_are_any() {
+        let file: Value = json!({"file_key": Uuid::nil(), "original_filename": "s3://b/<k>", "size_bytes": 1,
+            "checksum_sha256": "", "created_at": TIME, "replicas": 0, "nodes": []});
+        has_all(&lost(&from_value(json!({"files": [file], "total": 1})).unwrap()), &["s3://b/&lt;k&gt;"]);
+        assert_eq!(lost(&LostFiles::default()).0, "");
     }
 }

@@ -304,6 +304,7 @@ mod tests {
         let members =
             vec![Member { name: "demo-0".into(), url: format!("http://127.0.0.1:{}", port.port()) }];
         let resource = Resource {
+            s3: None,
             namespace: "default".into(),
             name: "demo".into(),
             ready: true,

@@ -4,7 +4,7 @@ use std::{convert::Infallible, fmt, str::FromStr};
 
 use sha2::{Digest, Sha256};
 
-/// Name of the user in MariaDB and PostgreSQL.
+/// Name of the user in MariaDB and PostgreSQL, and ID of the key for S3.
 pub const USER: &str = "quartet-console";
 /// Database in a GaleraCluster in which the console may create its own table.
 pub const DATABASE: &str = "quartet_console";

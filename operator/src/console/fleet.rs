@@ -3,9 +3,10 @@
 use std::fmt::Debug;
 
 use kube::{Api, Client, Resource, ResourceExt, api::ListParams, core::NamespaceResourceScope};
+use quartet_client::storage::s3;
 use quartet_console::fleet::{
-    Database, Detail, Galera, GaleraMember, Instance, Kind, Member, Members, Resource as Shown, Shard,
-    Sharded, Table,
+    Database, Detail, Galera, GaleraMember, Instance, Kind, Member, Members, Resource as Shown, S3Login,
+    Shard, Sharded, Table,
 };
 use quartet_crds::{
     galera_cluster::GaleraCluster, sharded_database::ShardedDatabase, storage_cluster::StorageCluster,
@@ -33,7 +34,7 @@ pub(super) async fn read(
         list::<ShardedDatabase>(client, namespace),
     )?;
     let mut all: Vec<_> = sync.iter().map(of_sync).collect();
-    all.extend(storage.iter().map(of_storage));
+    all.extend(storage.iter().map(|storage| of_storage(storage, key)));
     all.extend(galera.iter().map(|galera| of_galera(galera, key, write)));
     all.extend(sharded.iter().map(|sharded| of_sharded(sharded, key)));
     all.sort_by_cached_key(|shown| (shown.namespace.clone(), shown.detail.kind(), shown.name.clone()));
@@ -68,6 +69,7 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
         members: text(&status["memberSummary"]),
         version: text(&status["version"]),
         created_at: obj.creation_timestamp().map(|created| created.0),
+        s3: None,
         detail,
     }
 }
@@ -92,8 +94,15 @@ fn of_sync(obj: &SyncCluster) -> Shown {
     shown(obj, Detail::SyncCluster(members(obj, obj.spec.replicas, sync_cluster::CLIENT_PORT)))
 }
 
-fn of_storage(obj: &StorageCluster) -> Shown {
-    shown(obj, Detail::StorageCluster(members(obj, obj.spec.replicas, storage_cluster::CLIENT_PORT)))
+fn of_storage(obj: &StorageCluster, key: &Key) -> Shown {
+    let (name, namespace) = (obj.name_any(), obj.namespace().unwrap_or_default());
+    let s3 = key.password(Kind::Storage.path(), &namespace, &name).map(|secret_access_key| S3Login {
+        address: format!("{name}.{namespace}.svc:{}", s3::PORT),
+        access_key_id: USER.to_owned(),
+        secret_access_key,
+    });
+    let members = members(obj, obj.spec.replicas, storage_cluster::CLIENT_PORT);
+    Shown { s3, ..shown(obj, Detail::StorageCluster(members)) }
 }
 
 fn database(obj: &impl ResourceExt, kind: Kind, port: u16, name: &str, key: &Key) -> Option<Database> {

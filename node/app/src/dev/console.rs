@@ -11,7 +11,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use quartet_client::database::{self, Topology};
 use quartet_console::fleet::{
-    Database, Detail, Fleet, Instance, Member, Members, Resource, Shard, Sharded, Table,
+    Database, Detail, Fleet, Instance, Member, Members, Resource, S3Login, Shard, Sharded, Table,
 };
 use quartet_console::{Login, Options};
 use quartet_topology::client::Access;
@@ -58,6 +58,8 @@ pub(super) struct Shown {
     members: usize,
     /// URL of a database's topology.
     topology: String,
+    /// Of a StorageCluster that serves S3.
+    pub(super) s3: Option<S3Login>,
 }
 
 impl Console {
@@ -115,7 +117,7 @@ pub(super) async fn is_ready(http: &reqwest::Client, member: &Member) -> bool {
 
 impl Shown {
     fn new(name: &str, members: usize, detail: Detail, topology: String) -> Self {
-        Self { name: name.to_owned(), created_at: Timestamp::now(), detail, members, topology }
+        Self { name: name.to_owned(), created_at: Timestamp::now(), detail, members, topology, s3: None }
     }
 
     /// A cluster with HTTP members.
@@ -179,6 +181,7 @@ impl Shown {
             members: format!("{ready}/{}", self.members),
             version: env!("CARGO_PKG_VERSION").into(),
             created_at: Some(self.created_at),
+            s3: self.s3.clone(),
             detail,
         }
     }
