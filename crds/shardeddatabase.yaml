@@ -1440,6 +1440,7 @@ spec:
                     - Replace
                     - Grow
                     - Shrink
+                    - Demote
                     - Reset
                     - Restart
                     type: string
@@ -1461,7 +1462,7 @@ spec:
                       required:
                       - ordinal
                       type: object
-                    maxItems: 16
+                    maxItems: 32
                     type: array
                   startedAt:
                     description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.

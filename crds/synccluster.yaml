@@ -1245,6 +1245,7 @@ spec:
                     - Replace
                     - Grow
                     - Shrink
+                    - Demote
                     - Reset
                     - Restart
                     type: string
@@ -1266,7 +1267,7 @@ spec:
                       required:
                       - ordinal
                       type: object
-                    maxItems: 16
+                    maxItems: 32
                     type: array
                   startedAt:
                     description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.

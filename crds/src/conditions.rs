@@ -36,6 +36,8 @@ words! {
         Ready: "The current spec is in effect, and every member reports that it is healthy.",
         LeaderElected: "Every Raft group has a leader. Not in GaleraCluster.",
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
+        FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
+        MetadataCopied: "StorageCluster with `metadata.mysql`: the copy in MySQL is current. Ready does not depend on it.",
         Quorate: "GaleraCluster: a member is part of a Primary component.",
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
@@ -86,7 +88,8 @@ words! {
             => "If this lasts, check that no NetworkPolicy blocks [the members' ports](security.md#ports).",
         Growing: "Members are being added. A new member receives a copy of the data first."
             => "If this lasts, the message says what it is waiting for.",
-        Shrinking: "Members are being removed. This needs a majority of the other members."
+        Shrinking: "Members are being removed. This needs a majority of the other members. \
+                    StorageCluster: their copies are moved to the other members first."
             => "If this lasts, the message says what it is waiting for.",
         ReplacingMember: "A member that lost its data is rejoining the cluster. It cannot vote yet.",
         ResettingMember: "A member with damaged or outdated data is deleting it, and then rejoins.",
@@ -103,7 +106,7 @@ words! {
             => "If this lasts, a majority of the members is unreachable. See `MembersUnready`.",
         NotFounded: "The cluster has not been created yet."
             => "See `StartingMembers`.",
-        AllMembersVote: "All members can vote, and the spec matches.",
+        AllMembersVote: "The voting members match the spec.",
         MembershipChanging: "The voting members do not match the spec yet, or are not known."
             => "If this lasts, see `Growing`.",
         Serving: "Clients can use the resource.",
@@ -142,6 +145,19 @@ words! {
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
             => "[Copy them into InnoDB tables](galera-cluster.md#tables-that-are-not-replicated).",
+        AllCopiesStored: "StorageCluster: every file has all its copies.",
+        CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
+            => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",
+        CopiesUnreachable: "StorageCluster: a member that holds copies does not answer, or has lost its data."
+            => "See [A member is down](operations.md#a-member-is-down).",
+        CopiesUnknown: "StorageCluster: there is no leader, or its version does not report copies."
+            => "If this lasts, see the condition `LeaderElected`, and check `image`.",
+        Rebalancing: "StorageCluster: copies are being adjusted to new members, zones or settings.",
+        FilesLost: "StorageCluster: files have no good copy. Ready stays True."
+            => "See [Files are lost](operations.md#files-are-lost).",
+        MysqlCurrent: "StorageCluster: the copy in MySQL is less than 10 s behind.",
+        MysqlBehind: "StorageCluster: the copy in MySQL is not current. It catches up by itself."
+            => "If this lasts, the message contains the last error. Check MySQL, the URL and NetworkPolicies.",
         MemberBlocked: "A member's data is damaged, and the member does not take part."
             => "See [A member's data is damaged](operations.md#a-members-data-is-damaged).",
         MemberEmpty: "A member lost its data and cannot rejoin until a majority of the other members is available."

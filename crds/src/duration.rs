@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt, time};
 
+use kube::core::Rule;
 use quartet_input::amount;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -14,12 +15,26 @@ pub struct Duration(String);
 /// Only units that the rules' function `duration` knows.
 pub const PATTERN: &str = r"^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$";
 
+/// The same, after a number of days: `7d`, `1d12h`, `168h`.
+pub const DAYS_PATTERN: &str = r"^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$";
+
+/// Schema of a field that also accepts days.
+pub(crate) fn with_days(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"type": "string", "minLength": 2, "maxLength": 24, "pattern": DAYS_PATTERN})
+}
+
+/// Rule of a field that also accepts days. The rules' function `duration` cannot read them.
+pub(crate) fn at_least_2s(field: &str) -> Rule {
+    let rule = "self.matches('[dD]') ? self.matches('[1-9][0-9.]* ?[dD]') : duration(self) >= duration('2s')";
+    Rule::new(rule).message(format!("{field} must be at least 2s").as_str())
+}
+
 impl Duration {
     pub fn new(text: impl Into<String>) -> Self {
         let text: String = text.into();
         let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
         match amount::duration(&text) {
-            Ok(length) if !matches!(unit, "ms" | "s" | "m" | "h") => {
+            Ok(length) if !matches!(unit, "ms" | "s" | "m" | "h" | "d") => {
                 Self(format!("{}ms", length.as_millis()))
             }
             _ => Self(text),

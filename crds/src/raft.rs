@@ -27,6 +27,8 @@ pub enum OperationKind {
     Grow,
     /// Removes the members with the highest ordinals, then their pods and volumes.
     Shrink,
+    /// Turns voters into learners.
+    Demote,
     /// Deletes the data of a damaged or removed member.
     Reset,
     /// Moves leaderships away from a member and restarts its pod.

@@ -9,6 +9,18 @@ spec:
   storage:
     size: 100Gi
     # storageClassName: one that allows expansion
+  scrub:
+    interval: 7d
+  s3:
+    buckets:
+      - name: backups
+    # Each key gets a Secret for envFrom: files-s3-backup, files-s3-restore.
+    keys:
+      - {name: backup, buckets: [backups]}
+      - {name: restore, buckets: [backups], readOnly: true}
+  # A copy of file names and locations for SQL queries:
+  # metadata:
+  #   mysql: {galeraClusterRef: {name: shop}, database: files}
   resources:
     requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 2Gi}

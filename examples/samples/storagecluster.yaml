@@ -7,3 +7,8 @@ spec:
   copies: 3
   storage:
     size: 5Gi
+  s3:
+    buckets:
+      - name: backups
+    keys:
+      - name: app

@@ -88,6 +88,21 @@ pub fn database_user(resource: &str, user: &str) -> String {
     format!("{resource}-{}", user.replace('_', "-"))
 }
 
+/// Secret with the keys for S3 and the URL of MySQL, for the members.
+pub fn credentials(resource: &str) -> String {
+    format!("{resource}-credentials")
+}
+
+/// Secret with one key for S3, for clients.
+pub fn s3_key(resource: &str, key: &str) -> String {
+    format!("{resource}-s3-{key}")
+}
+
+/// The user of a StorageCluster in a GaleraCluster.
+pub fn storage_user(resource: &str) -> String {
+    format!("storage-{resource}")
+}
+
 /// NetworkPolicy for traffic between the instances and routers of a database.
 pub fn topology(resource: &str) -> String {
     format!("{resource}-topology")

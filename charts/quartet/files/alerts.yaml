@@ -62,6 +62,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: found damaged or missing copies of files"
+      - alert: QuartetTooFewCopies
+        expr: max by (namespace, resource) (storage_under_replicated_files) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value }} files have too few copies"
+      - alert: QuartetFilesLost
+        expr: max by (namespace, resource) (storage_lost_files) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value }} files have no good copy"
+      - alert: QuartetScrubBehind
+        expr: storage_scrub_lag_seconds > 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: the check of all copies is {{ $value | humanizeDuration }} behind"
+      - alert: QuartetMysqlCopyBehind
+        expr: max by (namespace, resource) (storage_mysql_lag_seconds) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: the copy of the metadata in MySQL is {{ $value | humanizeDuration }} behind"
   - name: quartet-galeracluster
     rules:
       - alert: QuartetGaleraNoPrimary

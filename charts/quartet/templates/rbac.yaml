@@ -48,6 +48,10 @@
 - apiGroups: [scheduling.k8s.io]
   resources: [priorityclasses]
   verbs: [get]
+# To read the zones of the members of StorageClusters.
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
 {{- end -}}
 {{- if .Values.rbac.create }}
 {{- $name := include "quartet.name" . }}

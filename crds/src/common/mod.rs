@@ -268,7 +268,7 @@ pub struct Operation<Kind, Own> {
     pub kind: Kind,
     /// The members that the operation concerns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16))]
+    #[schemars(length(max = 32))]
     pub members: Vec<OperationMember>,
     /// Number of members before and after.
     #[serde(default, skip_serializing_if = "Option::is_none")]

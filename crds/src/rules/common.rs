@@ -10,7 +10,7 @@ const KINDS: [Validator; 3] =
 
 #[test]
 fn members_are_one_three_five_or_seven() {
-    for kind in KINDS {
+    for kind in [Validator::of::<SyncCluster>(), Validator::of::<GaleraCluster>()] {
         for replicas in [1, 3, 5, 7] {
             kind.accepts(&json!({"replicas": replicas}));
         }

@@ -29,6 +29,7 @@ pub(crate) type Cluster = fixture::Cluster<Galera>;
 pub(crate) struct Galera {
     /// Secrets that the spec references.
     pub(crate) user_secrets: BTreeMap<String, Secret>,
+    pub(crate) storage_databases: BTreeMap<String, String>,
     /// The last acknowledged write set. Every Primary component must have it.
     pub(crate) acknowledged: Option<Point>,
     /// The point at which each branch left its parent. None if it started without data.
@@ -114,6 +115,7 @@ pub(crate) fn cluster() -> Cluster {
     };
     let galera = Galera {
         user_secrets: BTreeMap::new(),
+        storage_databases: BTreeMap::new(),
         acknowledged: None,
         branches: Vec::new(),
         components: Vec::new(),
@@ -164,6 +166,7 @@ impl Model for Galera {
             proxy_budget: cluster.budgets.get(&names::proxy(Self::NAME)).cloned(),
             own_secrets: cluster.secrets.clone(),
             user_secrets: cluster.own.user_secrets.clone(),
+            storage_databases: cluster.own.storage_databases.clone(),
             ..LiveCluster::default()
         }
     }

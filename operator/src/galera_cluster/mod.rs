@@ -9,6 +9,7 @@ mod config;
 pub mod observe;
 pub mod plan;
 pub mod status;
+mod storage_users;
 pub mod user_secrets;
 pub mod validate;
 
@@ -79,7 +80,7 @@ impl Kind for GaleraClusters {
     }
 
     fn plan(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster, inputs: &Inputs) -> Plan<Call> {
-        plan::next(obj, valid, seen, inputs)
+        plan::next(obj, &storage_users::added(valid, &seen.storage_databases), seen, inputs)
     }
 
     async fn call(ctx: &Context, _: &GaleraCluster, seen: &LiveCluster, call: &Call) -> Result<(), Failure> {
@@ -87,7 +88,8 @@ impl Kind for GaleraClusters {
     }
 
     fn status(obj: &GaleraCluster, seen: &LiveCluster, verdict: &Verdict<'_, Self>) -> GaleraClusterStatus {
-        status::status(obj, seen, verdict)
+        let valid = verdict.valid.map(|valid| storage_users::added(valid, &seen.storage_databases));
+        status::status(obj, seen, &Verdict { valid: valid.as_ref(), ..*verdict })
     }
 }
 

@@ -9,13 +9,16 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
 };
 use quartet_client::{galera::MemberReport, manager::ManagerClient};
-use quartet_crds::galera_cluster::{GaleraCluster, GaleraClusterSpec};
+use quartet_crds::{
+    galera_cluster::{GaleraCluster, GaleraClusterSpec},
+    storage_cluster::StorageCluster,
+};
 
-use super::{LABEL, MEMBER, PROXY};
+use super::{LABEL, MEMBER, PROXY, storage_users};
 use crate::{
     children::Parent,
     failure::Failure,
-    kube::{Context, apply, store},
+    kube::{Context, store},
     members::{
         Members, Observed,
         observe::{self, owned, secrets},
@@ -36,6 +39,8 @@ pub struct LiveCluster {
     pub own_secrets: BTreeMap<String, Secret>,
     /// Secrets that the spec references, with any owner, by name.
     pub user_secrets: BTreeMap<String, Secret>,
+    /// StorageClusters that copy their metadata to this cluster, by name, with their databases.
+    pub storage_databases: BTreeMap<String, String>,
 }
 
 impl LiveCluster {
@@ -67,19 +72,26 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
         owned::<PodDisruptionBudget>(ctx, &parent, &proxy_name),
         store::list::<Pod>(ctx, namespace, &proxy_labels),
     );
-    let all = parent.query(None);
-    let secrets = future::try_join3(
-        secrets(ctx, namespace, generated(&obj.spec, name), Some(&parent)),
-        store::list::<Secret>(ctx, namespace, &all),
+    let others = future::try_join3(
+        observe::own_secrets(ctx, &parent, generated(&obj.spec, name)),
         secrets(ctx, namespace, referenced(&obj.spec), None),
+        store::list_raw::<StorageCluster>(ctx, namespace),
     );
-    let (observed, proxies, secrets) = Box::pin(future::try_join3(members, proxies, secrets)).await?;
+    let (observed, proxies, others) = Box::pin(future::try_join3(members, proxies, others)).await?;
     let Observed { members, reports } = observed;
     let (proxy, proxy_budget, proxy_pods) = proxies;
-    let (mut own_secrets, labelled, user_secrets) = secrets;
-    let ours = labelled.into_iter().filter(|secret| apply::is_owned(&secret.metadata, &parent.uid));
-    own_secrets.extend(ours.filter_map(|secret| Some((secret.metadata.name.clone()?, secret))));
-    Ok(LiveCluster { members, reports, proxy, proxy_pods, proxy_budget, own_secrets, user_secrets })
+    let (own_secrets, user_secrets, storage) = others;
+    let storage_databases = storage_users::databases(name, &storage);
+    Ok(LiveCluster {
+        members,
+        reports,
+        proxy,
+        proxy_pods,
+        proxy_budget,
+        own_secrets,
+        user_secrets,
+        storage_databases,
+    })
 }
 
 /// Names of the Secrets that the operator creates for this spec. They are read by name, so that they are found even if

@@ -1,6 +1,6 @@
 //! What the Kubernetes cluster offers or demands, apart from the objects of a resource.
 
-use k8s_openapi::api::scheduling::v1::PriorityClass;
+use k8s_openapi::api::{core::v1::Node, scheduling::v1::PriorityClass};
 use kube::{Api, Client};
 
 use super::{request, request_optional};
@@ -8,6 +8,8 @@ use crate::{args::UserIds, failure::Failure};
 
 /// The API of security context constraints. They assign IDs to pods, and reject others.
 const OPENSHIFT: &str = "security.openshift.io";
+
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Decides what [`UserIds::Auto`] means in this cluster.
 pub async fn user_ids(client: &Client, asked: UserIds) -> Result<UserIds, Failure> {
@@ -21,6 +23,13 @@ pub async fn user_ids(client: &Client, asked: UserIds) -> Result<UserIds, Failur
 pub async fn has_priority_class(client: &Client, name: &str) -> Result<bool, Failure> {
     let classes = Api::<PriorityClass>::all(client.clone());
     Ok(request_optional(format!("get PriorityClass {name}"), classes.get(name)).await?.is_some())
+}
+
+/// None if the host does not exist or has no zone.
+pub async fn zone(client: &Client, host: &str) -> Result<Option<String>, Failure> {
+    let hosts = Api::<Node>::all(client.clone());
+    let found = request_optional(format!("get Node {host}"), hosts.get_metadata(host)).await?;
+    Ok(found.and_then(|host| host.metadata.labels?.remove(ZONE)).filter(|zone| !zone.is_empty()))
 }
 
 #[cfg(test)]
@@ -40,6 +49,22 @@ mod tests {
             Ok::<_, Infallible>(http::Response::new(Body::from(groups.to_string().into_bytes())))
         };
         Client::new(tower::service_fn(answer), "default")
+    }
+
+    #[tokio::test]
+    async fn the_zone_is_a_label_of_the_host() {
+        let answer = |request: http::Request<Body>| async move {
+            let (code, body) = match request.uri().path().strip_prefix("/api/v1/nodes/") {
+                Some("zoned") => (200, json!({"metadata": {"labels": {ZONE: "east"}}})),
+                Some("plain") => (200, json!({"metadata": {"labels": {"other": "east"}}})),
+                _ => (404, json!({"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404})),
+            };
+            http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes()))
+        };
+        let client = Client::new(tower::service_fn(answer), "default");
+        for (host, wanted) in [("zoned", Some("east")), ("plain", None), ("gone", None)] {
+            assert_eq!(zone(&client, host).await.unwrap().as_deref(), wanted, "{host}");
+        }
     }
 
     #[tokio::test]

@@ -42,6 +42,18 @@ where
     Ok(request(format!("list {} {labels}", K::kind(&())), api.list(&params)).await?.items)
 }
 
+/// All resources of a kind in the namespace, unparsed, so that a malformed one does no harm. None exist without its CRD.
+pub async fn list_raw<K: Resource<DynamicType = ()>>(
+    ctx: &Context,
+    namespace: &str,
+) -> Result<Vec<DynamicObject>, Failure> {
+    let resource = ApiResource::erase::<K>(&());
+    let api = Api::<DynamicObject>::namespaced_with(ctx.client.clone(), namespace, &resource);
+    let listed =
+        request_optional(format!("list {}", resource.kind), api.list(&ListParams::default())).await?;
+    Ok(listed.map(|list| list.items).unwrap_or_default())
+}
+
 /// The object with all its fields, including unknown ones.
 pub async fn raw(
     ctx: &Context,

@@ -30,8 +30,8 @@ use crate::{
 
 /// Key of the token in the Secret.
 pub const TOKEN: &str = "token";
-/// More than the maximum number of members, so that all are queried at once.
-const MAX_MEMBERS: u16 = 16;
+/// The maximum number of members of any kind, so that all are queried at once.
+const MAX_MEMBERS: u16 = 32;
 
 /// The members of one StatefulSet and their reports. `replicas`, `recorded`: the number of members in the spec and in
 /// the status. A pod may mount the claim of each of them next.
@@ -112,6 +112,20 @@ pub async fn secrets(
         Ok::<_, Failure>(secret.map(|secret| (name, secret)))
     });
     Ok(future::try_join_all(reads).await?.into_iter().flatten().collect())
+}
+
+/// All Secrets of the resource. The `wanted` ones are found even if somebody has removed their labels.
+pub async fn own_secrets(
+    ctx: &Context,
+    parent: &Parent,
+    wanted: BTreeSet<String>,
+) -> Result<BTreeMap<String, Secret>, Failure> {
+    let labelled = store::list::<Secret>(ctx, &parent.namespace, &parent.query(None)).await?;
+    let ours = labelled.into_iter().filter(|secret| apply::is_owned(&secret.metadata, &parent.uid));
+    let mut all: BTreeMap<_, _> = ours.map(|secret| (secret.name_any(), secret)).collect();
+    let missing = wanted.into_iter().filter(|name| !all.contains_key(name)).collect();
+    all.extend(secrets(ctx, &parent.namespace, missing, Some(parent)).await?);
+    Ok(all)
 }
 
 /// Pods of the StatefulSet, and pods without a controller, which it will adopt. Those are members too.

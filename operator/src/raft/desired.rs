@@ -9,7 +9,7 @@ use k8s_openapi::api::{
         ConfigMap, ConfigMapEnvSource, Container, EnvFromSource, EnvVar, PodSpec, PodTemplateSpec, Service,
         ServicePort, Volume,
     },
-    networking::v1::NetworkPolicy,
+    networking::v1::{NetworkPolicy, NetworkPolicyEgressRule},
     policy::v1::PodDisruptionBudget,
 };
 use quartet_client::admin;
@@ -41,8 +41,9 @@ const GRACE_SECONDS: i64 = 45;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Desired {
     pub set: Set,
-    /// Number of members, all of which vote: an odd number.
     pub members: u16,
+    /// The number of members that vote, those with the lowest ordinals. The others stay learners.
+    pub voters: u16,
     /// Additional pods of the same StatefulSet, with higher ordinals. They belong to no group.
     pub followers: u16,
     pub groups: u16,
@@ -50,8 +51,6 @@ pub struct Desired {
     pub groups_word: &'static str,
     /// The field with the number of members: `spec.replicas`.
     pub field: &'static str,
-    /// A sentence that says why members cannot be removed, if that is the case.
-    pub removal_blocked: Option<&'static str>,
     /// Whether pods may be evicted as long as a quorum remains, instead of one at a time.
     pub budget_keeps_quorum: bool,
     pub subcommand: &'static str,
@@ -69,6 +68,8 @@ pub struct Desired {
     pub client_ports: Vec<(String, u16)>,
     /// Ports for other members, with their names. The first one is for Raft.
     pub peer_ports: Vec<(String, u16)>,
+    /// What members may reach besides each other.
+    pub egress: Vec<NetworkPolicyEgressRule>,
     /// Environment variables that only this kind has.
     pub settings: BTreeMap<&'static str, String>,
     /// Volumes that are mounted read-only in `/etc/quartet/<name>`.
@@ -88,6 +89,11 @@ impl Desired {
             data: Some(data.collect()),
             ..ConfigMap::default()
         }
+    }
+
+    /// Part of the pod template, so that a change of the settings restarts the members.
+    pub fn settings_hash(&self) -> String {
+        hash(self.settings.iter().map(|(name, value)| format!("{name}={value}")))
     }
 
     /// The Service for clients. Any ready member handles any request.
@@ -113,7 +119,8 @@ impl Desired {
         ];
         let ingress =
             clients(&self.common, numbers(&self.client_ports)).into_iter().chain(internal).collect();
-        let egress = vec![allow_to(Some(vec![members]), numbers(&self.peer_ports))];
+        let mut egress = vec![allow_to(Some(vec![members]), numbers(&self.peer_ports))];
+        egress.extend(self.egress.iter().cloned());
         policy(&self.set.parent, self.set.name.clone(), self.set.selector(), ingress, egress)
     }
 
@@ -148,9 +155,7 @@ impl Desired {
             volumes: Some(volumes),
             ..pod::spec(user, &self.set.selector(), &self.common, GRACE_SECONDS)
         };
-        // A change of the settings changes the template, and so restarts the members.
-        let settings = hash(self.settings.iter().map(|(name, value)| format!("{name}={value}")));
-        pod::template(&self.common, self.set.labels(), settings, pod)
+        pod::template(&self.common, self.set.labels(), self.settings_hash(), pod)
     }
 
     fn container(&self) -> Container {

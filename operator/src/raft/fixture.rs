@@ -5,7 +5,6 @@ mod group_state;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
-    marker::PhantomData,
 };
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -15,7 +14,7 @@ use quartet_crds::{common::CommonSpec, raft::Operation};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::{Call, Desired, Observed};
+use super::{Desired, Observed};
 use crate::{
     fixture::{self, Model, Spec},
     reconcile::Kind,
@@ -27,56 +26,52 @@ pub(crate) type Cluster<K> = fixture::Cluster<Raft<K>>;
 pub(crate) trait OnRaft: Sized {
     type Spec: Clone + AsRef<CommonSpec> + AsMut<CommonSpec>;
     type Status: Clone + Debug + Default + Serialize + DeserializeOwned;
-    type Kind: Kind<
-            Resource: HasSpec<Spec = Self::Spec> + HasStatus<Status = Self::Status>,
-            Status = Self::Status,
-            Observed = Observed,
-            Valid = Desired,
-            Call = Call,
-        >;
+    type Kind: Kind<Resource: HasSpec<Spec = Self::Spec> + HasStatus<Status = Self::Status>, Status = Self::Status>;
+    /// What the members of this kind replicate.
+    type State: Default;
 
     const NAME: &'static str;
+    /// Members with this ordinal or a higher one are ready as learners.
+    const VOTERS_MAX: u16 = u16::MAX;
 
     fn conditions(status: &Self::Status) -> &[Condition];
     fn identity(status: &Self::Status) -> Option<&str>;
     fn operation(status: &Self::Status) -> Option<&Operation>;
     fn spec(spec: &mut Self::Spec) -> Spec<'_>;
+
+    fn seen(cluster: &Cluster<Self>, members: Observed) -> <Self::Kind as Kind>::Observed;
+    fn desired(valid: &mut <Self::Kind as Kind>::Valid) -> &mut Desired;
+    fn call(cluster: &mut Cluster<Self>, call: &<Self::Kind as Kind>::Call);
+    /// Advances the replicated state by one second.
+    fn advance(_cluster: &mut Cluster<Self>) {}
+    /// Checks the invariants of this kind.
+    fn check(_cluster: &Cluster<Self>) {}
 }
 
-/// Implements [`OnRaft`] for a kind. The specs and statuses of all kinds have these fields, but in different types.
-macro_rules! on_raft {
-    ($model:ident, $kind:ty, $spec:ty, $status:ty, $name:literal) => {
-        pub(crate) struct $model;
+/// Implements a part of [`OnRaft`]. The specs and statuses of all kinds have these fields, but in different types.
+macro_rules! common_fields {
+    () => {
+        fn conditions(status: &Self::Status) -> &[Condition] {
+            &status.conditions
+        }
 
-        impl crate::raft::fixture::OnRaft for $model {
-            type Spec = $spec;
-            type Status = $status;
-            type Kind = $kind;
+        fn identity(status: &Self::Status) -> Option<&str> {
+            status.cluster_id.as_deref()
+        }
 
-            const NAME: &'static str = $name;
+        fn operation(status: &Self::Status) -> Option<&Operation> {
+            status.operation.as_ref()
+        }
 
-            fn conditions(status: &$status) -> &[Condition] {
-                &status.conditions
-            }
-
-            fn identity(status: &$status) -> Option<&str> {
-                status.cluster_id.as_deref()
-            }
-
-            fn operation(status: &$status) -> Option<&Operation> {
-                status.operation.as_ref()
-            }
-
-            fn spec(spec: &mut $spec) -> crate::fixture::Spec<'_> {
-                let (replicas, image, storage) = (&mut spec.replicas, &mut spec.image, &mut spec.storage);
-                crate::fixture::Spec { replicas, image, storage }
-            }
+        fn spec(spec: &mut Self::Spec) -> crate::fixture::Spec<'_> {
+            let (replicas, image, storage) = (&mut spec.replicas, &mut spec.image, &mut spec.storage);
+            crate::fixture::Spec { replicas, image, storage }
         }
     };
 }
-pub(crate) use on_raft;
+pub(crate) use common_fields;
 
-pub(crate) struct Raft<K> {
+pub(crate) struct Raft<K: OnRaft> {
     /// The state of all groups, by cluster. More than one entry means that a second cluster was created.
     pub(crate) clusters: BTreeMap<Uuid, Vec<group_state::GroupState>>,
     /// Members that ignore the command to drain.
@@ -87,13 +82,13 @@ pub(crate) struct Raft<K> {
     pub(crate) hold: Option<String>,
     /// Pods that the operator deleted although they were running, and that are not ready yet.
     restarting: BTreeSet<u16>,
-    kind: PhantomData<K>,
+    pub(crate) state: K::State,
 }
 
-impl<K> Default for Raft<K> {
+impl<K: OnRaft> Default for Raft<K> {
     fn default() -> Self {
-        let (clusters, ignores_drain, voters, hold, restarting) = Default::default();
-        Self { clusters, ignores_drain, voters, hold, restarting, kind: PhantomData }
+        let (clusters, ignores_drain, voters, hold, restarting, state) = Default::default();
+        Self { clusters, ignores_drain, voters, hold, restarting, state }
     }
 }
 
@@ -168,15 +163,17 @@ impl<K: OnRaft> Model for Raft<K> {
 
     const NAME: &'static str = K::NAME;
 
-    fn seen(cluster: &Cluster<K>) -> Observed {
-        Observed { members: cluster.members(), reports: cluster.reports() }
+    fn seen(cluster: &Cluster<K>) -> <K::Kind as Kind>::Observed {
+        K::seen(cluster, Observed { members: cluster.members(), reports: cluster.reports() })
     }
 
-    fn valid(cluster: &Cluster<K>, mut desired: Desired) -> Desired {
+    fn valid(cluster: &Cluster<K>, mut valid: <K::Kind as Kind>::Valid) -> <K::Kind as Kind>::Valid {
+        let desired = K::desired(&mut valid);
         let pods = desired.members;
         desired.members = cluster.own.voters.unwrap_or(pods).min(pods);
         desired.followers = pods - desired.members;
-        desired
+        desired.voters = desired.voters.min(desired.members);
+        valid
     }
 
     fn conditions(status: &K::Status) -> &[Condition] {
@@ -207,8 +204,8 @@ impl<K: OnRaft> Model for Raft<K> {
         cluster.report(ordinal)
     }
 
-    fn call(cluster: &mut Cluster<K>, call: &Call) {
-        cluster.call(call);
+    fn call(cluster: &mut Cluster<K>, call: &<K::Kind as Kind>::Call) {
+        K::call(cluster, call);
     }
 
     fn restart(cluster: &mut Cluster<K>, ordinal: u16) {
@@ -228,17 +225,22 @@ impl<K: OnRaft> Model for Raft<K> {
         );
     }
 
-    /// They are voters in every group.
+    /// They are in every group, and as many as allowed vote.
     fn has_members(cluster: &Cluster<K>, members: usize) -> bool {
         let groups = cluster.own.clusters.values().next().expect("a cluster");
-        let voters = cluster.own.voters.map_or(members, |voters| members.min(voters.into()));
-        groups.iter().all(|group| group.configuration.voters.len() == voters)
+        let members = cluster.own.voters.map_or(members, |voters| members.min(voters.into()));
+        let voters = members.min(K::VOTERS_MAX.into());
+        let mut all = groups.iter().map(|group| &group.configuration);
+        all.all(|now| (now.voters.len(), now.learners.len()) == (voters, members - voters))
     }
 
     fn advance(cluster: &mut Cluster<K>) {
         cluster.elect();
+        K::advance(cluster);
         let mut restarting = std::mem::take(&mut cluster.own.restarting);
-        restarting.retain(|ordinal| !cluster.is_ready(*ordinal));
+        // A member that was removed meanwhile never becomes ready.
+        let pods = cluster.set.as_ref().and_then(|set| set.spec.as_ref()?.replicas).unwrap_or(i32::MAX);
+        restarting.retain(|ordinal| !cluster.is_ready(*ordinal) && i32::from(*ordinal) < pods);
         cluster.own.restarting = restarting;
     }
 

@@ -82,7 +82,7 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
         );
         return Plan::wait(Reason::ForeignMember, message).after(IDLE);
     }
-    let founders = (0..wanted).filter_map(|k| view.peer(k)).collect::<Vec<_>>();
+    let founders = (0..view.desired.voters).filter_map(|k| view.peer(k)).collect::<Vec<_>>();
     record(view, &founders)
 }
 

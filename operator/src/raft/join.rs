@@ -1,7 +1,7 @@
 //! Adds empty members: first as learners, and as voters when they have caught up in all groups.
 //!
 //! A member that lost its volume replaces its old incarnation in one change. New members of a growing cluster become
-//! voters together, so that the number of voters stays odd.
+//! voters together, in one change. Members that are not meant to vote stay learners.
 
 use quartet_client::admin::{GroupConfiguration, MemberState, Peer};
 use quartet_crds::{
@@ -34,31 +34,31 @@ pub(super) fn replace(view: &ClusterView<'_>) -> Option<Plan> {
     Some(add_members(view, OperationKind::Replace, Reason::ReplacingMember, &[peer], None, &what))
 }
 
-/// In some group, another incarnation of this member is a voter.
+/// In some group, another incarnation has the place of this member.
 fn needs_replacement(view: &ClusterView<'_>, peer: Peer) -> bool {
     let can_join = view.seen.is_empty(peer.ordinal) || view.serving(peer.ordinal).is_some();
     can_join
         && view.groups.iter().any(|group| {
-            group.configuration.is_some_and(|now| {
-                now.voters
-                    .iter()
-                    .any(|voter| voter.ordinal == peer.ordinal && voter.incarnation != peer.incarnation)
-            })
+            group.configuration.is_some_and(|now| joined(view, now, peer.ordinal).any(|other| other != peer))
         })
+}
+
+/// The incarnations of a member that vote, and those that learn if it is not meant to vote.
+fn joined(view: &ClusterView<'_>, now: &GroupConfiguration, ordinal: u16) -> impl Iterator<Item = Peer> {
+    let learners = if view.stays_learner(ordinal) { &now.learners[..] } else { &[] };
+    now.voters.iter().chain(learners).copied().filter(move |peer| peer.ordinal == ordinal)
 }
 
 pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
     view.recorded.cluster?;
     let wanted = view.desired.members;
-    let votes = |ordinal: u16| {
-        view.groups.iter().all(|group| {
-            group.configuration.is_none_or(|now| now.voters.iter().any(|voter| voter.ordinal == ordinal))
-        })
+    let has_joined = |ordinal: u16| {
+        view.groups
+            .iter()
+            .all(|group| group.configuration.is_none_or(|now| joined(view, now, ordinal).next().is_some()))
     };
-    let new: Vec<u16> = (0..wanted).filter(|ordinal| !votes(*ordinal)).collect();
-    if new.is_empty() {
-        return None;
-    }
+    let new: Vec<u16> = (0..wanted).filter(|ordinal| !has_joined(*ordinal)).collect();
+    let from = *new.first()?;
     let can_join = |ordinal: &u16| {
         let state = view.seen.report(*ordinal).map(|report| report.state);
         state == Some(MemberState::Empty) || view.serving(*ordinal).is_some()
@@ -92,7 +92,6 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
     }
     let peers: Vec<Peer> = new.iter().filter_map(|ordinal| view.peer(*ordinal)).collect();
     let what = format!("Adding {}", member_list(&new));
-    let from = wanted - u16::try_from(new.len()).unwrap_or(0);
     Some(add_members(view, OperationKind::Grow, Reason::Growing, &peers, Some((from, wanted)), &what))
 }
 
@@ -146,7 +145,7 @@ fn add_members(
         return step(Vec::new(), format!("{what}: copying data, {behind} of {all} {called} to go."));
     }
     step(
-        members::changes(view, operation, |now| promoted(now, peers)),
+        members::changes(view, operation, |now| promoted(view, now, peers)),
         format!("{what}: promoting learners to voters."),
     )
 }
@@ -166,12 +165,13 @@ fn learn(view: &ClusterView<'_>, operation: Uuid, peers: &[Peer]) -> Vec<Call> {
     })
 }
 
-fn promoted(now: &GroupConfiguration, peers: &[Peer]) -> DesiredPeers {
+fn promoted(view: &ClusterView<'_>, now: &GroupConfiguration, peers: &[Peer]) -> DesiredPeers {
     let mut wanted = DesiredPeers::of(now);
     for peer in peers {
         wanted.learners.retain(|learner| learner.ordinal != peer.ordinal);
         wanted.voters.retain(|voter| voter.ordinal != peer.ordinal);
-        wanted.voters.push(*peer);
+        let role = if view.stays_learner(peer.ordinal) { &mut wanted.learners } else { &mut wanted.voters };
+        role.push(*peer);
     }
     wanted
 }

@@ -5,6 +5,7 @@
 //! Raft itself runs in the members.
 
 mod command;
+mod demote;
 mod desired;
 mod drain;
 mod found;
@@ -92,7 +93,7 @@ pub fn quorum(voters: u16) -> u16 {
 }
 
 /// The first step that applies is taken. Steps that protect data come first.
-const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 13] = [
+const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 14] = [
     restart::replace_dead,
     restart::replace_unavailable,
     |view| view.desired.common.hibernated.then(|| hibernate::step(&view.seen.members)),
@@ -103,6 +104,7 @@ const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 13] = [
     join::replace,
     shrink::step,
     join::grow,
+    demote::step,
     restart::roll,
     |view| rollout::wait_for_controller(&view.seen.members),
     settle,

@@ -24,13 +24,18 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     }
     let keep = view.desired.members;
     let known = view.members_known();
-    if let Some(why) = view.desired.removal_blocked.filter(|_| known > keep) {
-        let field = view.desired.field;
-        let message =
-            format!("{field} is {keep}, but the cluster has {known} members. Set it to {known}. {why}");
-        return Some(Plan::wait(Reason::SpecInvalid, message));
+    if known > keep {
+        return Some(remove_members(view, keep, known));
     }
-    if known > keep { Some(remove_members(view, keep, known)) } else { cancel_growth(view, keep) }
+    if view.operation_of(OperationKind::Shrink).is_some() && view.all_led() {
+        // A removal that has reached the log is completed first, so that its volumes are deleted.
+        return Some(if view.all_committed() {
+            Plan::wait(Reason::Shrinking, "The removal of members was cancelled.").recording(Some(close()))
+        } else {
+            Plan::wait(Reason::Shrinking, "A membership change is in progress.")
+        });
+    }
+    cancel_growth(view, keep)
 }
 
 /// Scaling up was cancelled before the new members joined. Those that report an empty volume are removed. Volumes with
@@ -91,7 +96,7 @@ fn remove_members(view: &ClusterView<'_>, keep: u16, known: u16) -> Plan {
 }
 
 /// The remaining members that have not caught up. They need all data before other members are removed.
-fn lagging(view: &ClusterView<'_>, keep: u16) -> BTreeSet<u16> {
+pub(super) fn lagging(view: &ClusterView<'_>, keep: u16) -> BTreeSet<u16> {
     let mut lagging = BTreeSet::new();
     for group in &view.groups {
         let Some(now) = group.configuration else { continue };

@@ -120,12 +120,12 @@ pub fn members(view: &ClusterView<'_>, known: usize) -> u16 {
     hibernated.and_then(|known| u16::try_from(known).ok()).unwrap_or_else(|| view.pods_wanted())
 }
 
-/// The number of ready pods that are voters in every group, or belong to no group.
+/// The number of ready pods that have joined every group, or belong to no group.
 pub fn ready(view: &ClusterView<'_>, members: u16) -> i32 {
     let follows = |ordinal: u16| (view.desired.members..view.desired.pods()).contains(&ordinal);
-    let votes = |ordinal: u16| view.peer(ordinal).is_some_and(|peer| view.votes_everywhere(peer));
+    let joined = |ordinal: u16| view.peer(ordinal).is_some_and(|peer| view.has_joined(peer));
     let ready =
-        (0..members).filter(|ordinal| view.is_ready(*ordinal) && (follows(*ordinal) || votes(*ordinal)));
+        (0..members).filter(|ordinal| view.is_ready(*ordinal) && (follows(*ordinal) || joined(*ordinal)));
     i32::try_from(ready.count()).unwrap_or(i32::MAX)
 }
 

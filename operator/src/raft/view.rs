@@ -1,7 +1,5 @@
 //! Everything that a step depends on, and what the members' reports mean together.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::api::core::v1::Pod;
 use quartet_client::admin::{
     Address, GroupConfiguration, GroupReport, GroupRole, MemberReport, MemberState, Peer,
@@ -106,7 +104,8 @@ impl<'a> ClusterView<'a> {
     pub fn members_wanted(&self) -> u16 {
         let wanted = self.desired.members;
         if let Some((_, found)) = self.operation_of(OperationKind::Found) {
-            return u16::try_from(found.members.len()).unwrap_or(wanted);
+            let learners = wanted - self.desired.voters;
+            return u16::try_from(found.members.len()).map_or(wanted, |founders| founders + learners);
         }
         let wanted = match self.operation_of(OperationKind::Shrink) {
             // Volumes of removed members are deleted before new members are added.
@@ -128,6 +127,18 @@ impl<'a> ClusterView<'a> {
         self.groups.iter().all(|group| group.configuration.is_some_and(|now| now.voters.contains(&peer)))
     }
 
+    /// The member is a voter in every group, or a learner if it is not meant to vote.
+    pub fn has_joined(&self, peer: Peer) -> bool {
+        let learns =
+            |now: &GroupConfiguration| self.stays_learner(peer.ordinal) && now.learners.contains(&peer);
+        let is_in = |now: &GroupConfiguration| now.voters.contains(&peer) || learns(now);
+        self.groups.iter().all(|group| group.configuration.is_some_and(is_in))
+    }
+
+    pub fn stays_learner(&self, ordinal: u16) -> bool {
+        (self.desired.voters..self.desired.members).contains(&ordinal)
+    }
+
     pub fn peer(&self, ordinal: u16) -> Option<Peer> {
         self.seen.incarnation(ordinal).map(|incarnation| Peer { ordinal, incarnation })
     }
@@ -145,15 +156,16 @@ impl<'a> ClusterView<'a> {
         self.pod(ordinal).is_some_and(is_ready)
     }
 
-    /// A member is healthy if it is ready, and a voter that has caught up in every group. Other pods only have to be
-    /// ready.
+    /// A member is healthy if it is ready, and has joined and caught up in every group. Other pods only have to be ready.
     pub fn is_healthy(&self, ordinal: u16) -> bool {
         if (self.desired.members..self.desired.pods()).contains(&ordinal) {
             return self.is_ready(ordinal);
         }
         let Some(report) = self.serving(ordinal) else { return false };
         let peer = Peer { ordinal, incarnation: report.incarnation };
-        self.is_ready(ordinal) && self.groups.iter().all(|group| group.is_healthy_voter(peer))
+        self.is_ready(ordinal)
+            && self.has_joined(peer)
+            && self.groups.iter().all(|group| group.is_current(peer))
     }
 
     /// The desired pods that are missing or not healthy.
@@ -161,17 +173,20 @@ impl<'a> ClusterView<'a> {
         (0..self.desired.pods()).filter(|ordinal| !self.is_healthy(*ordinal)).collect()
     }
 
-    /// Every group has a leader and exactly the desired voters, no learners, and no change in progress.
+    /// Every group has a leader, exactly the desired voters and learners, and no change in progress.
     pub fn is_settled(&self) -> bool {
-        let wanted: BTreeSet<u16> = (0..self.desired.members).collect();
+        let ordinals = |peers: &[Peer]| {
+            let mut ordinals: Vec<u16> = peers.iter().map(|peer| peer.ordinal).collect();
+            ordinals.sort_unstable();
+            ordinals.into_iter()
+        };
+        let (voters, members) = (self.desired.voters, self.desired.members);
         self.groups.iter().all(|group| {
             group.leader.is_some()
                 && group.configuration.is_some_and(|now| {
-                    let voters: BTreeSet<u16> = now.voters.iter().map(|peer| peer.ordinal).collect();
                     is_stable(now)
-                        && now.learners.is_empty()
-                        && voters == wanted
-                        && now.voters.len() == wanted.len()
+                        && ordinals(&now.voters).eq(0..voters)
+                        && ordinals(&now.learners).eq(voters..members)
                 })
         })
     }
@@ -207,10 +222,13 @@ impl<'a> Group<'a> {
         Self { id, leader, configuration }
     }
 
-    /// The member is a voter that responds to the leader and has caught up, or the leader itself.
+    /// The member responds to the leader and has caught up, or is the leader itself.
+    pub fn is_current(&self, peer: Peer) -> bool {
+        self.leader.is_some_and(|(leader, report)| leader == peer.ordinal || is_caught_up(report, peer))
+    }
+
     pub fn is_healthy_voter(&self, peer: Peer) -> bool {
-        let Some((leader, report)) = self.leader else { return false };
-        report.configuration.voters.contains(&peer) && (leader == peer.ordinal || is_caught_up(report, peer))
+        self.configuration.is_some_and(|now| now.voters.contains(&peer)) && self.is_current(peer)
     }
 
     /// The leader, if its configuration is committed and no change is in progress.

@@ -37,11 +37,11 @@ pub fn desired(
     Desired {
         set: parent.part(ROUTER),
         members,
+        voters: members,
         followers: routers - members,
         groups: 1,
         groups_word: "Raft groups",
         field: "spec.router.replicas",
-        removal_blocked: None,
         budget_keeps_quorum: false,
         subcommand: "router",
         image: spec.router.image.clone().unwrap_or_else(|| defaults.node_image.clone()),
@@ -55,6 +55,7 @@ pub fn desired(
         requests: ("100m", "128Mi"),
         client_ports: ports.into_iter().chain(of_shards).collect(),
         peer_ports: vec![("peer".to_owned(), PEER_PORT)],
+        egress: Vec::new(),
         settings: [
             ("QUARTET_CLUSTER", parent.name.clone()),
             ("QUARTET_POSTGRES", format!("0.0.0.0:{POSTGRES_PORT}")),

@@ -128,7 +128,7 @@ fn running() -> (ShardedDatabase, Observed) {
         ..ShardedDatabaseStatus::default()
     });
     let shards = ["store-shard-0", "store-shard-1"].map(|name| shard(name, ["new", "new"], true));
-    let seen = Observed { routers: routers.seen(), shards: shards.into(), ..nothing(0) };
+    let seen = Observed { routers: routers.seen().cluster, shards: shards.into(), ..nothing(0) };
     (store, seen)
 }
 

@@ -1,22 +1,22 @@
 //! Tests of what StorageCluster does not share with SyncCluster.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+mod conditions;
+mod model;
+mod scaling;
+mod secrets;
+
 use quartet_crds::{
-    conditions::{Reason, Type},
+    conditions::Type,
     quantity::Bytes,
-    raft::Operation,
-    storage_cluster::{MemberRole, MemberState, StorageCluster, StorageClusterSpec, StorageClusterStatus},
+    storage_cluster::{MemberRole, MemberState, StorageCluster, StorageClusterSpec},
 };
 
-use super::StorageClusters;
 use crate::{
     fixture::common_tests::common_tests,
-    raft::fixture::{self, Raft, on_raft},
+    raft::fixture::{self, Raft},
 };
 
-on_raft!(Storage, StorageClusters, StorageClusterSpec, StorageClusterStatus, "files");
-
-pub(crate) type Cluster = fixture::Cluster<Storage>;
+pub(crate) type Cluster = fixture::Cluster<model::Storage>;
 
 /// A new resource that has not been reconciled yet: three members.
 pub(crate) fn cluster() -> Cluster {
@@ -25,20 +25,20 @@ pub(crate) fn cluster() -> Cluster {
     Cluster::new(StorageCluster::new("files", spec), Raft::default())
 }
 
-common_tests!(cluster:
-    hibernation_stops_one_pod_at_a_time_and_keeps_the_data,
-    a_recreated_resource_uses_its_retained_volumes,
-    an_invalid_first_spec_is_reported_in_accepted_and_ready,
-    a_running_cluster_with_an_invalid_spec_is_available_but_not_ready);
+common_tests!(cluster);
 
 #[test]
 fn members_get_the_settings_of_the_spec() {
     let copies = |replicas, copies| {
-        let desired = cluster().with_spec(|spec| (spec.replicas, spec.copies) = (replicas, copies)).valid();
+        let desired =
+            cluster().with_spec(|spec| (spec.replicas, spec.copies) = (replicas, copies)).valid().members;
         desired.settings["QUARTET_COPIES"].clone()
     };
     assert_eq!([copies(5, Some(2)), copies(5, None), copies(1, None)], ["2", "3", "1"]);
-    assert_eq!(cluster().valid().settings["QUARTET_RECOVERY_INTERVAL"], "30s");
+    let settings = cluster().valid().members.settings;
+    let durations = ["QUARTET_RECOVERY_INTERVAL", "QUARTET_SCRUB_INTERVAL", "QUARTET_S3_UPLOAD_EXPIRY"];
+    assert_eq!(durations.map(|name| settings[name].as_str()), ["30s", "7d", "7d"]);
+    assert!(!settings.contains_key("QUARTET_MYSQL_URL_FILE"));
 }
 
 #[test]
@@ -49,23 +49,25 @@ fn members_stay_within_their_memory_limit_or_request() {
         (r#"{"requests": {"memory": "3Gi"}}"#, 3072),
         (r#"{"requests": {"memory": "64Mi"}, "limits": {"memory": "128MiB"}}"#, 128),
     ] {
-        let desired =
-            cluster().with_spec(|spec| spec.resources = serde_json::from_str(resources).unwrap()).valid();
+        let desired = cluster()
+            .with_spec(|spec| spec.resources = serde_json::from_str(resources).unwrap())
+            .valid()
+            .members;
         assert_eq!(desired.settings["QUARTET_MEMORY_LIMIT"], (mebibytes << 20).to_string(), "{resources}");
     }
 }
 
 #[test]
 fn clients_do_not_reach_the_ports_for_members() {
-    let desired = cluster().valid();
+    let desired = cluster().valid().members;
     let policy = serde_json::to_value(desired.network_policy("quartet-system")).unwrap();
     let ports = |rule: usize| -> Vec<_> {
         let ports = policy["spec"]["ingress"][rule]["ports"].as_array().unwrap().iter();
         ports.map(|port| port["port"].as_i64().unwrap()).collect()
     };
-    assert_eq!((ports(0), ports(1), ports(2)), (vec![8080], vec![8101, 8102], vec![8199]));
+    assert_eq!((ports(0), ports(1), ports(2)), (vec![8080, 9000], vec![8101, 8102], vec![8199]));
     assert!(policy["spec"]["ingress"][0]["from"].is_null());
-    assert_eq!(desired.clients_service().spec.unwrap().ports.unwrap().len(), 1);
+    assert_eq!(desired.clients_service().spec.unwrap().ports.unwrap().len(), 2);
 }
 
 #[test]
@@ -97,27 +99,6 @@ fn a_member_with_an_empty_volume_recovers() {
     assert_eq!(cluster.status().members[1].state, MemberState::Empty);
     cluster.settle();
     assert!(cluster.is_of(3));
-}
-
-/// The schema forbids this change, but a recreated resource with retained volumes may have fewer replicas.
-#[test]
-fn no_member_is_removed() {
-    let mut cluster = cluster().scaled(5).settled();
-    cluster.recreate();
-    cluster.scale(3);
-    cluster.rounds(60);
-    assert_eq!(cluster.plan().reason, Reason::SpecInvalid);
-    assert!(cluster.plan().message.contains("Set it to 5"), "{}", cluster.plan());
-    assert_eq!((cluster.pods.len(), cluster.claims.len()), (5, 5));
-    assert_eq!(cluster.condition(Type::Available).0, "True");
-    // Other members are still repaired.
-    cluster.wipe(1);
-    cluster.rounds(60);
-    assert!(cluster.own.clusters.values().flatten().all(|group| group.configuration.voters.len() == 5));
-    assert_eq!(cluster.status().members[1].state, MemberState::Serving);
-    cluster.scale(5);
-    cluster.settle();
-    assert!(cluster.is_of(5));
 }
 
 #[test]

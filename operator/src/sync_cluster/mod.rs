@@ -58,13 +58,14 @@ impl Kind for SyncClusters {
         let spec = &obj.spec;
         let set = Parent::of(obj, LABEL).set(None);
         let partitions = u16::try_from(spec.partitions).ok().filter(|count| (1..=64).contains(count))?;
+        let members = odd_replicas(spec.replicas)?;
         Some(Desired {
-            members: odd_replicas(spec.replicas)?,
+            members,
+            voters: members,
             followers: 0,
             groups: partitions,
             groups_word: "partitions",
             field: "spec.replicas",
-            removal_blocked: None,
             budget_keeps_quorum: true,
             subcommand: "sync",
             image: spec.image.clone().unwrap_or_else(|| inputs.settings.node_image.clone()),
@@ -77,6 +78,7 @@ impl Kind for SyncClusters {
             requests: ("50m", "1Gi"),
             client_ports: vec![("http".to_owned(), CLIENT_PORT)],
             peer_ports: vec![("peer".to_owned(), PEER_PORT)],
+            egress: Vec::new(),
             settings: [
                 ("QUARTET_CLUSTER", set.name.clone()),
                 ("QUARTET_PARTITIONS", partitions.to_string()),

@@ -11,9 +11,35 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use quartet_crds::sync_cluster::{Operation, SyncCluster, SyncClusterSpec, SyncClusterStatus};
 
 use super::SyncClusters;
-use crate::raft::fixture::{self, Raft, on_raft};
+use crate::raft::{
+    Call, Desired, Observed,
+    fixture::{self, OnRaft, Raft, common_fields},
+};
 
-on_raft!(Sync, SyncClusters, SyncClusterSpec, SyncClusterStatus, "demo");
+struct Sync;
+
+impl OnRaft for Sync {
+    type Spec = SyncClusterSpec;
+    type Status = SyncClusterStatus;
+    type Kind = SyncClusters;
+    type State = ();
+
+    const NAME: &'static str = "demo";
+
+    common_fields!();
+
+    fn seen(_: &Cluster, members: Observed) -> Observed {
+        members
+    }
+
+    fn desired(valid: &mut Desired) -> &mut Desired {
+        valid
+    }
+
+    fn call(cluster: &mut Cluster, call: &Call) {
+        cluster.call(call);
+    }
+}
 
 type Cluster = fixture::Cluster<Sync>;
 

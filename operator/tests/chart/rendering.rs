@@ -152,6 +152,7 @@ fn the_operator_has_exactly_the_permissions_that_it_needs() {
     needed.insert(classes, BTreeSet::from(["list".to_owned()]));
     let priorities = ("scheduling.k8s.io".to_owned(), "priorityclasses".to_owned());
     needed.insert(priorities, BTreeSet::from(["get".to_owned()]));
+    needed.insert((String::new(), "nodes".to_owned()), BTreeSet::from(["get".to_owned()]));
     assert_eq!(granted(&rules(&render(&[]), "ClusterRole", "quartet-operator")), needed);
 }
 

@@ -1536,7 +1536,7 @@ spec:
                       required:
                       - ordinal
                       type: object
-                    maxItems: 16
+                    maxItems: 32
                     type: array
                   position:
                     description: Position that the member continues from. None if it creates the cluster.

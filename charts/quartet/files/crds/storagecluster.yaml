@@ -42,15 +42,15 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Files with several copies each, behind one HTTP interface.
+        description: Files with several copies each, behind an HTTP interface and S3.
         properties:
           spec:
             description: Replicated file storage.
             properties:
               copies:
                 description: |-
-                  Copies of each file, at most one per member. Default: 3, or 1 for a single member. An upload is acknowledged when a
-                  majority of its copies is on disk. A change applies to new files.
+                  Copies of each file, at most one per member. Default: 3, or `replicas` if that is less. An upload is acknowledged
+                  when a majority of its copies is on disk. A change also applies to existing files.
                 format: int32
                 maximum: 7.0
                 minimum: 1.0
@@ -100,8 +100,62 @@ spec:
                 properties:
                   embedded:
                     default: {}
-                    description: On the members themselves.
+                    description: On the members themselves. They always store them.
                     type: object
+                  mysql:
+                    description: A copy in MySQL, for queries. The cluster does not depend on it.
+                    nullable: true
+                    properties:
+                      database:
+                        description: Database in the GaleraCluster. It is created if it does not exist.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: metadata.mysql.database must be letters, digits, '_' and '-', beginning with a letter
+                          rule: self.matches('^[A-Za-z][A-Za-z0-9_-]*$')
+                        - message: metadata.mysql.database must not be mysql, sys, quartet, information_schema or performance_schema
+                          rule: '!self.matches(''^(?i)(mysql|sys|quartet|information_schema|performance_schema)$'')'
+                      galeraClusterRef:
+                        description: A GaleraCluster in the same namespace. It gets the user `storage-NAME`.
+                        nullable: true
+                        properties:
+                          name:
+                            maxLength: 40
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: metadata.mysql.galeraClusterRef.name must be the name of a GaleraCluster in this namespace
+                              rule: self.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
+                        required:
+                        - name
+                        type: object
+                      urlSecretRef:
+                        description: A key of a Secret in the same namespace, with `mysql://USER:PASSWORD@HOST:PORT/DATABASE`.
+                        nullable: true
+                        properties:
+                          key:
+                            default: url
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: metadata.mysql.urlSecretRef.name must be the name of a Secret in this namespace
+                              rule: self.matches('^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$')
+                        required:
+                        - name
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: metadata.mysql needs either galeraClusterRef or urlSecretRef
+                      rule: has(self.galeraClusterRef) != has(self.urlSecretRef)
+                    - message: metadata.mysql.database is required with galeraClusterRef, and not allowed with urlSecretRef
+                      rule: has(self.database) == has(self.galeraClusterRef)
                 type: object
               networkPolicy:
                 default:
@@ -286,16 +340,14 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Number of members: 1, 3, 5 or 7. Can be increased, not decreased.'
+                description: Number of members, 1 to 32. The first five vote. A member is emptied before it is removed.
                 format: int32
-                maximum: 7.0
+                maximum: 32.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: replicas must be 1, 3, 5 or 7
-                  rule: self in [1, 3, 5, 7]
-                - message: 'replicas must not shrink in this version: files would lose copies'
-                  rule: self >= oldSelf
+                - message: replicas must be between 1 and 32
+                  rule: self >= 1 && self <= 32
               resources:
                 default: {}
                 description: Requests and limits of each member.
@@ -332,6 +384,80 @@ spec:
                         pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
+                type: object
+              s3:
+                default:
+                  uploadExpiry: 7d
+                description: S3 on port 9000. Every request must be signed with a key.
+                properties:
+                  buckets:
+                    description: Buckets to create. Clients can create more. Removing an entry deletes nothing.
+                    items:
+                      properties:
+                        name:
+                          description: 3 to 63 lower-case letters, digits, `.` and `-`.
+                          maxLength: 63
+                          type: string
+                          x-kubernetes-validations:
+                          - message: 's3.buckets: name must be 3 to 63 lower-case letters, digits, ''.'' and ''-'', beginning and ending with a letter or digit, without ''..'' or the prefix ''xn--'', and not an IP address'
+                            rule: self.matches('^[a-z0-9][a-z0-9.-]+[a-z0-9]$') && !self.matches('[.][.]|^xn--|^[0-9]+([.][0-9]+){3}$')
+                      required:
+                      - name
+                      type: object
+                    maxItems: 100
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  keys:
+                    description: Each key gets the Secret `NAME-s3-KEY`. Removing an entry revokes the key and deletes its Secret.
+                    items:
+                      properties:
+                        buckets:
+                          description: 'The buckets that the key may use. Without this field: all.'
+                          items:
+                            maxLength: 63
+                            type: string
+                          maxItems: 32
+                          nullable: true
+                          type: array
+                          x-kubernetes-validations:
+                          - message: 's3.keys: buckets must not be empty; remove the field to allow all buckets'
+                            rule: self.size() > 0
+                          - message: 's3.keys: each of buckets must be 3 to 63 lower-case letters, digits, ''.'' and ''-'', beginning and ending with a letter or digit, without ''..'' or the prefix ''xn--'', and not an IP address'
+                            rule: self.all(name, name.matches('^[a-z0-9][a-z0-9.-]+[a-z0-9]$') && !name.matches('[.][.]|^xn--|^[0-9]+([.][0-9]+){3}$'))
+                        name:
+                          description: Lower-case letters, digits and `-`. Part of the name of the Secret.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: 's3.keys: name must be lower-case letters, digits and ''-'', beginning and ending with a letter or digit'
+                            rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
+                        readOnly:
+                          default: false
+                          description: If true, the key can only list and read.
+                          type: boolean
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  uploadExpiry:
+                    default: 7d
+                    description: Multipart uploads that are not completed within this time are deleted. At least 2s.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
+                      rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
+                    - message: s3.uploadExpiry must be at least 2s
+                      rule: 'self.matches(''[dD]'') ? self.matches(''[1-9][0-9.]* ?[dD]'') : duration(self.lowerAscii().replace('' '', '''')) >= duration(''2s'')'
                 type: object
               scheduling:
                 default: {}
@@ -958,6 +1084,24 @@ spec:
                     maxItems: 8
                     type: array
                 type: object
+              scrub:
+                default:
+                  interval: 7d
+                description: Regular checks of all copies.
+                properties:
+                  interval:
+                    default: 7d
+                    description: Each member reads all its copies within this time, and replaces the damaged ones. At least 2s.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,3}(\.[0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in s, m, h and d, like 30s, 12h or 7d
+                      rule: self.matches('^([0-9]{1,3}([.][0-9]{1,3})? ?[dD] ?)?(([0-9]{1,6}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){0,4}$')
+                    - message: scrub.interval must be at least 2s
+                      rule: 'self.matches(''[dD]'') ? self.matches(''[1-9][0-9.]* ?[dD]'') : duration(self.lowerAscii().replace('' '', '''')) >= duration(''2s'')'
+                type: object
               securityContext:
                 default: {}
                 description: 'User and groups of all pods. Default: the user of the image; on OpenShift, the IDs that it assigns. Immutable.'
@@ -1097,6 +1241,11 @@ spec:
                 reason: Unobserved
                 status: Unknown
                 type: MembershipStable
+              - lastTransitionTime: 1970-01-01T00:00:00Z
+                message: Not checked yet.
+                reason: Unobserved
+                status: Unknown
+                type: FullyReplicated
             description: State of the cluster. It does not change while the cluster is idle.
             nullable: true
             properties:
@@ -1178,6 +1327,7 @@ spec:
                     state:
                       enum:
                       - Serving
+                      - Leaving
                       - Joining
                       - Empty
                       - Outside
@@ -1187,6 +1337,14 @@ spec:
                     version:
                       nullable: true
                       type: string
+                    voter:
+                      default: false
+                      description: Whether it votes in the naming service. At most five members do.
+                      type: boolean
+                    zone:
+                      description: Zone of the node that the pod runs on.
+                      nullable: true
+                      type: string
                   required:
                   - name
                   - node
@@ -1194,7 +1352,7 @@ spec:
                   - role
                   - state
                   type: object
-                maxItems: 16
+                maxItems: 32
                 type: array
               observedGeneration:
                 description: Generation of the spec that this status describes.
@@ -1222,6 +1380,7 @@ spec:
                     - Replace
                     - Grow
                     - Shrink
+                    - Demote
                     - Reset
                     - Restart
                     type: string
@@ -1243,7 +1402,7 @@ spec:
                       required:
                       - ordinal
                       type: object
-                    maxItems: 16
+                    maxItems: 32
                     type: array
                   startedAt:
                     description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.

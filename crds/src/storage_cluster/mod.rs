@@ -1,20 +1,26 @@
 //! StorageCluster: replicated files with a naming service.
 
+mod metadata;
+mod s3;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use metadata::{Embedded, GaleraClusterRef, MetadataSpec, MysqlSpec, UrlSecretRef};
+pub use s3::{Bucket, Key, S3Spec};
+
 use crate::{
     common::{self, CommonSpec, OuterService, Resources, StorageSpec},
     conditions::Type,
-    duration::Duration,
+    duration::{self, Duration},
     quantity::Bytes,
     raft::Operation,
 };
 
-/// What a StorageCluster has conditions about.
-pub const CONDITIONS: [Type; 7] = [
+/// What a StorageCluster has conditions about. With `metadata.mysql`, it also has `MetadataCopied`.
+pub const CONDITIONS: [Type; 8] = [
     Type::Accepted,
     Type::Progressing,
     Type::Available,
@@ -22,6 +28,7 @@ pub const CONDITIONS: [Type; 7] = [
     Type::Ready,
     Type::LeaderElected,
     Type::MembershipStable,
+    Type::FullyReplicated,
 ];
 
 /// Replicated file storage.
@@ -33,7 +40,7 @@ pub const CONDITIONS: [Type; 7] = [
     namespaced,
     status = "StorageClusterStatus",
     derive = "PartialEq",
-    doc = "Files with several copies each, behind one HTTP interface.",
+    doc = "Files with several copies each, behind an HTTP interface and S3.",
     shortname = "storage",
     category = "quartet",
     scale(
@@ -60,17 +67,13 @@ pub const CONDITIONS: [Type; 7] = [
         .message("copies must not exceed replicas: each copy of a file is on another member"),
 )]
 pub struct StorageClusterSpec {
-    /// Number of members: 1, 3, 5 or 7. Can be increased, not decreased.
+    /// Number of members, 1 to 32. The first five vote. A member is emptied before it is removed.
     #[serde(default = "default_replicas")]
-    #[schemars(range(min = 1, max = 7))]
-    #[x_kube(
-        validation = Rule::new("self in [1, 3, 5, 7]").message("replicas must be 1, 3, 5 or 7"),
-        validation = Rule::new("self >= oldSelf")
-            .message("replicas must not shrink in this version: files would lose copies"),
-    )]
+    #[schemars(range(min = 1, max = 32))]
+    #[x_kube(validation = Rule::new("self >= 1 && self <= 32").message("replicas must be between 1 and 32"))]
     pub replicas: i32,
-    /// Copies of each file, at most one per member. Default: 3, or 1 for a single member. An upload is acknowledged when a
-    /// majority of its copies is on disk. A change applies to new files.
+    /// Copies of each file, at most one per member. Default: 3, or `replicas` if that is less. An upload is acknowledged
+    /// when a majority of its copies is on disk. A change also applies to existing files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self >= 1 && self <= 7").message("copies must be between 1 and 7"))]
@@ -80,7 +83,11 @@ pub struct StorageClusterSpec {
     #[serde(default)]
     pub recovery: RecoverySpec,
     #[serde(default)]
+    pub scrub: ScrubSpec,
+    #[serde(default)]
     pub metadata: MetadataSpec,
+    #[serde(default)]
+    pub s3: S3Spec,
     /// Image of the members. Default: the operator's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
@@ -109,7 +116,9 @@ impl Default for StorageClusterSpec {
             copies: None,
             storage: default_storage(),
             recovery: RecoverySpec::default(),
+            scrub: ScrubSpec::default(),
             metadata: MetadataSpec::default(),
+            s3: S3Spec::default(),
             image: None,
             resources: Resources::default(),
             service: None,
@@ -173,17 +182,26 @@ impl Default for RecoverySpec {
     }
 }
 
-/// Where file names and locations are stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Regular checks of all copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct MetadataSpec {
-    /// On the members themselves.
-    #[serde(default)]
-    pub embedded: Embedded,
+pub struct ScrubSpec {
+    /// Each member reads all its copies within this time, and replaces the damaged ones. At least 2s.
+    #[serde(default = "a_week")]
+    #[schemars(schema_with = "duration::with_days")]
+    #[x_kube(validation = duration::at_least_2s("scrub.interval"))]
+    pub interval: Duration,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Embedded {}
+fn a_week() -> Duration {
+    Duration::new("7d")
+}
+
+impl Default for ScrubSpec {
+    fn default() -> Self {
+        Self { interval: a_week() }
+    }
+}
 
 /// State of the cluster. It does not change while the cluster is idle.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -206,7 +224,7 @@ pub struct StorageClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16))]
+    #[schemars(length(max = 32))]
     pub members: Vec<MemberStatus>,
     /// Ready members of all members: `3/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -235,6 +253,12 @@ pub struct MemberStatus {
     pub node: String,
     pub role: MemberRole,
     pub state: MemberState,
+    /// Whether it votes in the naming service. At most five members do.
+    #[serde(default)]
+    pub voter: bool,
+    /// Zone of the node that the pod runs on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// ID of the member's volume. An emptied volume gets a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
@@ -258,6 +282,8 @@ pub enum MemberRole {
 pub enum MemberState {
     /// Takes full part.
     Serving,
+    /// Its copies are being moved to other members. Then it is removed.
+    Leaving,
     /// Receives the names and locations of files.
     Joining,
     /// Has an empty volume and waits to join.

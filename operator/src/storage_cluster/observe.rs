@@ -1,0 +1,60 @@
+//! Reads the children of a StorageCluster and the zones of its pods, and queries every member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use quartet_crds::storage_cluster::StorageCluster;
+
+use super::{LABEL, mysql};
+use crate::{
+    children::Parent,
+    failure::Failure,
+    kube::{Context, platform},
+    members::observe,
+    names, raft,
+};
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Observed {
+    pub cluster: raft::Observed,
+    /// Secrets that the operator has created.
+    pub own_secrets: BTreeMap<String, Secret>,
+    /// The Secret with the URL or password for MySQL, if it exists.
+    pub mysql_secrets: BTreeMap<String, Secret>,
+    /// Of the members whose hosts have a zone, by ordinal.
+    pub zones: BTreeMap<u16, String>,
+}
+
+pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Observed, Failure> {
+    let parent = Parent::of(obj, LABEL);
+    let (set, recorded) = (parent.set(None), obj.status.as_ref().map_or(0, |status| status.members.len()));
+    let keys = obj.spec.s3.keys.iter().map(|key| names::s3_key(&parent.name, &key.name));
+    let of_mysql = mysql::Target::of(obj).map(|target| target.secret);
+    // Boxed, because several concurrent requests are a large future.
+    let all = Box::pin(future::try_join3(
+        raft::observe(ctx, &set, obj.spec.replicas, recorded),
+        observe::own_secrets(ctx, &parent, keys.chain([names::credentials(&parent.name)]).collect()),
+        observe::secrets(ctx, &parent.namespace, of_mysql.into_iter().collect(), None),
+    ));
+    let (cluster, own_secrets, mysql_secrets) = all.await?;
+    let zones = zones(ctx, &cluster.members.pods).await;
+    Ok(Observed { cluster, own_secrets, mysql_secrets, zones })
+}
+
+/// Errors are ignored, because the operator's role may lack this permission. A member then keeps its last zone.
+async fn zones(ctx: &Context, pods: &BTreeMap<u16, Pod>) -> BTreeMap<u16, String> {
+    let hosts: BTreeSet<&str> = pods.values().filter_map(host).collect();
+    let reads = hosts.into_iter().map(|host| async move {
+        let zone = platform::zone(&ctx.client, host).await;
+        let zone =
+            zone.inspect_err(|failure| tracing::debug!(error = failure.chain(), "the zone is unknown"));
+        Some((host, zone.ok()??))
+    });
+    let zones: BTreeMap<&str, String> = future::join_all(reads).await.into_iter().flatten().collect();
+    pods.iter().filter_map(|(ordinal, pod)| Some((*ordinal, zones.get(host(pod)?)?.clone()))).collect()
+}
+
+fn host(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
+}

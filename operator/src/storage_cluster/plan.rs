@@ -1,0 +1,78 @@
+//! The plan for a StorageCluster: all children, and the next step.
+
+use std::collections::BTreeMap;
+
+use quartet_crds::{conditions::Reason, storage_cluster::StorageCluster};
+
+use super::{
+    Call, Observed, Valid, layout, recorded, s3,
+    status::counted,
+    validate::{MYSQL_URL, S3_SETTINGS},
+};
+use crate::{
+    children::{
+        hash,
+        pod::refresh_mounts,
+        secrets::{secret, text},
+    },
+    names,
+    plan::{Child, Deletion, Grounds, IDLE, ObjectKind, Plan, WAITING, member_list},
+    raft::{self, ClusterView},
+    reconcile::Inputs,
+};
+
+pub(super) fn next(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan<Call> {
+    let mut desired = layout::needed(&ClusterView::new(&valid.members, recorded(obj), &seen.cluster, inputs));
+    desired.egress.extend(valid.mysql.as_ref().map(|mysql| mysql.egress(seen)));
+    let view = ClusterView::new(&desired, recorded(obj), &seen.cluster, inputs);
+    let mut plan =
+        step(valid.members.members, &view, seen).backing_off(&view.recorded.conditions, inputs.now, IDLE);
+    // Before the StatefulSet, whose pods mount one of them.
+    secrets(valid, seen, &inputs.secret, &mut plan);
+    raft::children(&view, &mut plan);
+    plan
+}
+
+/// The leader is told about the members beside any other step: that step may be waiting for copies to move.
+fn step(wanted: u16, view: &ClusterView<'_>, seen: &Observed) -> Plan<Call> {
+    let mut step = raft::step(view).map_calls(Call::Raft);
+    let only_waits = matches!(step.reason, Reason::Settled | Reason::MembersUnready) && !step.has_steps();
+    if wanted < view.desired.members && only_waits {
+        step = Plan::wait(Reason::Shrinking, emptying(wanted, view)).after(WAITING);
+    }
+    if let Some(call) = layout::arrange(view, wanted, seen) {
+        step.calls.push(call);
+        step.recheck_after = step.recheck_after.min(Some(WAITING));
+    }
+    step
+}
+
+fn emptying(wanted: u16, view: &ClusterView<'_>) -> String {
+    let what = format!("Removing {}", member_list(&(wanted..view.desired.members).collect::<Vec<_>>()));
+    match layout::report(view).filter(|(_, report)| report.upgraded) {
+        Some((_, report)) => {
+            let copies = counted(report.holders.range(wanted..).map(|(_, copies)| copies).sum());
+            format!("{what}: moving their copies to the other members. Copies to go: {copies}.")
+        }
+        None => format!(
+            "{what}: waiting for the leader to report their copies. If this lasts, check spec.image: all members need \
+             a version that can move copies."
+        ),
+    }
+}
+
+fn secrets(valid: &Valid, seen: &Observed, fresh: &str, plan: &mut Plan<Call>) {
+    let set = &valid.members.set;
+    let (settings, of_keys) = s3::keys(valid, seen, fresh);
+    // Plain data can always be serialized.
+    let settings = serde_json::to_string(&settings).unwrap_or_default();
+    let url = valid.mysql.as_ref().and_then(|mysql| mysql.url(seen).ok()).unwrap_or_default();
+    let mounted = hash([&settings, &url]);
+    let mut data = BTreeMap::from([(S3_SETTINGS.to_owned(), text(&settings))]);
+    data.extend((!url.is_empty()).then(|| (MYSQL_URL.to_owned(), text(&url))));
+    plan.apply.extend(of_keys.into_iter().map(Child::new));
+    plan.apply.push(Child::new(secret(&set.parent, names::credentials(&set.name), data, None)));
+    plan.apply.extend(refresh_mounts(set, &seen.cluster.members, &mounted));
+    let delete = |metadata| Deletion::new(ObjectKind::Secret, metadata, Grounds::Obsolete);
+    plan.delete.extend(s3::obsolete(valid, seen).filter_map(|secret| delete(&secret.metadata)));
+}

@@ -1,0 +1,128 @@
+//! Simulates where the members keep copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Condition};
+use quartet_client::storage::admin::{StorageReport, VOTERS_MAX};
+use quartet_crds::{
+    raft::Operation,
+    storage_cluster::{StorageClusterSpec, StorageClusterStatus},
+};
+
+use super::Cluster;
+use crate::{
+    raft::{
+        self, Desired,
+        fixture::{OnRaft, common_fields},
+    },
+    storage_cluster::{Call, Observed, StorageClusters, Valid},
+};
+
+/// Copies of each member. A leaving member gives away one per second.
+const COPIES: u64 = 6;
+
+pub(crate) struct Storage;
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(super) report: StorageReport,
+    /// UIDs of the pods with a version that cannot move copies.
+    pub(super) old: BTreeSet<String>,
+    /// Copies do not move.
+    pub(super) stalled: bool,
+    /// The leader's linearizable read fails.
+    pub(super) unreported: bool,
+    /// Zones of the pods' hosts.
+    pub(super) zones: BTreeMap<u16, String>,
+    pub(super) mysql_secrets: BTreeMap<String, Secret>,
+}
+
+impl OnRaft for Storage {
+    type Spec = StorageClusterSpec;
+    type Status = StorageClusterStatus;
+    type Kind = StorageClusters;
+    type State = State;
+
+    const NAME: &'static str = "files";
+    const VOTERS_MAX: u16 = VOTERS_MAX;
+
+    common_fields!();
+
+    fn seen(cluster: &Cluster, mut members: raft::Observed) -> Observed {
+        let state = &cluster.own.state;
+        let is_old = |ordinal| cluster.pods.get(&ordinal).is_some_and(|pod| state.old.contains(&pod.uid));
+        let leader = leader(cluster).filter(|leader| !is_old(*leader) && !state.unreported);
+        if let Some(report) = leader.and_then(|leader| members.reports.get_mut(&leader)) {
+            report.storage = Some(StorageReport { upgraded: is_upgraded(cluster), ..state.report.clone() });
+        }
+        let (own_secrets, mysql_secrets) = (cluster.secrets.clone(), state.mysql_secrets.clone());
+        Observed { cluster: members, own_secrets, mysql_secrets, zones: state.zones.clone() }
+    }
+
+    fn desired(valid: &mut Valid) -> &mut Desired {
+        &mut valid.members
+    }
+
+    fn call(cluster: &mut Cluster, call: &Call) {
+        let (to, command) = match call {
+            Call::Raft(call) => return cluster.call(call),
+            Call::Arrange { leader, command } => (*leader, command),
+        };
+        assert!(is_upgraded(cluster), "earlier versions do not know this command");
+        if leader(cluster) == Some(to) && command.expected_layout == cluster.own.state.report.layout {
+            let report = &mut cluster.own.state.report;
+            (report.layout, report.members) = (report.layout + 1, Some(command.members));
+            report.zones.extend(command.zones.clone());
+            admit(cluster);
+        }
+    }
+
+    fn advance(cluster: &mut Cluster) {
+        if leader(cluster).is_none() {
+            return;
+        }
+        admit(cluster);
+        let State { report, stalled, .. } = &mut cluster.own.state;
+        let members = report.members.unwrap_or(u16::MAX);
+        report.holders.retain(|ordinal, copies| {
+            *copies -= u64::from(*ordinal >= members && !*stalled);
+            *copies > 0
+        });
+    }
+
+    fn check(cluster: &Cluster) {
+        let members = members(cluster);
+        for ordinal in cluster.own.state.report.holders.keys() {
+            assert!(members.contains(ordinal), "member {ordinal} was removed while it holds copies");
+            let claim = cluster
+                .claims
+                .get(ordinal)
+                .filter(|claim| claim.object.metadata.deletion_timestamp.is_none());
+            assert!(claim.is_some(), "the volume of member {ordinal} was deleted while it holds copies");
+        }
+        for group in cluster.own.clusters.values().flatten().filter(|_| cluster.own.state.old.is_empty()) {
+            assert!(group.configuration.voters.len() <= VOTERS_MAX.into(), "too many voters: {group:?}");
+        }
+    }
+}
+
+fn leader(cluster: &Cluster) -> Option<u16> {
+    Some(cluster.own.clusters.values().flatten().next()?.leader?.ordinal)
+}
+
+fn is_upgraded(cluster: &Cluster) -> bool {
+    cluster.pods.values().all(|pod| !cluster.own.state.old.contains(&pod.uid))
+}
+
+fn members(cluster: &Cluster) -> BTreeSet<u16> {
+    let all = cluster.own.clusters.values().flatten().map(|group| &group.configuration);
+    all.flat_map(|now| now.voters.iter().chain(&now.learners)).map(|peer| peer.ordinal).collect()
+}
+
+/// Members of the group take copies as soon as they may.
+fn admit(cluster: &mut Cluster) {
+    let members = members(cluster);
+    let report = &mut cluster.own.state.report;
+    let allowed = members.range(..report.members.unwrap_or(u16::MAX));
+    report.holders.extend(allowed.map(|ordinal| (*ordinal, COPIES)));
+}
