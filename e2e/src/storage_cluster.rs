@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quartet_client::storage::{StorageClient, StoredFile};
+use quartet_client::storage::{StorageClient, StoredFile, s3};
 use quartet_crds::storage_cluster::StorageCluster;
+use sha2::{Digest, Sha256};
 
+use crate::command::Command;
 use crate::subject::{Kind, Subject};
 use crate::wait::until;
 
@@ -29,6 +31,27 @@ impl Subject<StorageCluster> {
         })
         .await?;
         Ok(client)
+    }
+
+    /// Sends a request to S3 through the Service, signed with the values in the Secret of a key. Returns the answer.
+    pub async fn s3(&self, key: &str, path: &str, put: Option<&str>) -> Result<String> {
+        let secret = format!("{}-s3-{key}", self.name);
+        let value = async |field| self.secret_value(&secret, field).await;
+        let endpoint = format!("http://{}.{}.svc:{}", self.name, self.stage.namespace, s3::PORT);
+        ensure!(value("AWS_ENDPOINT_URL").await? == endpoint, "the endpoint in {secret} is not {endpoint}");
+        let user = format!("{}:{}", value("AWS_ACCESS_KEY_ID").await?, value("AWS_SECRET_ACCESS_KEY").await?);
+        let scope = format!("aws:amz:{}:s3", value("AWS_REGION").await?);
+        // Older versions of curl do not add this header.
+        let hash = format!("x-amz-content-sha256: {:x}", Sha256::digest(put.unwrap_or_default()));
+        let curl =
+            Command::new("curl")
+                .args(["-sS", "--fail", "--noproxy", "*", "--max-time", "10", "--aws-sigv4", &scope])
+                .args(["--user", &user, "-H", &hash])
+                .args(put.into_iter().flat_map(|content| {
+                    ["-X", "PUT", "-H", "content-type: text/plain", "--data-raw", content]
+                }));
+        let url = self.stage.service_url(&self.name, s3::PORT).await?;
+        Ok(curl.arg(format!("{url}{path}")).text().await?)
     }
 }
 

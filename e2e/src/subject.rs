@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::try_join_all;
-use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::{ByteString, NamespaceResourceScope};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::core::object::HasStatus;
 use kube::{Api, Resource, ResourceExt};
@@ -219,6 +219,12 @@ impl<K: Kind> Subject<K> {
     /// The member's volume on its host.
     pub async fn volume(&self, ordinal: u16) -> Result<VolumeDir> {
         VolumeDir::find(&self.stage.client, &self.stage.namespace, &self.claim(ordinal)).await
+    }
+
+    pub async fn secret_value(&self, secret: &str, key: &str) -> Result<String> {
+        let data = self.stage.api::<Secret>().get(secret).await?.data.unwrap_or_default();
+        let ByteString(value) = data.get(key).with_context(|| format!("Secret {secret} has no key {key}"))?;
+        Ok(String::from_utf8(value.clone())?)
     }
 
     /// UIDs of the PersistentVolumeClaims by name.

@@ -10,9 +10,8 @@ pub use joined::StateTransfer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use anyhow::Result;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quartet_crds::galera_cluster::GaleraCluster;
 use serde_json::{Value, json};
@@ -92,11 +91,5 @@ impl Subject<GaleraCluster> {
         let password = self.secret_value(&format!("{}-user-{USER}", self.name), "password").await?;
         let host = self.stage.service_address(service).await?;
         Ok(Account { host, ..self.account_with(USER, &password).await? })
-    }
-
-    pub async fn secret_value(&self, secret: &str, key: &str) -> Result<String> {
-        let data = self.stage.api::<Secret>().get(secret).await?.data.unwrap_or_default();
-        let ByteString(value) = data.get(key).with_context(|| format!("Secret {secret} has no key {key}"))?;
-        Ok(String::from_utf8(value.clone())?)
     }
 }

@@ -18,12 +18,17 @@ const RECOVERY_DEADLINE: Duration = Duration::from_mins(3);
 const DELETION_DEADLINE: Duration = Duration::from_secs(90);
 /// Empty, small, and with several pieces.
 const SIZES: [usize; 3] = [0, 1000, 5 << 20];
+const OBJECT: &str = "/backups/first.txt";
+const CONTENT: &str = "stored through S3";
 
 pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "files", spec(3)).await?;
     let client = cluster.client().await?;
     let mut files = Files::default();
     files.upload(&client, "first").await?;
+    // The first attempts may come before the bucket exists.
+    until("an object to be stored", SOON, async || cluster.s3("app", OBJECT, Some(CONTENT)).await).await?;
+    object_reads_back(&cluster).await?;
     monitoring::exported(&stage, "storagecluster").await?;
 
     killed(&cluster, &client, &mut files).await.context("a member killed")?;
@@ -35,8 +40,7 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     println!("    3 to 5 members: {:.1?}", started.elapsed());
     files.upload(&client, "grown").await?;
     files.read_back(&client).await?;
-    let refused = cluster.change(json!({"replicas": 3})).await;
-    ensure!(refused.is_err(), "removing members, and with them copies of files, was accepted");
+    object_reads_back(&cluster).await?;
 
     cluster.delete(DELETION_DEADLINE).await?;
     let again = Cluster::create_within(&stage, "files", spec(5), RECOVERY_DEADLINE).await;
@@ -45,7 +49,16 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
 }
 
 fn spec(replicas: u16) -> Value {
-    json!({"replicas": replicas, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"}})
+    json!({
+        "replicas": replicas, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"},
+        "s3": {"buckets": [{"name": "backups"}], "keys": [{"name": "app"}]},
+    })
+}
+
+async fn object_reads_back(cluster: &Cluster) -> Result<()> {
+    let content = cluster.s3("app", OBJECT, None).await?;
+    ensure!(content == CONTENT, "the object has changed: {content}");
+    Ok(())
 }
 
 #[derive(Default)]
@@ -103,7 +116,7 @@ async fn wiped(cluster: &Cluster, client: &StorageClient, files: &Files) -> Resu
 
 async fn all_copies(client: &StorageClient) -> Result<()> {
     until("all copies of all files", RECOVERY_DEADLINE, async || {
-        for status in [QueueStatus::Pending, QueueStatus::Failed] {
+        for status in [QueueStatus::Pending, QueueStatus::InProgress, QueueStatus::Failed] {
             let queue = client.replication_queue(Some(status)).await?;
             ensure!(queue.total == 0, "{} copies are missing", queue.total);
         }

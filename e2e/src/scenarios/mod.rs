@@ -29,6 +29,7 @@ mod examples;
 mod failover;
 mod faults;
 mod file_faults;
+mod file_layout;
 mod files;
 mod foreign;
 mod full_disk;
@@ -101,7 +102,9 @@ impl Scenario {
 
 /// All scenarios. A kind with a folder has its list there.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    [ALL, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS].into_iter().flatten()
+    [ALL, file_layout::SCENARIOS, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS]
+        .into_iter()
+        .flatten()
 }
 
 const ALL: &[Scenario] = scenarios! {
@@ -138,7 +141,7 @@ const ALL: &[Scenario] = scenarios! {
     "files-faults" = file_faults::killed_and_flipped, on_kind:
         "each member killed during uploads, a byte flipped in a copy: every member returns all acknowledged files";
     "files-whole-life" = files::whole_life, on_kind, by_default:
-        "files survive a killed member, a wiped volume, growth and recreation, and soon have all copies again";
+        "files and an object survive a killed member, a wiped volume, growth and recreation, and soon have all copies again";
     "sharded-whole-life" = sharded::whole_life, on_kind, by_default:
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = sharded::primaries_lost, on_kind, exclusive, by_default:

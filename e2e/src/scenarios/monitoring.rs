@@ -23,6 +23,9 @@ const WORDS: [&str; 4] = ["and", "or", "unless", "bool"];
 /// The group of alerts for several kinds, and a kind that exports its metrics.
 const SHARED: (&str, &str) = ("quartet-members", "synccluster");
 
+/// Exported only with `metadata.mysql`. The scenario `files-mysql` checks it.
+pub(super) const MYSQL_LAG: &str = "storage_mysql_lag_seconds";
+
 /// Checks the metrics in the alerts and the dashboard of a kind. `kind` is the value of the pods' label.
 pub(super) async fn exported(stage: &Stage, kind: &str) -> Result<()> {
     check(stage.api(), &format!("app.kubernetes.io/name={kind}"), kind).await
@@ -37,7 +40,7 @@ async fn check(pods: Api<Pod>, labels: &str, kind: &str) -> Result<()> {
     let named = named(&Paths::find()?, kind)?;
     until(&format!("every metric of the {kind} dashboard and alerts"), SOON, async || {
         let exported = samples(&pods, labels).await?;
-        let missing: Vec<_> = named.difference(&exported).collect();
+        let missing: Vec<_> = named.difference(&exported).filter(|name| *name != MYSQL_LAG).collect();
         ensure!(missing.is_empty(), "no pod exports {missing:?}");
         Ok(())
     })
@@ -91,7 +94,7 @@ fn metrics(query: &str) -> BTreeSet<String> {
     words.filter(is_metric).map(str::to_owned).collect()
 }
 
-async fn samples(pods: &Api<Pod>, labels: &str) -> Result<BTreeSet<String>> {
+pub(super) async fn samples(pods: &Api<Pod>, labels: &str) -> Result<BTreeSet<String>> {
     let http = reqwest::Client::builder().timeout(Duration::from_secs(5)).no_proxy().build()?;
     let mut names = BTreeSet::new();
     for pod in pods.list(&ListParams::default().labels(labels)).await?.items {

@@ -54,7 +54,7 @@ pub(super) fn common() -> Cases {
     }
 }
 
-/// The cases of all kinds with `replicas`.
+/// The cases of the kinds with an odd number of `replicas`.
 pub(super) fn replicas() -> Cases {
     let allowed = "replicas must be 1, 3, 5 or 7";
     let refused = [-1, 0, 2, 4, 6, 8].map(|replicas| (json!({"replicas": replicas}), allowed));
@@ -121,8 +121,26 @@ pub(super) fn sync_cluster() -> Cases {
 
 pub(super) fn storage_cluster() -> Cases {
     let recovery = |field: &str, value: &str| json!({"recovery": {field: value}});
+    let key = |key| json!({"s3": {"keys": [key]}});
+    let mysql = |mysql| json!({"metadata": {"mysql": mysql}});
+    let galera = |name, database| mysql(json!({"galeraClusterRef": {"name": name}, "database": database}));
     Cases {
         refused: vec![
+            (json!({"replicas": 0}), "replicas must be between 1 and 32"),
+            (json!({"replicas": 33}), "replicas must be between 1 and 32"),
+            (json!({"scrub": {"interval": "weekly"}}), NO_DURATION),
+            (json!({"scrub": {"interval": "0d"}}), "scrub.interval must be at least 2s"),
+            (json!({"s3": {"uploadExpiry": "1s"}}), "s3.uploadExpiry must be at least 2s"),
+            (json!({"s3": {"buckets": [{"name": "Backups"}]}}), "s3.buckets: name must be"),
+            (key(json!({"name": "my_app"})), "s3.keys: name must be"),
+            (key(json!({"name": "app", "buckets": []})), "buckets must not be empty"),
+            (key(json!({"name": "app", "buckets": ["*"]})), "each of buckets must be"),
+            (mysql(json!({})), "either galeraClusterRef or urlSecretRef"),
+            (mysql(json!({"galeraClusterRef": {"name": "shop"}})), "database is required"),
+            (mysql(json!({"urlSecretRef": {"name": "other/db"}})), "the name of a Secret"),
+            (galera("other/shop", "files"), "the name of a GaleraCluster"),
+            (galera("shop", "my files"), "database must be letters"),
+            (galera("shop", "mysql"), "database must not be mysql"),
             (json!({"copies": 4}), "copies must not exceed replicas"),
             (json!({"copies": 0}), "copies must be between 1 and 7"),
             (recovery("interval", "soon"), NO_DURATION),
@@ -130,8 +148,15 @@ pub(super) fn storage_cluster() -> Cases {
             (recovery("healthTimeout", "2m"), "recovery.healthTimeout must be between 100ms and 1m"),
             (recovery("replicationTimeout", "2h"), "recovery.replicationTimeout must be between 1s and 1h"),
         ],
-        accepted: vec![json!({"replicas": 5, "copies": 5}), recovery("interval", "1h")],
-        refused_changes: vec![(json!({"replicas": 1}), "replicas must not shrink")],
+        accepted: vec![
+            json!({"replicas": 5, "copies": 5}),
+            recovery("interval", "1h"),
+            json!({"replicas": 32, "scrub": {"interval": "7d"}, "s3": {"uploadExpiry": "1d12h"}}),
+            key(json!({"name": "app", "buckets": ["my.backups"], "readOnly": true})),
+            galera("shop", "files"),
+            mysql(json!({"urlSecretRef": {"name": "db", "key": "url"}})),
+        ],
+        accepted_changes: vec![json!({"replicas": 2})],
         ..Cases::default()
     }
 }

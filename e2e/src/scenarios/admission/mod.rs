@@ -106,7 +106,7 @@ impl Cases {
 pub(super) async fn rules(stage: Stage) -> Result<()> {
     let counted = || cases::common().with(cases::replicas());
     check::<SyncCluster>(&stage, counted().with(cases::sync_cluster())).await?;
-    check::<StorageCluster>(&stage, counted().with(cases::storage_cluster())).await?;
+    check::<StorageCluster>(&stage, cases::common().with(cases::storage_cluster())).await?;
     check::<GaleraCluster>(&stage, counted().with(cases::galera_cluster())).await?;
     check::<ShardedDatabase>(&stage, cases::common().with(cases::sharded_database())).await
 }

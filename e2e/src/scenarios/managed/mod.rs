@@ -7,7 +7,7 @@ mod tables;
 mod upgrade;
 mod user;
 mod writes;
-mod zones;
+pub(super) mod zones;
 
 use std::time::Duration;
 

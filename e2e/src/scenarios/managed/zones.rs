@@ -45,7 +45,11 @@ async fn members_by_host(stage: &Stage, name: &str, members: u16) -> Result<BTre
     Ok(placed)
 }
 
-async fn label(stage: &Stage, hosts: &[String], zones: [Option<&str>; 3]) -> Result<()> {
+pub(in crate::scenarios) async fn label(
+    stage: &Stage,
+    hosts: &[String],
+    zones: [Option<&str>; 3],
+) -> Result<()> {
     for (host, zone) in hosts.iter().zip(zones) {
         let patch = Patch::Merge(json!({"metadata": {"labels": {ZONE: zone}}}));
         Api::<Node>::all(stage.client.clone()).patch(host, &PatchParams::default(), &patch).await?;
