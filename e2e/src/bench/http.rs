@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-const BODY_MAX: usize = 1 << 20;
+const BODY_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -35,7 +35,14 @@ impl Connection {
     /// `rest` contains the headers of the body, an empty line, and the body.
     async fn ask(&mut self, method: &str, path: &str, rest: &str) -> Result<(u16, Vec<u8>)> {
         let request = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\n{rest}", self.host);
-        self.stream.write_all(request.as_bytes()).await?;
+        self.send(&[request.as_bytes()]).await
+    }
+
+    /// Sends a whole request.
+    pub(super) async fn send(&mut self, pieces: &[&[u8]]) -> Result<(u16, Vec<u8>)> {
+        for piece in pieces {
+            self.stream.write_all(piece).await?;
+        }
         let status = self.line().await?;
         let status: u16 =
             status.split(' ').nth(1).and_then(|code| code.parse().ok()).context("not a status line")?;

@@ -7,6 +7,7 @@ mod operator;
 mod processor;
 mod rates;
 mod router;
+mod storage;
 mod synccluster;
 
 use std::path::PathBuf;
@@ -46,6 +47,10 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
     "router" = router::run:
         "selects, TPC-B and COPY through the router compared with PgBouncer and direct connections; memory of idle clients";
+    "storage" = storage::run:
+        "puts and gets through S3 compared with MinIO, Garage and SeaweedFS";
+    "storage-files" = storage::files:
+        "memory, restart, listing and the longest pause with 100,000 and 1,000,000 files";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:

@@ -72,6 +72,9 @@ const TOOLS: &[Tool] = &[
     released("locust", Need::Clients, "locust=2.43.3"),
     released("openapi-spec-validator", Need::Clients, "openapi-spec-validator=0.8.4"),
     released("actionlint", Need::Clients, "actionlint=1.7.12"),
+    released("minio", Need::Only("minio"), "minio-server=2025.01.20.14.49.07"),
+    released("garage", Need::Only("garage"), "garage=2.2.0"),
+    released("weed", Need::Only("weed"), "seaweedfs=4.18"),
     compiled("etcd", Need::Everything, "go.etcd.io/etcd/server/v3", "v3.6.5"),
     compiled(POLICIES, Need::Only(POLICIES), "sigs.k8s.io/kube-network-policies/cmd", "v0.8.0"),
 ];

@@ -1,14 +1,19 @@
 //! `storage`: a member of a StorageCluster.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use clap::Args;
-use quartet_storage::{COPIES_MAX, Settings};
+use quartet_client::storage::admin::MEMBERS_MAX;
+use quartet_client::storage::s3::S3Settings;
+use quartet_storage::{COPIES_MAX, S3, Settings};
+use quartet_supervise::files::{self, FileError};
 
 use crate::member::Member;
 use crate::process::stops;
-use crate::values::{duration, size};
+use crate::values::{between, duration, size};
 
 /// Default port for file transfers between pods.
 const BLOCKS_PORT: u16 = 8102;
@@ -25,6 +30,22 @@ pub(crate) struct Storage {
     blocks: Option<SocketAddr>,
     #[command(flatten)]
     cluster: Cluster,
+    #[command(flatten)]
+    s3: S3Options,
+}
+
+#[derive(Debug, Args)]
+struct S3Options {
+    /// Address for S3 [default: none]
+    #[arg(long = "s3", id = "s3", env = "QUARTET_S3", requires = "s3_settings")]
+    listen: Option<SocketAddr>,
+    /// JSON file with the keys and buckets of S3, read again every second:
+    /// {"buckets": [NAME], "keys": [{"accessKeyId", "secretAccessKey", "buckets"?, "readOnly"?}]}
+    #[arg(long, env = "QUARTET_S3_SETTINGS", requires = "s3")]
+    s3_settings: Option<PathBuf>,
+    /// Multipart uploads are aborted so long after they began
+    #[arg(long, env = "QUARTET_S3_UPLOAD_EXPIRY", value_parser = between("1s", "3650d"), default_value = "7d")]
+    s3_upload_expiry: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -32,7 +53,7 @@ struct Cluster {
     /// Name of the cluster
     #[arg(long = "cluster", env = "QUARTET_CLUSTER", default_value = "files")]
     name: String,
-    /// Copies of each new file, 1 to 7 [default: 3, or 1 for a single member]
+    /// Copies of each file, 1 to 7 [default: 3, or 1 for a single member]
     #[arg(long, env = "QUARTET_COPIES", value_parser = clap::value_parser!(u32).range(1..=i64::from(COPIES_MAX)))]
     copies: Option<u32>,
     /// How often to search for missing copies
@@ -47,15 +68,25 @@ struct Cluster {
     /// Memory of the member, which limits the number of files and transfers [default: 2Gi]
     #[arg(long, env = "QUARTET_MEMORY_LIMIT", value_parser = size)]
     memory_limit: Option<u64>,
+    /// Each copy is read and checked once within this time
+    #[arg(long, env = "QUARTET_SCRUB_INTERVAL", value_parser = between("1s", "3650d"), default_value = "7d")]
+    scrub_interval: Duration,
+    /// Zone of this member; the copies of a file go to different zones
+    #[arg(long, env = "QUARTET_ZONE", value_parser = zone)]
+    zone: Option<String>,
+    /// File with mysql://USER:PASSWORD@HOST:PORT/DATABASE, which gets a copy of the metadata
+    #[arg(long, env = "QUARTET_MYSQL_URL_FILE")]
+    mysql_url_file: Option<PathBuf>,
 }
 
 pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
-    let Storage { member, http, blocks, cluster } = storage;
+    let Storage { member, http, blocks, cluster, s3 } = storage;
     let id = member.id;
+    ensure!(id < MEMBERS_MAX, "--id must be below {MEMBERS_MAX}");
     let member = member.settings(cluster.name.clone(), http, 1)?;
     let port = if member.admin.is_some() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
-    let settings = cluster.settings(member, blocks);
+    let settings = Settings { s3: s3.settings()?, ..cluster.settings(member, blocks) };
     let stops = stops()?;
     let member = quartet_storage::start(settings).await?;
     tracing::info!(id, %http, "serving");
@@ -71,9 +102,32 @@ impl Cluster {
             health_timeout: self.health_timeout,
             replication_timeout: self.replication_timeout,
             memory_bytes: self.memory_limit.unwrap_or(usual.memory_bytes),
+            scrub_interval: self.scrub_interval,
+            zone: self.zone,
+            mysql_url_file: self.mysql_url_file,
             ..usual
         }
     }
+}
+
+impl S3Options {
+    fn settings(self) -> anyhow::Result<Option<S3>> {
+        let Some((listen, path)) = self.listen.zip(self.s3_settings) else { return Ok(None) };
+        let settings = files::follow(move || read_s3_settings(&path)).context("--s3-settings")?;
+        Ok(Some(S3 { listen, settings, upload_expiry: self.s3_upload_expiry }))
+    }
+}
+
+fn read_s3_settings(path: &Path) -> Result<S3Settings, FileError> {
+    let settings: S3Settings = files::json(path)?;
+    quartet_storage::check_s3_settings(&settings)
+        .map_err(|why| FileError::Wrong(format!("{}: {why}", path.display())))?;
+    Ok(settings)
+}
+
+fn zone(text: &str) -> Result<String, String> {
+    let zone = Some(text.trim()).filter(|zone| (1..=63).contains(&zone.len()));
+    zone.map(str::to_owned).ok_or_else(|| "a zone has 1 to 63 bytes".to_owned())
 }
 
 fn positive(text: &str) -> Result<Duration, String> {

@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 
 mod cluster;
+mod installed;
 mod managed;
 mod processes;
 mod queues;
 mod released;
+mod s3;
 mod shard;
 mod storage;

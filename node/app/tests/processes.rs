@@ -1,6 +1,7 @@
 //! Runs members as separate processes on loopback.
 
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
@@ -28,6 +29,8 @@ pub(crate) struct Cluster {
     role: &'static [&'static str],
     peers: String,
     pub(crate) http: Vec<u16>,
+    /// Used by `storage`, with the settings in [`Self::s3_settings`].
+    pub(crate) s3: Vec<u16>,
     pub(crate) members: Vec<Option<Process>>,
 }
 
@@ -35,11 +38,13 @@ impl Cluster {
     pub(crate) async fn start(role: &'static [&'static str]) -> Self {
         let ports = free_ports(2 * MEMBERS);
         let (http, listen) = ports.split_at(MEMBERS);
+        let s3 = free_ports(if role[0] == "storage" { MEMBERS } else { 0 });
         let peers: Vec<_> =
             listen.iter().enumerate().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
         let data = tempfile::tempdir().unwrap();
         let members = (0..MEMBERS).map(|_| None).collect();
-        let mut cluster = Self { data, role, peers: peers.join(","), http: http.to_vec(), members };
+        let mut cluster = Self { data, role, peers: peers.join(","), http: http.to_vec(), s3, members };
+        std::fs::write(cluster.s3_settings(), "{}").unwrap();
         (0..MEMBERS).for_each(|member| cluster.start_member(member));
         cluster.all_ready().await;
         cluster
@@ -48,6 +53,9 @@ impl Cluster {
     pub(crate) fn start_member(&mut self, member: usize) {
         let data = self.data.path().join(member.to_string());
         std::fs::create_dir_all(&data).unwrap();
+        let s3 = self.s3.get(member).map(|port| {
+            [format!("--s3=127.0.0.1:{port}"), format!("--s3-settings={}", self.s3_settings().display())]
+        });
         let child = Command::new("sh")
             .args(["-c", &format!("ulimit -Sn {FILES} && exec \"$0\" \"$@\"")])
             .arg(env!("CARGO_BIN_EXE_quartet-node"))
@@ -55,9 +63,14 @@ impl Cluster {
             .args(["--id", &member.to_string(), "--peers", &self.peers])
             .args(["--http", &format!("127.0.0.1:{}", self.http[member]), "--data"])
             .arg(data)
+            .args(s3.into_iter().flatten())
             .stdin(Stdio::null())
             .spawn();
         self.members[member] = Some(Process(child.unwrap()));
+    }
+
+    pub(crate) fn s3_settings(&self) -> PathBuf {
+        self.data.path().join("s3.json")
     }
 
     pub(crate) fn kill(&mut self, member: usize) {

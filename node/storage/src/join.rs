@@ -1,4 +1,4 @@
-//! Registers this member's incarnation and block address in the naming service, again after each change.
+//! Registers this member's incarnation, block address and settings in the naming service, again after each change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::blocks::blocking;
 use crate::names::now_ms;
 use crate::naming::KnownNode;
-use crate::naming::message::{Join, command};
+use crate::naming::message::{Arrange, Join, command};
 use crate::storage::Storage;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -55,7 +55,11 @@ async fn register_if_changed(storage: &Storage) -> Result<(), String> {
     };
     let address = format!("{host}:{}", storage.blocks_port);
     let node = KnownNode { ordinal: report.id.ordinal, incarnation: own.incarnation, address };
-    if storage.view.nodes().contains(&node) {
+    let nodes = storage.view.nodes();
+    if nodes.contains(&node) {
+        return announce_settings(storage).await;
+    }
+    if storage.view.layout().is_leaving(node.ordinal) && nodes.iter().all(|it| it.ordinal != node.ordinal) {
         return Ok(());
     }
     let join = command::Kind::Join(Join { node: Some(node.message()), at_ms: now_ms() });
@@ -67,6 +71,22 @@ async fn register_if_changed(storage: &Storage) -> Result<(), String> {
         // There is no leader. The next attempt follows soon, so there is nothing to report.
         Err(error) if error.reason().is_none() => Ok(()),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Adds this member's number of copies and its zone to the layout.
+async fn announce_settings(storage: &Storage) -> Result<(), String> {
+    let (layout, own, settings) = (storage.view.layout(), storage.view.node, &storage.settings);
+    let zone = settings.zone.clone().filter(|zone| layout.zone(own) != Some(zone));
+    if !layout.is_upgraded() || (zone.is_none() && layout.copies.get(&own.into()) == Some(&settings.copies)) {
+        return Ok(());
+    }
+    let (zones, copies) =
+        (zone.map(|zone| (own.into(), zone)).into_iter().collect(), [(own.into(), settings.copies)].into());
+    match storage.names.execute(command::Kind::Arrange(Arrange { zones, copies, ..Arrange::default() })).await
+    {
+        Err(error) if error.reason().is_some() => Err(error.to_string()),
+        _ => Ok(()),
     }
 }
 

@@ -5,18 +5,23 @@
 //! | [`naming`] | the replicated state machine: files, their copies, members, the replication queue; pure |
 //! | [`blocks`] | the copies on the disk of this member |
 //! | `exchange` | HTTP between members: blocks and health checks |
-//! | `upload`, `read` | write a file to all its owners at once; read it from any of them, with checksums |
-//! | `repair`, `sweep` | fetch missing copies, delete blocks of deleted files and unused blocks |
+//! | `upload`, `read`, `download` | write a block to all its owners at once; read it from any of them, with checksums |
+//! | `repair`, `sweep`, `scrub` | fetch missing copies; delete unused blocks; find missing and damaged copies |
+//! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
+//! | `mysql` | the copy of the metadata in MySQL |
 //! | `memory` | limits of files and transfers |
-//! | `service` | HTTP for clients |
+//! | `service`, `s3` | HTTP for clients and the operator; S3 |
 //!
 //! A file exists only after a majority of its copies is on disk. Not in this crate: consensus, Kubernetes.
 
 pub mod blocks;
+mod download;
 mod exchange;
 mod join;
+mod leader;
 mod memory;
 mod metrics;
+mod mysql;
 mod names;
 pub mod naming;
 mod placement;
@@ -24,9 +29,12 @@ mod read;
 mod refusals;
 mod repair;
 mod run;
+mod s3;
+mod scrub;
 mod service;
 mod storage;
 mod sweep;
 mod upload;
 
-pub use run::{COPIES_MAX, RunError, Settings, start};
+pub use run::{COPIES_MAX, RunError, S3, Settings, start};
+pub use s3::check_s3_settings;

@@ -10,10 +10,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::blocks::CHUNK_BYTES;
 use crate::naming::Counts;
 
-/// Peak memory of a file's record: in the state, the log and a snapshot, and in a second state while one is installed.
-const FILE_BYTES: u64 = 700;
-/// The same places have its name.
-const NAME_COPIES: u64 = 4;
+/// The memory of the records at its peak, in percent of their tables: with the log and the waste of the allocator.
+const TABLES_PERCENT: u64 = 150;
+/// A snapshot must stay below 4 GiB.
+const RECORDS_BYTES_MAX: u64 = 4 << 30;
 /// A block of a deleted file that a member has not removed yet.
 const DELETED_BYTES: u64 = 64;
 /// What the process needs with even a few transfers. A small member leaves the records less than half.
@@ -39,7 +39,10 @@ impl Memory {
     pub(crate) fn new(total_bytes: u64) -> Self {
         let scaled = total_bytes.clamp(SCALED_BYTES.0, SCALED_BYTES.1);
         Self {
-            records_bytes: total_bytes.saturating_sub(PROCESS_BYTES).clamp(total_bytes / 8, total_bytes / 2),
+            records_bytes: total_bytes
+                .saturating_sub(PROCESS_BYTES)
+                .clamp(total_bytes / 8, total_bytes / 2)
+                .min(RECORDS_BYTES_MAX),
             small_downloads: Share::new("small downloads", scaled / 32),
             large_downloads: Share::new("large downloads", scaled / 8),
             small_uploads: Share::new("small uploads", scaled / 16),
@@ -54,9 +57,9 @@ impl Memory {
             return Ok(());
         }
         let message = format!(
-            "the cluster has {} files, and its members have no memory for more; delete files, or increase the memory \
+            "the cluster has {} files and objects, and its members have no memory for more; delete files, or increase the memory \
              (spec.resources, or --memory-limit)",
-            counts.files.load(Ordering::Relaxed)
+            counts.files.load(Ordering::Relaxed) + counts.objects.load(Ordering::Relaxed)
         );
         Err(Refusal::full("too_many_files", message))
     }
@@ -93,9 +96,8 @@ impl Memory {
 
 /// The memory that the records of all files need at their peak.
 pub(crate) fn records_bytes(counts: &Counts) -> u64 {
-    let [files, name_bytes, deleted] =
-        [&counts.files, &counts.name_bytes, &counts.deleted].map(|count| count.load(Ordering::Relaxed));
-    files * FILE_BYTES + name_bytes * NAME_COPIES + deleted * DELETED_BYTES
+    let [tables, deleted] = [&counts.table_bytes, &counts.deleted].map(|it| it.load(Ordering::Relaxed));
+    tables * TABLES_PERCENT / 100 + deleted * DELETED_BYTES
 }
 
 #[derive(Debug)]
@@ -144,7 +146,7 @@ mod tests {
         ];
         assert_eq!(held.each_ref().map(Vec::len), [256, 50, 128, 64]);
         drop(held);
-        counts.files.store(1_000_000, Ordering::Relaxed);
+        counts.table_bytes.store(1 << 30, Ordering::Relaxed);
         assert_eq!(
             all(&|| tokio::task::unconstrained(memory.upload(None, &counts)).now_or_never()).len(),
             13

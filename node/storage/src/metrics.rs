@@ -1,10 +1,11 @@
 //! Metrics: counters of this member, and gauges from its copy of the naming state.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::memory::{Memory, records_bytes};
@@ -17,6 +18,9 @@ pub(crate) struct Metrics {
     sent: Counter,
     damaged: Counter,
     repaired: Counter,
+    scrubbed: Counter,
+    scrub_lag: Gauge,
+    s3_requests: Family<[(&'static str, String); 2], Counter>,
 }
 
 impl Metrics {
@@ -42,11 +46,41 @@ impl Metrics {
         self.repaired.inc_by(copies);
     }
 
+    pub(crate) fn scrubbed(&self, bytes: u64) {
+        self.scrubbed.inc_by(bytes);
+    }
+
+    pub(crate) fn scrub_lags(&self, lag: Duration) {
+        self.scrub_lag.set(lag.as_secs().try_into().unwrap_or(i64::MAX));
+    }
+
+    pub(crate) fn s3_answered(&self, operation: &str, status: u16) {
+        self.s3_requests
+            .get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())])
+            .inc();
+    }
+
     pub(crate) fn register(&self, view: &View, memory: &Memory, registry: &mut Registry) {
         let gauge = |count: &AtomicU64| ConstGauge::new(count.load(Ordering::Relaxed));
         let counts = &view.counts;
         registry.register("storage_files", "Files of the cluster", gauge(&counts.files));
-        let help = "Bytes of all files, each counted once";
+        registry.register("storage_objects", "Objects in all buckets", gauge(&counts.objects));
+        registry.register("storage_copies", "Copies on this member", gauge(&counts.held));
+        let help = "Files and blocks of objects with too few copies";
+        registry.register("storage_under_replicated_files", help, gauge(&counts.under_replicated));
+        registry.register(
+            "storage_lost_files",
+            "Files and blocks of objects without a good copy",
+            gauge(&counts.lost),
+        );
+        let rebalancing = ConstGauge::new(u64::from(view.layout().unbalanced_after.is_some()));
+        registry.register("storage_rebalancing", "1 while copies are assigned to other members", rebalancing);
+        let help = "Bytes that the scrub has read on this member";
+        registry.register_with_unit("storage_scrub_read", help, Unit::Bytes, self.scrubbed.clone());
+        let help = "How far the scrub is behind its schedule";
+        registry.register_with_unit("storage_scrub_lag", help, Unit::Seconds, self.scrub_lag.clone());
+        registry.register("storage_s3_requests", "S3 requests to this member", self.s3_requests.clone());
+        let help = "Bytes of all files and objects, each counted once";
         registry.register_with_unit("storage_files_size", help, Unit::Bytes, gauge(&counts.file_bytes));
         let (used, most) =
             (ConstGauge::new(records_bytes(counts)), ConstGauge::new(memory.records_bytes_max()));

@@ -2,8 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use axum::http::StatusCode;
 use bytes::Bytes;
+use jiff::Timestamp;
 use prost::Message;
+use quartet_client::storage::{QueueItem, QueueStatus, node_name};
 use quartet_member::Shell;
 use quartet_replica::GroupId;
 use quartet_replica::wire::Failure;
@@ -11,34 +14,39 @@ use quartet_serve::Refusal;
 use uuid::Uuid;
 
 use crate::naming::message::{
-    self, Answer, Command, Copy, Damaged, Failed, Query, Reason, Refused, Register, answer, command, query,
+    self, Answer, Copy, Damaged, Failed, ObjectQuery, ObjectRead, Objects, Query, Reason, Records, Refused,
+    Row, RowStatus, SummaryList, answer, command, query,
 };
 use crate::naming::{File, KnownNode};
 
-const GROUP: GroupId = GroupId(0);
+pub(crate) const GROUP: GroupId = GroupId(0);
 /// Enough for an election and one retry.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer, because a failure wastes a whole upload.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
 const REGISTER_PAUSE: Duration = Duration::from_millis(50);
 
-impl File {
-    pub(crate) fn checksum(&self) -> String {
-        hex(&self.sha256)
-    }
-}
-
 pub(crate) fn file(message: message::File) -> Result<File, NamingError> {
     File::read(message).ok_or_else(|| NamingError::Unreadable("a file's record is incomplete".into()))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a string never fails.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+pub(crate) fn queue_item(row: Row) -> QueueItem {
+    let status = match row.status() {
+        RowStatus::Pending => QueueStatus::Pending,
+        RowStatus::Failed => QueueStatus::Failed,
+        RowStatus::Completed => QueueStatus::Completed,
+    };
+    let name = |node: u32| node_name(u16::try_from(node).unwrap_or(u16::MAX));
+    QueueItem {
+        file_key: Uuid::from_slice(&row.key).unwrap_or_default(),
+        node: name(row.node),
+        status,
+        retry_count: row.retries,
+        created_at: timestamp(row.created_ms),
+        last_attempt: (row.last_attempt_ms > 0).then(|| timestamp(row.last_attempt_ms)),
+        error_message: Some(row.error).filter(|error| !error.is_empty() && status != QueueStatus::Completed),
+        source_node: row.source.map(name),
+    }
 }
 
 /// Why a command or query failed.
@@ -74,6 +82,7 @@ impl From<NamingError> for Refusal {
             (_, Some(Reason::KeyTaken)) => Self::conflict("key_taken", message, false),
             (_, Some(Reason::TooManyFiles)) => Self::full("too_many_files", message),
             (_, Some(Reason::LastCopy | Reason::Replaced)) => Self::conflict("conflict", message, false),
+            (_, Some(Reason::NoSuchBucket)) => Self::new(StatusCode::NOT_FOUND, "not_found", message, false),
             _ => Self::unavailable("other_version", message),
         }
     }
@@ -84,31 +93,32 @@ pub(crate) struct NamingClient(pub(crate) Shell);
 
 impl NamingClient {
     pub(crate) async fn execute(&self, command: command::Kind) -> Result<answer::Kind, NamingError> {
-        self.execute_within(command, TIMEOUT).await
+        self.execute_within(&command, TIMEOUT).await
     }
 
     async fn execute_within(
         &self,
-        command: command::Kind,
+        command: &command::Kind,
         timeout: Duration,
     ) -> Result<answer::Kind, NamingError> {
-        let command = Command { kind: Some(command) }.encode_to_vec().into();
-        let answer = self.0.execute(GROUP, command, None, timeout).await.map_err(NamingError::Failed)?;
+        // A message that has only a `oneof` is encoded like that field.
+        let mut encoded = Vec::with_capacity(command.encoded_len());
+        command.encode(&mut encoded);
+        let answer =
+            self.0.execute(GROUP, encoded.into(), None, timeout).await.map_err(NamingError::Failed)?;
         read(answer)
     }
 
     /// Repeats the command only if it was certainly not applied. Otherwise the file may have been listed and deleted since,
     /// and would return without its blocks.
-    pub(crate) async fn register(&self, register: Register) -> Result<File, NamingError> {
+    pub(crate) async fn commit(&self, command: command::Kind) -> Result<answer::Kind, NamingError> {
         let deadline = Instant::now() + REGISTER_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            match self.execute_within(command::Kind::Register(register.clone()), left).await {
-                Ok(answer::Kind::File(registered)) => return file(registered),
-                Ok(_) => return Err(unexpected_answer()),
+            match self.execute_within(&command, left).await {
                 Err(NamingError::Failed(Failure::Unavailable | Failure::Full))
                     if Instant::now() + 2 * REGISTER_PAUSE < deadline => {}
-                Err(error) => return Err(error),
+                outcome => return outcome,
             }
             tokio::time::sleep(REGISTER_PAUSE).await;
         }
@@ -132,6 +142,36 @@ impl NamingClient {
         }
     }
 
+    pub(crate) async fn summary(&self) -> Result<SummaryList, NamingError> {
+        match self.query(query::Kind::Summary(())).await? {
+            answer::Kind::Summary(summary) => Ok(summary),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    /// None if the changes that the query asks for are no longer known.
+    pub(crate) async fn records(&self, query: query::Kind) -> Result<Option<Records>, NamingError> {
+        match self.query(query).await? {
+            answer::Kind::Records(records) => Ok(Some(records)),
+            answer::Kind::NotFound(()) => Ok(None),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    pub(crate) async fn lost(&self, limit: u32) -> Result<Vec<File>, NamingError> {
+        match self.query(query::Kind::Lost(limit)).await? {
+            answer::Kind::Files(found) => found.files.into_iter().map(file).collect(),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    pub(crate) async fn objects(&self, read: ObjectRead) -> Result<Objects, NamingError> {
+        match self.query(query::Kind::Object(ObjectQuery { read: Some(read) })).await? {
+            answer::Kind::Objects(found) => Ok(found),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
     /// Returns false if there is no such file.
     pub(crate) async fn delete(&self, key: Uuid) -> Result<bool, NamingError> {
         match self.execute(command::Kind::Delete(key.as_bytes().to_vec())).await? {
@@ -141,10 +181,12 @@ impl NamingClient {
         }
     }
 
-    /// Reports a missing or damaged copy, which is then replaced.
-    pub(crate) async fn damaged(&self, node: u16, key: Uuid, error: &str) -> Result<(), NamingError> {
+    /// Reports a missing or damaged copy, which is then replaced. Returns false if the copy was no longer listed.
+    pub(crate) async fn damaged(&self, node: u16, key: Uuid, error: &str) -> Result<bool, NamingError> {
         let copy = failed(node, key, error);
-        self.execute(command::Kind::Damaged(Damaged { copy: Some(copy), at_ms: now_ms() })).await.map(|_| ())
+        let answer =
+            self.execute(command::Kind::Damaged(Damaged { copy: Some(copy), at_ms: now_ms() })).await?;
+        Ok(answer == answer::Kind::Done(()))
     }
 }
 
@@ -169,7 +211,11 @@ fn read(answer: Bytes) -> Result<answer::Kind, NamingError> {
     }
 }
 
-/// For display and backoff only. Clocks of members may differ.
+pub(crate) fn timestamp(unix_ms: u64) -> Timestamp {
+    i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
+}
+
+/// For display and schedules only. Clocks of members may differ.
 pub(crate) fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)

@@ -1,84 +1,99 @@
-//! Chooses the members that get the copies of a new file.
+//! Chooses the members that get the copies of a new block: those of the layout, unless they are down or full.
+
+use std::sync::Arc;
 
 use quartet_client::storage::node_name;
 use quartet_serve::Refusal;
+use uuid::Uuid;
 
-use crate::naming::{KnownNode, majority};
+use crate::names::NamingError;
+use crate::naming::message::Layout;
+use crate::naming::{KnownNode, NodeSet, majority};
 use crate::refusals::disk_full;
 use crate::storage::Storage;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) node: u16,
+#[derive(Clone, Debug)]
+pub(crate) struct Owner {
+    pub(crate) node: KnownNode,
     pub(crate) up: bool,
-    pub(crate) free_bytes: u64,
+    free_bytes: u64,
 }
 
 /// Fails if too few of them have space, before the upload takes the rest of it from other files.
 pub(crate) async fn owners(
     storage: &Storage,
-    nodes: &[KnownNode],
+    key: Uuid,
+    copies: u32,
     size_bytes: u64,
-) -> Result<Vec<Candidate>, Refusal> {
-    let (own, copies) = (storage.view.node, storage.settings.copies);
-    let own_free_bytes = storage.disk_space().await.map_or(0, |space| space.free_bytes);
-    let candidate = |known: &KnownNode| {
-        let node = known.ordinal;
-        if node == own {
-            return Candidate { node, up: true, free_bytes: own_free_bytes };
-        }
+) -> Result<Vec<Owner>, Refusal> {
+    let (nodes, layout) = (known_nodes(storage, copies).await?, storage.view.layout());
+    let candidate = |node: &KnownNode| {
+        let seen = storage.peers.health.of(node.ordinal);
         // A member without a health check counts as empty.
-        let free_bytes = storage.peers.health.of(node).map_or(u64::MAX, |seen| seen.space.free_bytes);
-        Candidate { node, up: !storage.peers.health.is_down(node), free_bytes }
+        let free_bytes =
+            seen.filter(|it| it.space.total_bytes > 0).map_or(u64::MAX, |it| it.space.free_bytes);
+        Owner { node: node.clone(), up: seen.is_none_or(|seen| seen.up), free_bytes }
     };
     let choose = || {
-        let owners = place(nodes.iter().map(candidate).collect(), own, copies, size_bytes);
+        let mut owners = best_first(nodes.iter().map(candidate).collect(), &layout, key, size_bytes);
+        owners.truncate(copies as usize);
         let full = owners.iter().filter(|owner| owner.up && owner.free_bytes <= size_bytes);
-        let full: Vec<_> =
-            full.map(|it| format!("{} has {} bytes free", node_name(it.node), it.free_bytes)).collect();
+        let full: Vec<_> = full
+            .map(|it| format!("{} has {} bytes free", node_name(it.node.ordinal), it.free_bytes))
+            .collect();
         if full.len() <= (copies - majority(copies)) as usize { Ok(owners) } else { Err(full.join("; ")) }
     };
     if let Ok(owners) = choose() {
         return Ok(owners);
     }
     // Files may have been deleted since the last health check.
-    storage.peers.check_all().await;
+    storage.check_members().await;
     choose().map_err(|full| {
         disk_full(&format!("the file was not stored: the disks are full or have no inodes left ({full})"))
     })
 }
 
-/// Best first: members that are up and have enough space, then this member, then the one with the most free space.
-fn place(mut candidates: Vec<Candidate>, own: u16, copies: u32, size_bytes: u64) -> Vec<Candidate> {
-    let worse = |candidate: &Candidate| {
-        let fits = candidate.up && candidate.free_bytes > size_bytes;
-        (!fits, !candidate.up, candidate.node != own, u64::MAX - candidate.free_bytes, candidate.node)
+/// Members that are up and have enough space come first. Leaving members take no copies.
+fn best_first(mut candidates: Vec<Owner>, layout: &Layout, key: Uuid, size_bytes: u64) -> Vec<Owner> {
+    candidates.retain(|it| !layout.is_leaving(it.node.ordinal));
+    let fits = |it: &Owner| it.up && it.free_bytes > size_bytes;
+    let ranked = |wanted: bool| {
+        let nodes: NodeSet =
+            candidates.iter().filter(|it| fits(it) == wanted).map(|it| it.node.ordinal).collect();
+        layout.rank(key, nodes)
     };
-    candidates.sort_by_key(worse);
-    candidates.truncate(copies as usize);
+    let ranked = [ranked(true), ranked(false)].concat();
+    candidates.sort_by_key(|it| (!it.up, ranked.iter().position(|node| *node == it.node.ordinal)));
     candidates
+}
+
+/// This member's copy of the naming state may not include the newest members yet.
+async fn known_nodes(storage: &Storage, copies: u32) -> Result<Arc<Vec<KnownNode>>, NamingError> {
+    let known = storage.view.nodes();
+    if known.len() >= copies as usize {
+        return Ok(known);
+    }
+    let nodes = storage.names.summary().await?.nodes.into_iter();
+    Ok(Arc::new(nodes.filter_map(|known| known.node.and_then(KnownNode::read)).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn placed(copies: u32, size_bytes: u64, candidates: &[(u16, bool, u64)]) -> Vec<u16> {
-        let candidates =
-            candidates.iter().map(|(node, up, free)| Candidate { node: *node, up: *up, free_bytes: *free });
-        place(candidates.collect(), 1, copies, size_bytes).iter().map(|candidate| candidate.node).collect()
-    }
-
     #[test]
-    fn copies_go_to_members_with_enough_space() {
-        assert_eq!(placed(3, 5, &[(0, true, 10), (1, true, 10), (2, true, 10)]), [1, 0, 2]);
-        assert_eq!(placed(2, 5, &[(0, true, 10), (1, true, 6), (2, true, 20)]), [1, 2], "most free space");
-        assert_eq!(
-            placed(2, 5, &[(0, true, 10), (1, true, 3), (2, true, 20)]),
-            [2, 0],
-            "no space on this member"
-        );
-        assert_eq!(placed(2, 5, &[(0, false, 10), (1, true, 3), (2, true, 20)]), [2, 1], "full, but up");
-        assert_eq!(placed(3, 5, &[(1, true, 10)]), [1], "only one member");
+    fn members_that_are_full_or_down_come_last_and_leaving_ones_get_nothing() {
+        let layout = Layout { members: Some(4), ..Layout::default() };
+        let owner = |(ordinal, (up, free_bytes))| Owner {
+            node: KnownNode { ordinal, incarnation: Uuid::nil(), address: String::new() },
+            up,
+            free_bytes,
+        };
+        for key in (0..20).map(Uuid::from_u128) {
+            let candidates = (0..).zip([(false, 9), (true, 3), (true, 9), (true, 9), (true, 9)]).map(owner);
+            let order =
+                best_first(candidates.collect(), &layout, key, 5).into_iter().map(|it| it.node.ordinal);
+            assert!(order.eq(layout.rank(key, (2..4).collect()).into_iter().chain([1, 0])));
+        }
     }
 }

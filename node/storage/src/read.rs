@@ -8,7 +8,8 @@ use uuid::Uuid;
 
 use crate::blocks::{Block, BlockError, CHUNK_BYTES, Digests, blocking};
 use crate::exchange::{PeerError, RemoteBlock};
-use crate::naming::{File, KnownNode};
+use crate::naming::{File, KnownNode, NodeSet};
+use crate::scrub::report_damage;
 use crate::storage::Storage;
 
 pub(crate) struct Reader {
@@ -16,8 +17,13 @@ pub(crate) struct Reader {
     key: Uuid,
     size_bytes: u64,
     digest: u128,
+    held: NodeSet,
     /// Not tried yet, best first.
     copies: VecDeque<u16>,
+    /// Those that have failed at the current chunk.
+    failed: NodeSet,
+    /// Whether the record was read again for the current chunk.
+    is_refreshed: bool,
     open: Option<(u16, Source)>,
     next: u64,
     errors: Vec<String>,
@@ -58,19 +64,24 @@ impl From<PeerError> for ReadError {
 impl Reader {
     /// Starts with chunk `first`.
     pub(crate) fn new(storage: &Arc<Storage>, file: &File, first: u64) -> Self {
-        let own = storage.view.node;
-        let mut copies: Vec<u16> = file.held.iter().collect();
-        copies.sort_by_key(|node| (*node != own, storage.peers.health.is_down(*node)));
         Self {
             storage: Arc::clone(storage),
             key: file.key,
             size_bytes: file.size_bytes,
             digest: file.digest,
-            copies: copies.into(),
+            held: file.held,
+            copies: best_first(storage, file, NodeSet::default()),
+            failed: NodeSet::default(),
+            is_refreshed: false,
             open: None,
             next: first,
             errors: Vec::new(),
         }
+    }
+
+    /// The member that the last chunk came from.
+    pub(crate) fn source(&self) -> Option<u16> {
+        self.open.as_ref().map(|(node, _)| *node)
     }
 
     /// Returns None at the end, and an error if no copy can continue.
@@ -89,6 +100,10 @@ impl Reader {
                 Ok(chunk) => {
                     self.next += 1;
                     self.open = Some((node, source));
+                    // A copy that is damaged here may be the only good one for a later chunk.
+                    self.copies.extend(std::mem::take(&mut self.failed).iter());
+                    self.is_refreshed = false;
+                    self.errors.clear();
                     return Ok(Some(chunk));
                 }
                 Err(error) => self.failed(node, &error),
@@ -97,7 +112,7 @@ impl Reader {
     }
 
     async fn open_next(&mut self) -> Result<(u16, Source), String> {
-        while let Some(node) = self.copies.pop_front() {
+        while let Some(node) = self.next_copy().await {
             match self.open(node).await {
                 Ok(source) => return Ok((node, source)),
                 Err(error) => self.failed(node, &error),
@@ -106,6 +121,15 @@ impl Reader {
         let why =
             if self.errors.is_empty() { "no member has a copy".to_owned() } else { self.errors.join("; ") };
         Err(format!("cannot read any copy of the file: {why}"))
+    }
+
+    /// The copies may have moved since the record was read.
+    async fn next_copy(&mut self) -> Option<u16> {
+        if self.copies.is_empty() && !std::mem::replace(&mut self.is_refreshed, true) {
+            let file = self.storage.names.file(self.key).await.ok()??;
+            self.copies = best_first(&self.storage, &file, self.failed);
+        }
+        self.copies.pop_front()
     }
 
     async fn open(&self, node: u16) -> Result<Source, ReadError> {
@@ -127,14 +151,30 @@ impl Reader {
     fn failed(&mut self, node: u16, error: &ReadError) {
         let name = quartet_client::storage::node_name(node);
         self.errors.push(format!("{name}: {error}"));
-        tracing::warn!(file = %self.key, node = name, %error, "cannot read a copy");
-        if let ReadError::Damaged(why) = error {
-            self.storage.metrics.damaged();
-            let (names, key, why) = (self.storage.names.clone(), self.key, why.clone());
-            // The reader does not wait for the report. If it is lost, the next reader reports the damage again.
-            tokio::spawn(async move { names.damaged(node, key, &why).await });
+        self.failed.insert(node);
+        match error {
+            ReadError::Unavailable(error) => {
+                tracing::warn!(file = %self.key, node = name, error, "cannot read a copy")
+            }
+            // A copy that is not listed may be in the making, and complete before the report arrives.
+            ReadError::Damaged(_) if !self.held.contains(node) => {}
+            ReadError::Damaged(why) => {
+                let (storage, key, why) = (Arc::clone(&self.storage), self.key, why.clone());
+                // The reader does not wait for the report. If it is lost, the next reader reports the damage again.
+                tokio::spawn(async move { report_damage(&storage, node, key, &why).await });
+            }
         }
     }
+}
+
+/// Listed copies first: this member's, then by the speed of their members. The others may be damaged only in part.
+fn best_first(storage: &Storage, file: &File, except: NodeSet) -> VecDeque<u16> {
+    let mut copies: Vec<u16> = file.owners.iter().filter(|node| !except.contains(*node)).collect();
+    copies.sort_by_cached_key(|node| {
+        let seen = storage.peers.health.of(*node).map(|seen| (!seen.up, seen.latency));
+        (!file.held.contains(*node), *node != storage.view.node, seen)
+    });
+    copies.into()
 }
 
 impl Source {

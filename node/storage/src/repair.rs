@@ -1,28 +1,30 @@
 //! Repairs this member: fetches missing copies and deletes blocks of deleted files. It starts when this member's copy
 //! of the naming state has new work. The interval is a fallback.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
 use quartet_client::storage::Recovered;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::blocks::{Incoming, blocking};
-use crate::exchange::checksum_of;
+use crate::exchange::Transfer;
 use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
 use crate::naming::File;
 use crate::naming::message::{Copy, Failed, Progress, Work, WorkList, answer, command, query};
 use crate::read::Reader;
+use crate::scrub;
 use crate::storage::Storage;
 
 /// Copies fetched at the same time.
-const PARALLEL_COPIES: usize = 4;
+const PARALLEL_COPIES: usize = 8;
 /// Size of a request for work, and of the confirmation.
-const BATCH_SIZE: u32 = 64;
+const BATCH_SIZE: u32 = 128;
 /// Waits so long for more work, to do it in one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 const RETRY_WITHOUT_LEADER: Duration = Duration::from_secs(1);
@@ -32,6 +34,8 @@ pub(crate) struct Repair {
     /// Only one pass runs at a time, so that no copy is made while its deletion is being confirmed.
     pass: Mutex<()>,
     copied: AtomicU64,
+    /// The copies of the running batch that have begun, with their sources.
+    transfers: std::sync::Mutex<BTreeMap<Uuid, Option<u16>>>,
 }
 
 impl Repair {
@@ -50,11 +54,26 @@ impl Repair {
         }
     }
 
-    /// Fetches all missing copies, also those that wait for a retry. The result includes those of a running pass.
+    /// Checks that all copies exist, and fetches the missing ones, also those that wait for a retry. The result includes
+    /// those of a running pass.
     pub(crate) async fn now(&self, storage: &Arc<Storage>) -> Result<Recovered, NamingError> {
         let before = self.copied.load(Ordering::SeqCst);
+        scrub::check_existence(storage).await?;
         let (failed, _) = self.pass(storage, true).await?;
         Ok(Recovered { success: self.copied.load(Ordering::SeqCst) - before, failed })
+    }
+
+    /// No copy is made or confirmed until the guard is dropped.
+    pub(crate) async fn pause(&self) -> MutexGuard<'_, ()> {
+        self.pass.lock().await
+    }
+
+    pub(crate) fn transfers(&self) -> Vec<Transfer> {
+        self.begun().iter().map(|(key, source)| Transfer { key: *key, source: *source }).collect()
+    }
+
+    fn begun(&self) -> std::sync::MutexGuard<'_, BTreeMap<Uuid, Option<u16>>> {
+        self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of failed copies and the time in ms when the next retry is due.
@@ -65,14 +84,15 @@ impl Repair {
         let by = Copy { node: node.into(), incarnation: own.incarnation.as_bytes().to_vec() };
         let (mut failures, mut next_due, mut after) = (0, None, Vec::new());
         loop {
-            let work = Work { node: node.into(), now_ms: now_ms(), all, after, limit: BATCH_SIZE };
+            let work =
+                Work { node: node.into(), now_ms: now_ms(), all, after: after.clone(), limit: BATCH_SIZE };
             let answer::Kind::Work(list) = storage.names.query(query::Kind::Work(work)).await? else {
                 return Err(unexpected_answer());
             };
             if list.next_due_ms > 0 {
                 next_due = Some(next_due.unwrap_or(u64::MAX).min(list.next_due_ms));
             }
-            after = list.copy.last().map(|file| file.key.clone()).unwrap_or_default();
+            after = list.copy.last().map_or(after, |file| file.key.clone());
             let more = list.more;
             if list.copy.is_empty() && list.remove.is_empty() {
                 return Ok((failures, next_due));
@@ -81,7 +101,9 @@ impl Repair {
             failures += progress.failed.len() as u64;
             let copied = progress.copied.len() as u64;
             let nothing = copied + progress.failed.len() as u64 + progress.removed.len() as u64 == 0;
-            storage.names.execute(command::Kind::Progress(progress)).await?;
+            let confirmed = storage.names.execute(command::Kind::Progress(progress)).await;
+            self.begun().clear();
+            confirmed?;
             self.copied.fetch_add(copied, Ordering::SeqCst);
             storage.metrics.repaired(copied);
             if !more || nothing {
@@ -108,21 +130,45 @@ impl Repair {
         let copies = list.copy.into_iter().map(|file| async move {
             let key = file.key.clone();
             let made = match names::file(file) {
-                Ok(file) => make_copy(storage, &file).await,
+                Ok(file) => self.make_copy(storage, &file).await,
                 Err(error) => Err(error.to_string()),
             };
+            if made.is_err() {
+                self.begun().remove(&Uuid::from_slice(&key).unwrap_or_default());
+            }
             (key, made)
         });
         let made: Vec<_> = stream::iter(copies).buffer_unordered(PARALLEL_COPIES).collect().await;
-        let mut progress = Progress { by: Some(by), at_ms: 0, copied: vec![], failed: vec![], removed };
+        let mut progress = Progress { by: Some(by), removed, layout: list.layout, ..Progress::default() };
         for (key, made) in made {
             match made {
-                Ok(()) => progress.copied.push(key),
+                Ok(source) => {
+                    let place = u32::try_from(progress.copied.len()).unwrap_or(u32::MAX);
+                    progress.sources.extend(source.map(|source| (place, source.into())));
+                    progress.copied.push(key);
+                }
                 Err(error) => progress.failed.push(failure(storage, &key, &error)),
             }
         }
         progress.at_ms = now_ms();
         progress
+    }
+
+    /// Fetches the copy from other members, and returns its source. A good block that exists here already is used: it is
+    /// from an upload that finished after its timeout, or the queue only asks for a check.
+    async fn make_copy(&self, storage: &Arc<Storage>, file: &File) -> Result<Option<u16>, String> {
+        self.begun().insert(file.key, None);
+        if scrub::read_whole(storage, file).await.is_ok() {
+            return Ok(None);
+        }
+        let mut reader = Reader::new(storage, file, 0);
+        let mut incoming = Incoming::new(storage.store.clone(), file.key, true);
+        while let Some(chunk) = reader.next().await? {
+            self.begun().insert(file.key, reader.source());
+            incoming.write(chunk).await.map_err(|error| error.to_string())?;
+        }
+        incoming.finish().await.map_err(|error| error.to_string())?;
+        Ok(reader.source())
     }
 }
 
@@ -130,19 +176,4 @@ fn failure(storage: &Storage, key: &[u8], error: &str) -> Failed {
     let key = Uuid::from_slice(key).unwrap_or_default();
     tracing::warn!(file = %key, error, "cannot copy a missing block");
     failed(storage.view.node, key, error)
-}
-
-/// Fetches the copy from other members. If a valid block already exists here, from an upload that finished after its
-/// timeout or from before a reset, that one is used.
-async fn make_copy(storage: &Arc<Storage>, file: &File) -> Result<(), String> {
-    if checksum_of(storage, file.key).await.is_ok_and(|here| here.sha256 == file.checksum()) {
-        return Ok(());
-    }
-    let mut reader = Reader::new(storage, file, 0);
-    let mut incoming = Incoming::new(storage.store.clone(), file.key, true);
-    while let Some(chunk) = reader.next().await? {
-        incoming.write(chunk).await.map_err(|error| error.to_string())?;
-    }
-    incoming.finish().await.map_err(|error| error.to_string())?;
-    Ok(())
 }

@@ -1,17 +1,21 @@
 //! Settings and start of a member.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quartet_client::storage::s3::S3Settings;
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
+use quartet_replica::engine::EngineSettings;
 use quartet_serve::server::{Bounded, ListenError};
+use tokio::sync::watch;
 
-use crate::blocks::BlockStore;
+use crate::blocks::{BlockStore, Journal};
 use crate::exchange::Peers;
 use crate::naming::{self, Naming, View};
-use crate::storage::Storage;
+use crate::storage::{Opened, Storage};
 
 pub const COPIES_MAX: u32 = 7;
 
@@ -21,7 +25,7 @@ pub struct Settings {
     pub member: quartet_member::Settings,
     /// Listen address for other members' requests for blocks. The port may be 0.
     pub blocks: SocketAddr,
-    /// Copies of each new file, 1 to [`COPIES_MAX`].
+    /// Copies of each file, 1 to [`COPIES_MAX`]. The largest number among the members applies.
     pub copies: u32,
     /// Interval of the search for missing copies, in addition to the search after each change.
     pub recovery_interval: Duration,
@@ -35,7 +39,30 @@ pub struct Settings {
     pub reserve_bytes: Option<u64>,
     /// The member refuses files and transfers before it needs more memory than this.
     pub memory_bytes: u64,
+    /// Each copy is read and checked once within this time.
+    pub scrub_interval: Duration,
+    /// None keeps the zone that the operator has set.
+    pub zone: Option<String>,
+    pub s3: Option<S3>,
+    /// A file with the URL of a MySQL database that gets a copy of the metadata.
+    pub mysql_url_file: Option<PathBuf>,
 }
+
+#[derive(Clone, Debug)]
+pub struct S3 {
+    pub listen: SocketAddr,
+    pub settings: watch::Receiver<S3Settings>,
+    /// Multipart uploads are aborted so long after they began.
+    pub upload_expiry: Duration,
+}
+
+impl S3 {
+    pub fn new(listen: SocketAddr, settings: watch::Receiver<S3Settings>) -> Self {
+        Self { listen, settings, upload_expiry: WEEK }
+    }
+}
+
+const WEEK: Duration = Duration::from_hours(7 * 24);
 
 impl Settings {
     /// Default settings: three copies, or one if there are fewer than three members.
@@ -51,8 +78,11 @@ impl Settings {
             // Much longer than the seconds between writing the copies of a file and registering it.
             sweep_after: Duration::from_hours(1),
             reserve_bytes: None,
-            // Enough for the largest number of files.
             memory_bytes: 2 << 30,
+            scrub_interval: WEEK,
+            zone: None,
+            s3: None,
+            mysql_url_file: None,
         }
     }
 }
@@ -71,18 +101,27 @@ pub enum RunError {
 
 /// Each transfer of a client needs at most two connections between members, so this limit is far above normal use.
 const MEMBERS_CONNECTIONS_MAX: usize = 4096;
+const S3_CONNECTIONS_MAX: usize = 8192;
 
 /// Starts a member. It accepts requests when this returns.
 pub async fn start(settings: Settings) -> Result<Running, RunError> {
     let members_port = Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?;
+    let s3_port = match &settings.s3 {
+        Some(s3) => Some(Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?),
+        None => None,
+    };
     let store = BlockStore::open(&settings.member.data, settings.reserve_bytes).map_err(RunError::Blocks)?;
+    let journal = Journal::open(store.clone()).map_err(RunError::Blocks)?;
     let view = Arc::new(View::new(settings.member.ordinal));
     let peers = Peers::new(Arc::clone(&view), settings.health_timeout).map_err(RunError::Client)?;
     let shown = Arc::clone(&view);
     let machine = move |_: GroupId| Naming::new(naming::Limits::DEFAULT, Arc::clone(&shown));
     let member = quartet_member::Settings { groups: 1, ..settings.member.clone() };
-    let role = |shell| Storage::new(settings, shell, view, store, peers, members_port);
-    quartet_member::start(member, machine, role).await.map_err(|error| match error {
+    let role =
+        |shell| Storage::new(settings, shell, Opened { view, store, journal, peers, members_port, s3_port });
+    // Taking a snapshot copies no records, and the log is in memory.
+    let tune = |engine: &mut EngineSettings| engine.log_percent = 15;
+    quartet_member::start_tuned(member, tune, machine, role).await.map_err(|error| match error {
         StartError::Listen(error) => error.into(),
         other @ StartError::Replica(_) => RunError::Start(other),
     })

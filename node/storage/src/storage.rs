@@ -6,20 +6,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
+use quartet_client::admin::MemberReport;
+use quartet_client::storage::admin::VOTERS_MAX;
+use quartet_client::storage::{NodeRole, NodeState, NodeStatus, node_name};
 use quartet_member::{Role, Shell};
 use quartet_replica::engine::Report;
 use quartet_serve::server::{Bounded, Server};
 use tokio::sync::watch;
 
-use crate::blocks::{BlockError, BlockStore, blocking};
+use crate::blocks::{BlockError, BlockStore, Journal, blocking};
 use crate::exchange::{self, DiskSpace, Peers};
 use crate::join::{Identity, keep_registered};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
-use crate::names::NamingClient;
+use crate::names::{NamingClient, NamingError, now_ms, timestamp};
 use crate::naming::View;
+use crate::naming::message::NodeSummary;
 use crate::repair::Repair;
-use crate::{Settings, service, sweep};
+use crate::{Settings, leader, mysql, s3, scrub, service, sweep};
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,19 +39,27 @@ pub(crate) struct Storage {
     pub(crate) repair: Repair,
     pub(crate) metrics: Metrics,
     pub(crate) memory: Memory,
-    /// Taken when `work` starts.
+    pub(crate) journal: Journal,
+    pub(crate) mysql: mysql::Status,
+    pub(crate) created_buckets: s3::CreatedBuckets,
+    /// Taken when they are served.
     members_port: Mutex<Option<Bounded>>,
+    s3_port: Mutex<Option<Bounded>>,
+}
+
+/// What is opened before the replica starts.
+pub(crate) struct Opened {
+    pub(crate) view: Arc<View>,
+    pub(crate) store: BlockStore,
+    pub(crate) journal: Journal,
+    pub(crate) peers: Peers,
+    pub(crate) members_port: Bounded,
+    pub(crate) s3_port: Option<Bounded>,
 }
 
 impl Storage {
-    pub(crate) fn new(
-        settings: Settings,
-        shell: Shell,
-        view: Arc<View>,
-        store: BlockStore,
-        peers: Peers,
-        members_port: Bounded,
-    ) -> Arc<Self> {
+    pub(crate) fn new(settings: Settings, shell: Shell, opened: Opened) -> Arc<Self> {
+        let Opened { view, store, journal, peers, members_port, s3_port } = opened;
         Arc::new(Self {
             memory: Memory::new(settings.memory_bytes),
             settings,
@@ -60,8 +72,54 @@ impl Storage {
             identity: watch::Sender::new(None),
             repair: Repair::default(),
             metrics: Metrics::default(),
+            journal,
+            mysql: mysql::Status::default(),
+            created_buckets: s3::CreatedBuckets::default(),
             members_port: Mutex::new(Some(members_port)),
+            s3_port: Mutex::new(s3_port),
         })
+    }
+
+    /// Copies of a new file.
+    pub(crate) fn copies(&self) -> u32 {
+        let layout = self.view.layout();
+        let staying = layout.staying(self.view.nodes().iter().map(|node| node.ordinal));
+        layout.wanted_copies(staying).unwrap_or(self.settings.copies.min(layout.members.unwrap_or(u32::MAX)))
+    }
+
+    /// Checks all members, including the free space of this one.
+    pub(crate) async fn check_members(&self) {
+        let own = async {
+            let space = self.disk_space().await.unwrap_or_default();
+            self.peers.health.record_response(self.view.node, space, Duration::ZERO, now_ms());
+        };
+        tokio::join!(own, self.peers.check_all());
+    }
+
+    pub(crate) async fn node_statuses(&self) -> Result<Vec<NodeStatus>, NamingError> {
+        let own = self.disk_space().await.unwrap_or_default();
+        let summary = self.names.summary().await?;
+        let layout = summary.layout.unwrap_or_default();
+        let status = |NodeSummary { node, pending, copies }| {
+            let ordinal = u16::try_from(node?.ordinal).ok()?;
+            let seen = self.peers.health.of(ordinal).unwrap_or_default();
+            let is_own = ordinal == self.view.node;
+            let (up, space) = if is_own { (true, own) } else { (seen.up, seen.space) };
+            let last_ms = if is_own { now_ms() } else { seen.last_heartbeat_ms };
+            Some(NodeStatus {
+                id: node_name(ordinal),
+                role: NodeRole::of(ordinal),
+                status: if up { NodeState::Up } else { NodeState::Down },
+                last_heartbeat: (last_ms > 0).then(|| timestamp(last_ms)),
+                free_bytes: space.free_bytes,
+                total_bytes: space.total_bytes,
+                pending,
+                copies,
+                zone: layout.zone(ordinal).map(str::to_owned),
+                leaving: layout.is_leaving(ordinal),
+            })
+        };
+        Ok(summary.nodes.into_iter().filter_map(status).collect())
     }
 
     pub(crate) async fn disk_space(&self) -> Result<DiskSpace, BlockError> {
@@ -87,7 +145,7 @@ impl Storage {
         loop {
             // The next snapshot is written beside the last one, and the log grows by as much before that.
             self.store.reserve_for_records(2 * self.view.counts.snapshot_bytes());
-            self.peers.check_all().await;
+            self.check_members().await;
             tokio::select! {
                 () = tokio::time::sleep(HEALTH_CHECK_INTERVAL) => {}
                 _ = nodes.changed() => {}
@@ -102,6 +160,20 @@ impl Role for Storage {
         service::router(self)
     }
 
+    fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {
+        let port = self.s3_port.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let settings = self.settings.s3.as_ref().map(|s3| s3.settings.clone());
+        port.zip(settings).map(|(port, settings)| (port, s3::router(self, settings))).into_iter().collect()
+    }
+
+    fn admin_routes(self: Arc<Self>) -> Router {
+        service::admin_routes(self)
+    }
+
+    async fn complete_report(&self, report: &mut MemberReport) {
+        report.storage = service::report(self).await;
+    }
+
     fn openapi(&self) -> Option<&'static str> {
         Some(include_str!("../../../docs/clients/storagecluster.openapi.json"))
     }
@@ -112,13 +184,19 @@ impl Role for Storage {
 
     fn register(&self, _: &Report, registry: &mut Registry) {
         self.metrics.register(&self.view, &self.memory, registry);
+        self.mysql.register(registry);
     }
 
     async fn ready(&self, shell: &Shell) -> Result<(), String> {
-        if !self.is_registered() {
+        // An emptied member serves clients until it is removed.
+        if !self.is_registered() && !self.view.layout().is_leaving(self.view.node) {
             return Err("the member has not joined the cluster yet".into());
         }
-        shell.serves_and_votes(self.group_word()).await
+        if self.view.node < VOTERS_MAX {
+            shell.serves_and_votes(self.group_word()).await
+        } else {
+            shell.serves(self.group_word()).await
+        }
     }
 
     /// Copies that keep failing do not block a rolling restart, because a restart may fix them.
@@ -139,6 +217,9 @@ impl Role for Storage {
             self.keep_checking_members(),
             self.repair.keep_repairing(&self),
             sweep::keep_sweeping(&self),
+            scrub::keep_scrubbing(&self),
+            leader::keep_leading(&self),
+            mysql::keep_copying(&self),
         );
     }
 }

@@ -37,6 +37,8 @@ async fn sweep(storage: &Storage, age: Duration) -> Result<usize, String> {
     let keys = listed.await.map_err(|error| error.to_string())?;
     let mut removed = 0;
     for page in keys.chunks(BATCH_SIZE) {
+        // Otherwise the repair could confirm a block as a copy after the query has called it a stray.
+        let _paused = storage.repair.pause().await;
         let keys = page.iter().map(|key| key.as_bytes().to_vec()).collect();
         let strays = query::Kind::Strays(Strays { node: storage.view.node.into(), keys });
         let answer = storage.names.query(strays).await.map_err(|error| error.to_string())?;

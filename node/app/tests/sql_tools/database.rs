@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use serde_json::{Value, json};
 
+use crate::installed::{run, tests_folder};
 use crate::launch::Server;
 
 /// Its owner and the owner's password have the name of the database.
@@ -71,19 +72,9 @@ impl Drop for Database {
     }
 }
 
-/// Returns the standard output. The program must succeed.
-pub(crate) fn run(command: &mut Command) -> String {
-    let done = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-    let (output, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    assert!(done.status.success(), "{command:?} failed:\n{output}\n{errors}");
-    output.into_owned()
-}
-
 /// The folder of a tool.
 pub(crate) fn folder(tool: &str) -> PathBuf {
-    // Set by cargo at run time. The compiled-in path may be that of another checkout.
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&package).join("tests/sql_tools").join(tool)
+    tests_folder("sql_tools").join(tool)
 }
 
 fn shared(slot: &Mutex<Weak<Server>>, start: impl FnOnce() -> Server) -> Arc<Server> {

@@ -16,6 +16,8 @@
 )]
 
 mod database;
+#[path = "../installed.rs"]
+mod installed;
 #[path = "../launch.rs"]
 mod launch;
 mod packages;

@@ -275,15 +275,6 @@ impl MemberClient {
         self.read(path, &body)
     }
 
-    pub(crate) async fn exchange<T: for<'de> Deserialize<'de>>(
-        &self,
-        path: &'static str,
-        body: &impl Serialize,
-    ) -> Result<T, AdminError> {
-        let answer = self.send(reqwest::Method::POST, path, Some(body)).await?;
-        self.read(path, &answer)
-    }
-
     /// Sends a command that has no result.
     pub(crate) async fn tell(&self, path: &'static str, body: &impl Serialize) -> Result<(), AdminError> {
         self.send(reqwest::Method::POST, path, Some(body)).await.map(drop)

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use quartet_client::ErrorBody;
+use quartet_client::{ErrorBody, ErrorDetail};
 
 #[derive(Clone, Debug)]
 pub struct Refusal {
@@ -33,6 +33,14 @@ impl Refusal {
     /// The request was not applied.
     pub fn unavailable(code: &str, message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message, true)
+    }
+
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    pub fn detail(&self) -> &ErrorDetail {
+        &self.body.error
     }
 
     /// Sets further fields of the error.

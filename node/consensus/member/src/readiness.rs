@@ -46,7 +46,11 @@ async fn ask(member: &dyn Member, groups: u16, word: &str) -> Verdict {
     {
         return Err(format!("{word} {group}: {failure}"));
     }
-    // Kubernetes drains other members when this one is ready. A learner does not count towards the majority that must remain.
+    Ok(())
+}
+
+/// Kubernetes drains other members when this one is ready. A learner does not count towards the majority that must remain.
+pub(crate) async fn votes(member: &dyn Member, word: &str) -> Verdict {
     let report = member.report().await;
     match report.groups.iter().find(|group| group.role == Role::Learner) {
         None => Ok(()),

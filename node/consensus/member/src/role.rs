@@ -5,7 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
+use quartet_client::admin::MemberReport;
 use quartet_replica::engine::Report;
+use quartet_serve::server::Bounded;
 
 use crate::Shell;
 
@@ -13,6 +15,19 @@ use crate::Shell;
 pub trait Role: Send + Sync + 'static {
     /// The role's own routes. `/status`, `/raft/status`, `/metrics`, `/healthz`, `/readyz` and `/openapi.json` exist already.
     fn routes(self: Arc<Self>) -> Router;
+
+    /// Further ports for clients. They are measured, drained and stopped like the first one. Called once.
+    fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {
+        Vec::new()
+    }
+
+    /// The role's own routes on the operator's port.
+    fn admin_routes(self: Arc<Self>) -> Router {
+        Router::new()
+    }
+
+    /// Adds the role's part to a report for the operator.
+    async fn complete_report(&self, _report: &mut MemberReport) {}
 
     /// The OpenAPI document of all routes.
     fn openapi(&self) -> Option<&'static str> {

@@ -21,10 +21,22 @@ pub(crate) struct Served {
 
 /// All routes of the port for clients.
 pub fn router(shell: Shell, role: Arc<dyn Role>) -> Router {
-    let own = Arc::clone(&role).routes();
-    let served = Arc::new(Served { shell, role, metrics: Metrics::new() });
-    let common = common().with_state(Arc::clone(&served));
-    routes::only(common.merge(own)).layer(middleware::from_fn_with_state(served, traffic::measure))
+    Served::new(shell, role).router()
+}
+
+impl Served {
+    pub(crate) fn new(shell: Shell, role: Arc<dyn Role>) -> Arc<Self> {
+        Arc::new(Self { shell, role, metrics: Metrics::new() })
+    }
+
+    pub(crate) fn router(self: &Arc<Self>) -> Router {
+        let common = common().with_state(Arc::clone(self));
+        self.measured(routes::only(common.merge(Arc::clone(&self.role).routes())))
+    }
+
+    pub(crate) fn measured(self: &Arc<Self>, router: Router) -> Router {
+        router.layer(middleware::from_fn_with_state(Arc::clone(self), traffic::measure))
+    }
 }
 
 pub(crate) fn common() -> Router<Arc<Served>> {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
 use quartet_replica::runtime::{self, RuntimeSettings};
 use quartet_replica::{GroupId, StateMachine};
@@ -14,7 +15,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::{About, Role, Shell, admin, routes};
+use crate::routes::Served;
+use crate::{About, Role, Shell, admin};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -64,7 +66,7 @@ pub struct Running {
     quiet: Duration,
     shell: Shell,
     replica: runtime::Running,
-    http: Server,
+    clients: Vec<Server>,
     admin: Option<Server>,
     work: JoinHandle<()>,
 }
@@ -118,14 +120,15 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
         );
     }
     let work = tokio::spawn(Arc::clone(&role).work());
-    let holding = Arc::clone(&role);
-    let http = Server::start(http, routes::router(shell.clone(), role));
+    let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>);
+    let mut clients = vec![Server::start(http, served.router())];
+    let others = Arc::clone(&role).other_ports().into_iter();
+    clients.extend(others.map(|(port, router)| Server::start(port, served.measured(router))));
     let admin = admin.map(|(listener, token_file)| {
-        let hold = Arc::new(move || holding.hold());
-        Server::start(listener, admin::router(token_file, settings.quiet, shell.clone(), hold))
+        Server::start(listener, admin::router(token_file, settings.quiet, shell.clone(), role))
     });
     let (drain_timeout, quiet) = (settings.drain_timeout, settings.quiet);
-    Ok(Running { drain_timeout, quiet, shell, replica, http, admin, work })
+    Ok(Running { drain_timeout, quiet, shell, replica, clients, admin, work })
 }
 
 impl Running {
@@ -153,7 +156,7 @@ impl Running {
             tokio::time::sleep(POLL).await;
         }
         let rest = deadline.saturating_duration_since(Instant::now()).max(LAST_ANSWERS);
-        self.http.stop(rest).await;
+        join_all(self.clients.into_iter().map(|server| server.stop(rest))).await;
         if let Some(admin) = self.admin {
             admin.stop(LAST_ANSWERS).await;
         }

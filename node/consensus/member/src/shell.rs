@@ -9,7 +9,7 @@ use quartet_replica::GroupId;
 
 use crate::draining::{DrainStart, Draining};
 use crate::member::Member;
-use crate::readiness::Readiness;
+use crate::readiness::{self, Readiness};
 use crate::traffic::Traffic;
 
 #[derive(Clone, Debug)]
@@ -91,6 +91,12 @@ impl Shell {
 
     /// Succeeds if every group serves linearizable requests and this member can vote in each. `word`: the role's name for a group.
     pub async fn serves_and_votes(&self, word: &str) -> Result<(), String> {
+        self.serves(word).await?;
+        readiness::votes(&**self, word).await
+    }
+
+    /// The same for a member that is meant to stay a learner.
+    pub async fn serves(&self, word: &str) -> Result<(), String> {
         self.0.readiness.check(&**self, word).await
     }
 

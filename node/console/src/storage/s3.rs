@@ -1,16 +1,13 @@
 //! Lists buckets and objects through S3. The console has a key that can only read, and no token for the operator's port.
 
-use std::fmt::Write;
 use std::time::Duration;
 
-use hmac::{Hmac, Mac};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
-use quartet_client::storage::s3::REGION;
+use quartet_client::storage::s3::S3Key;
 use quartet_input::text::in_url;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::api::{Failure, chain};
 use crate::fleet::S3Login;
@@ -20,7 +17,6 @@ const OBJECTS: &str = "100";
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// SHA-256 of an empty body.
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Bucket {
@@ -110,14 +106,12 @@ async fn get<T: DeserializeOwned>(
     let failed = |error: &dyn std::error::Error| {
         Failure::Unavailable(format!("Cannot read from S3: {}", chain(error)))
     };
-    let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-    let url = format!("http://{}{path}?{query}", login.address);
-    let request = http
-        .get(url.trim_end_matches('?'))
-        .header("host", &login.address)
-        .header("x-amz-content-sha256", EMPTY)
-        .header("x-amz-date", &time)
-        .header("authorization", authorization(login, path, query, &time));
+    let (access_key_id, secret_access_key) = (login.access_key_id.clone(), login.secret_access_key.clone());
+    let key = S3Key { access_key_id, secret_access_key, buckets: None, read_only: true };
+    let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+    let headers = key.sign("GET", &login.address, &target, EMPTY, Timestamp::now());
+    let request = http.get(format!("http://{}{target}", login.address));
+    let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     let answer = request.timeout(TIMEOUT).send().await.map_err(|error| failed(&error))?;
     let (status, text) = (answer.status(), answer.text().await.map_err(|error| failed(&error))?);
     if !status.is_success() {
@@ -125,49 +119,4 @@ async fn get<T: DeserializeOwned>(
         return Err(Failure::Unavailable(format!("S3 answered {} {code}: {message}", status.as_u16())));
     }
     quick_xml::de::from_str(&text).map_err(|error| failed(&error))
-}
-
-/// AWS Signature Version 4 of a GET request. `time`: `20130524T000000Z`.
-fn authorization(login: &S3Login, path: &str, query: &str, time: &str) -> String {
-    let headers = format!("host:{}\nx-amz-content-sha256:{EMPTY}\nx-amz-date:{time}\n", login.address);
-    let request = Sha256::digest(format!("GET\n{path}\n{query}\n{headers}\n{SIGNED}\n{EMPTY}"));
-    let scope = format!("{}/{REGION}/s3/aws4_request", &time[..8]);
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request:x}");
-    let key = format!("AWS4{}", login.secret_access_key).into_bytes();
-    // HMAC accepts keys of any length.
-    let sign = |key: Vec<u8>, part: &str| {
-        Hmac::<Sha256>::new_from_slice(&key)
-            .map(|mac| mac.chain_update(part).finalize().into_bytes().to_vec())
-            .unwrap_or_default()
-    };
-    let mut header = format!(
-        "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={SIGNED}, Signature=",
-        login.access_key_id
-    );
-    for byte in scope.split('/').chain([text.as_str()]).fold(key, sign) {
-        // Writing to a String cannot fail.
-        let _ = write!(header, "{byte:02x}");
-    }
-    header
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The example "Get Bucket (List Objects)" in Amazon's description of the signature.
-    #[test]
-    fn the_signature_is_that_of_amazons_example() {
-        let login = S3Login {
-            address: "examplebucket.s3.amazonaws.com".into(),
-            access_key_id: "example".into(),
-            secret_access_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into(),
-        };
-        assert_eq!(
-            authorization(&login, "/", "max-keys=2&prefix=J", "20130524T000000Z"),
-            "AWS4-HMAC-SHA256 Credential=example/20130524/us-east-1/s3/aws4_request, \
-             SignedHeaders=host;x-amz-content-sha256;x-amz-date, \
-             Signature=34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"
-        );
-    }
 }

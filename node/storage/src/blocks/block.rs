@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::{BlockError, CHUNK_BYTES, Digests, blocking};
@@ -11,24 +11,35 @@ use super::{BlockError, CHUNK_BYTES, Digests, blocking};
 /// Ends every block. Another format needs another mark.
 pub(super) const FORMAT_MARK: &[u8; 8] = b"QBLOCK01";
 
+/// A shorter file is read whole when it is opened.
+const READ_AT_ONCE_BYTES: u64 = 17 << 10;
+
 #[derive(Debug)]
 pub struct Block {
-    file: File,
+    content: Content,
     size_bytes: u64,
     digests: Digests,
 }
 
+#[derive(Debug)]
+enum Content {
+    InFile(File),
+    Read(Vec<u8>),
+}
+
 impl Block {
-    pub(super) fn open(path: &Path) -> Result<Self, BlockError> {
-        let file = File::open(path).map_err(BlockError::io("open"))?;
+    pub(super) fn open(file: File) -> Result<Self, BlockError> {
         let length = file.metadata().map_err(BlockError::io("open"))?.len();
         let size_bytes = size_of_content(length).ok_or(BlockError::Damaged("invalid length"))?;
-        let mut table = vec![0; usize::try_from(length - size_bytes).unwrap_or(usize::MAX)];
-        file.read_exact_at(&mut table, size_bytes).map_err(BlockError::io("read"))?;
-        if table.split_off(table.len() - FORMAT_MARK.len()) != FORMAT_MARK {
+        let from = if length <= READ_AT_ONCE_BYTES { 0 } else { size_bytes };
+        let mut read = vec![0; usize::try_from(length - from).unwrap_or(usize::MAX)];
+        read_at(&file, &mut read, from)?;
+        if read.split_off(read.len() - FORMAT_MARK.len()) != FORMAT_MARK {
             return Err(BlockError::Damaged("format mark not found"));
         }
-        Ok(Self { file, size_bytes, digests: Digests::of_bytes(table) })
+        let table = read.split_off(usize::try_from(size_bytes - from).unwrap_or(0));
+        let content = if from == 0 { Content::Read(read) } else { Content::InFile(file) };
+        Ok(Self { content, size_bytes, digests: Digests::of_bytes(table) })
     }
 
     /// Size of the user's content.
@@ -40,22 +51,50 @@ impl Block {
         &self.digests
     }
 
+    pub(crate) fn chunks(&self) -> Range<u64> {
+        0..self.size_bytes.div_ceil(CHUNK_BYTES as u64)
+    }
+
     /// Returns the chunk unchecked; the caller compares its checksum. The buffer is allocated here and not on the
     /// blocking thread, because the allocator would keep memory for each of hundreds of threads.
     pub async fn chunk(self: &Arc<Self>, number: u64) -> Result<Vec<u8>, BlockError> {
-        let from = number.saturating_mul(CHUNK_BYTES as u64);
-        let length = self.size_bytes.saturating_sub(from).min(CHUNK_BYTES as u64);
-        let mut chunk = vec![0; usize::try_from(length).unwrap_or(CHUNK_BYTES)];
-        let block = Arc::clone(self);
-        blocking(move || match block.file.read_exact_at(&mut chunk, from) {
-            Ok(()) => Ok(chunk),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(BlockError::Damaged("the file was truncated"))
-            }
-            Err(error) => Err(BlockError::io("read")(error)),
-        })
-        .await
+        if let Content::Read(_) = self.content {
+            return self.read_chunk(number);
+        }
+        let (block, buffer) = (Arc::clone(self), self.buffer(number));
+        blocking(move || block.fill(buffer, number)).await
     }
+
+    /// The same, but it blocks.
+    pub(super) fn read_chunk(&self, number: u64) -> Result<Vec<u8>, BlockError> {
+        self.fill(self.buffer(number), number)
+    }
+
+    /// Whether all chunks match their checksums. Blocks.
+    pub(super) fn is_good(&self) -> bool {
+        self.chunks().all(|number| self.read_chunk(number).is_ok_and(|it| self.digests.matches(number, &it)))
+    }
+
+    fn buffer(&self, number: u64) -> Vec<u8> {
+        let length = self.size_bytes.saturating_sub(number.saturating_mul(CHUNK_BYTES as u64));
+        vec![0; usize::try_from(length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES)]
+    }
+
+    fn fill(&self, mut buffer: Vec<u8>, number: u64) -> Result<Vec<u8>, BlockError> {
+        match &self.content {
+            Content::InFile(file) => read_at(file, &mut buffer, number.saturating_mul(CHUNK_BYTES as u64))?,
+            Content::Read(content) if number == 0 => buffer.copy_from_slice(content),
+            Content::Read(_) => {}
+        }
+        Ok(buffer)
+    }
+}
+
+fn read_at(file: &File, buffer: &mut [u8], from: u64) -> Result<(), BlockError> {
+    file.read_exact_at(buffer, from).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => BlockError::Damaged("the file was truncated"),
+        _ => BlockError::io("read")(error),
+    })
 }
 
 /// The size of the content in a block file of `length` bytes. None if no block can have this length.

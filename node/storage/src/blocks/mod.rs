@@ -4,10 +4,12 @@
 //! checksums allow a read to start at any chunk and to check each chunk before it is sent. The naming service stores a
 //! digest of all checksums, which identifies the right content.
 
+pub(crate) mod batch;
 mod block;
 mod chunks;
 mod digests;
 mod incoming;
+mod journal;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -16,6 +18,7 @@ pub use block::Block;
 pub use chunks::Chunks;
 pub use digests::Digests;
 pub use incoming::{Incoming, blocking};
+pub(crate) use journal::Journal;
 pub use store::{BlockStore, Writer, Written};
 
 /// Unit of checksums and transfers. A transfer holds a few chunks in memory.
@@ -50,6 +53,20 @@ impl BlockError {
             Self::NotFound | Self::Damaged(_) => true,
             Self::Io { source, .. } => source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()),
             Self::Exists | Self::Full { .. } | Self::NoInodes => false,
+        }
+    }
+
+    /// The same error for another request.
+    fn duplicate(&self) -> Self {
+        match *self {
+            Self::NotFound => Self::NotFound,
+            Self::Exists => Self::Exists,
+            Self::Full { free_bytes, reserve_bytes } => Self::Full { free_bytes, reserve_bytes },
+            Self::NoInodes => Self::NoInodes,
+            Self::Damaged(why) => Self::Damaged(why),
+            Self::Io { operation, ref source } => {
+                Self::Io { operation, source: std::io::Error::new(source.kind(), source.to_string()) }
+            }
         }
     }
 

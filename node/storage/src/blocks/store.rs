@@ -1,5 +1,6 @@
 //! The directory of blocks. All functions block, so call them on a thread for blocking work.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,9 @@ use quartet_replica::store::StoreSettings;
 use rustix::fs::{StatVfs, statvfs};
 use uuid::Uuid;
 
+use super::batch::SmallBlock;
 use super::block::FORMAT_MARK;
+use super::journal::unless_missing;
 use super::{Block, BlockError, CHUNK_BYTES, Digests};
 
 const TEMPORARY: &str = "tmp";
@@ -21,6 +24,9 @@ const CLUSTER: &str = "cluster";
 const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
 /// Small files use up the inodes of a volume before its space, and the log must still create files.
 const RESERVE_INODES_MAX: u64 = 4096;
+/// For more files, syncing the whole file system is cheaper than syncing each.
+#[cfg(target_os = "linux")]
+const SYNCED_SINGLY_MAX: usize = 32;
 
 #[derive(Clone, Debug)]
 pub struct BlockStore {
@@ -107,7 +113,44 @@ impl BlockStore {
     }
 
     pub fn read(&self, key: Uuid) -> Result<Block, BlockError> {
-        Block::open(&self.path(key))
+        Block::open(File::open(self.path(key)).map_err(BlockError::io("open"))?)
+    }
+
+    /// Drops the block from the kernel's cache, so that it is read from the disk next time.
+    pub(crate) fn evict(&self, key: Uuid) {
+        #[cfg(target_os = "linux")]
+        if let Ok(file) = File::open(self.path(key)) {
+            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
+
+    /// Keeps an existing block.
+    pub(super) fn write_unsynced(&self, SmallBlock { key, content }: &SmallBlock) -> io::Result<()> {
+        let mut digests = Digests::default();
+        content.chunks(CHUNK_BYTES).for_each(|chunk| digests.push(chunk));
+        match File::create_new(self.path(*key)) {
+            Ok(mut file) => file.write_all(&[content, digests.as_bytes(), FORMAT_MARK].concat()),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes those of these blocks durable that still exist.
+    pub(super) fn sync(&self, keys: &[Uuid]) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if keys.len() > SYNCED_SINGLY_MAX {
+            return Ok(rustix::fs::syncfs(File::open(&self.folder)?)?);
+        }
+        let files: Vec<PathBuf> = keys.iter().map(|key| self.path(*key)).collect();
+        let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
+        for path in files.iter().map(PathBuf::as_path).chain(folders) {
+            unless_missing(File::open(path))?.map_or(Ok(()), |file| file.sync_all())?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// Succeeds if there is no such block. After a power failure the block may exist again; the sweep deletes it then.
@@ -180,7 +223,7 @@ impl BlockStore {
         Temporary(self.folder.join(TEMPORARY).join(Uuid::new_v4().to_string()))
     }
 
-    fn path(&self, key: Uuid) -> PathBuf {
+    pub(super) fn path(&self, key: Uuid) -> PathBuf {
         let name = key.to_string();
         // The last digits, because some kinds of UUIDs start with the time.
         self.folder.join(&name[name.len() - 2..]).join(name)

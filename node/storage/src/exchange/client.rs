@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
@@ -14,7 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{Checksum, DiskSpace, Health, MEMBER, WriteResponse};
+use super::batches::Batches;
+use super::{Checksum, Health, MEMBER, Pong, Transfer, WriteResponse};
+use crate::blocks::batch::SmallBlock;
 use crate::blocks::{CHUNK_BYTES, Digests, Written};
 use crate::names::now_ms;
 use crate::naming::{KnownNode, View};
@@ -62,12 +64,13 @@ pub(crate) struct Peers {
     view: Arc<View>,
     pub(crate) health: Health,
     health_timeout: Duration,
+    batches: Batches,
 }
 
 impl Peers {
     pub(crate) fn new(view: Arc<View>, health_timeout: Duration) -> Result<Self, reqwest::Error> {
         let http = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().build()?;
-        Ok(Self { http, view, health: Health::default(), health_timeout })
+        Ok(Self { http, view, health: Health::default(), health_timeout, batches: Batches::default() })
     }
 
     /// Writes a block on `node` while it is received.
@@ -91,6 +94,12 @@ impl Peers {
         let written: WriteResponse = json(answer).await?;
         let digest = u128::from_str_radix(&written.digest, 16).unwrap_or_default();
         Ok(Written { size_bytes: written.size_bytes, digest })
+    }
+
+    /// Writes a small block on `node`, in one request with others.
+    pub(crate) async fn put_small(&self, node: &KnownNode, block: SmallBlock) -> Result<(), PeerError> {
+        let request = || self.request(Method::POST, node, "blocks").timeout(STALL_TIMEOUT);
+        self.batches.write(node, block, request).await
     }
 
     /// Reads a block, starting with chunk `first`.
@@ -131,16 +140,28 @@ impl Peers {
         join_all(others.map(|node| self.check(node))).await;
     }
 
-    async fn check(&self, node: &KnownNode) {
+    /// The copies that the other members are making, without waiting for those that are down.
+    pub(crate) async fn transfers(&self) -> Vec<(u16, Transfer)> {
+        let nodes = self.view.nodes();
+        let up = nodes.iter().filter(|it| it.ordinal != self.view.node && !self.health.is_down(it.ordinal));
+        let each = up.map(|node| async {
+            let transfers = self.ping(node).await.map(|pong| pong.transfers).unwrap_or_default();
+            transfers.into_iter().map(|transfer| (node.ordinal, transfer))
+        });
+        join_all(each).await.into_iter().flatten().collect()
+    }
+
+    async fn ping(&self, node: &KnownNode) -> Result<Pong, PeerError> {
         let request = self.request(Method::GET, node, "ping");
-        let request = request.query(&[("from", self.view.node)]).timeout(self.health_timeout);
-        let disk_space = match send_request(request).await {
-            Ok(answer) => json::<DiskSpace>(answer).await,
-            Err(error) => Err(error),
-        };
-        match disk_space {
-            Ok(disk_space) => {
-                if self.health.record_response(node.ordinal, disk_space, now_ms()) {
+        json(send_request(request.query(&[("from", self.view.node)]).timeout(self.health_timeout)).await?)
+            .await
+    }
+
+    async fn check(&self, node: &KnownNode) {
+        let began = Instant::now();
+        match self.ping(node).await {
+            Ok(Pong { space, .. }) => {
+                if self.health.record_response(node.ordinal, space, began.elapsed(), now_ms()) {
                     tracing::info!(node = node.ordinal + 1, "member is up");
                     // Copies that needed this member may be possible now.
                     self.view.work.notify_one();
@@ -200,7 +221,7 @@ fn stall_error() -> PeerError {
     PeerError::Unavailable(format!("no data for {} s", STALL_TIMEOUT.as_secs()))
 }
 
-async fn send_request(request: RequestBuilder) -> Result<Response, PeerError> {
+pub(super) async fn send_request(request: RequestBuilder) -> Result<Response, PeerError> {
     let answer = request.send().await.map_err(|error| PeerError::unavailable(&error))?;
     let status = answer.status();
     if status.is_success() {

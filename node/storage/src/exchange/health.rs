@@ -1,8 +1,9 @@
-//! Health of the other members, as seen by this one.
+//! Health of all members, as seen by this one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use super::DiskSpace;
 
@@ -12,6 +13,8 @@ pub(crate) struct NodeHealth {
     /// 0 if it never responded.
     pub(crate) last_heartbeat_ms: u64,
     pub(crate) space: DiskSpace,
+    /// Moving average of the time of a health check.
+    pub(crate) latency: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -37,9 +40,12 @@ impl Health {
     }
 
     /// Returns true if the member was down.
-    pub(crate) fn record_response(&self, node: u16, space: DiskSpace, now_ms: u64) -> bool {
+    pub(crate) fn record_response(&self, node: u16, space: DiskSpace, took: Duration, now_ms: u64) -> bool {
         let was_down = self.is_down(node);
-        self.change(node, |seen| *seen = NodeHealth { up: true, last_heartbeat_ms: now_ms, space });
+        self.change(node, |seen| {
+            let latency = if seen.latency.is_zero() { took } else { (seen.latency * 3 + took) / 4 };
+            *seen = NodeHealth { up: true, last_heartbeat_ms: now_ms, space, latency };
+        });
         self.returned.fetch_or(was_down, Ordering::SeqCst);
         was_down
     }

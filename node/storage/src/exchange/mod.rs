@@ -3,20 +3,23 @@
 //! | request | |
 //! |---|---|
 //! | `PUT /blocks/KEY` | writes a block; responds when it is durable |
+//! | `POST /blocks` | the same for a batch of small blocks (level 1) |
 //! | `GET /blocks/KEY?first=N` | the block's checksums, then its content from chunk N |
 //! | `GET /blocks/KEY/checksum` | reads the whole block and returns its SHA-256 |
 //! | `DELETE /blocks/KEY` | deletes the block of a canceled upload |
-//! | `GET /ping?from=N` | returns the free space; N is the requesting member |
-//! | `POST /recover` | fetches all missing copies of this member now |
+//! | `GET /ping?from=N` | returns the free space and the copies in progress; N is the requesting member |
+//! | `POST /recover` | checks that the copies of this member exist, and fetches all missing ones |
 //!
 //! Every client that can reach the port is trusted, as with the Raft port. Each request names the incarnation that it
 //! is meant for, because the address may belong to another member by now.
 
+mod batches;
 mod client;
 mod health;
 mod server;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 pub(crate) use client::{PeerError, Peers, Piece, RemoteBlock};
 pub(crate) use health::Health;
@@ -42,4 +45,21 @@ pub(crate) struct Checksum {
 pub(crate) struct DiskSpace {
     pub(crate) free_bytes: u64,
     pub(crate) total_bytes: u64,
+}
+
+/// Answer to a health check.
+#[derive(Debug, Serialize, Deserialize)]
+struct Pong {
+    #[serde(flatten)]
+    space: DiskSpace,
+    #[serde(default)]
+    transfers: Vec<Transfer>,
+}
+
+/// A copy that a member is making for itself.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Transfer {
+    pub(crate) key: Uuid,
+    /// None while it checks the block that it has.
+    pub(crate) source: Option<u16>,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
@@ -17,13 +17,15 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{Checksum, DiskSpace, MEMBER, WriteResponse};
-use crate::blocks::{Block, BlockError, CHUNK_BYTES, Chunks, Incoming, Written, blocking};
-use crate::names::{hex, now_ms};
+use super::{Checksum, MEMBER, Pong, WriteResponse};
+use crate::blocks::batch::{self, BATCH_BYTES_MAX};
+use crate::blocks::{Block, BlockError, Chunks, Incoming, Written, blocking};
+use crate::names::now_ms;
 use crate::storage::Storage;
 
 pub(crate) fn router(storage: Arc<Storage>) -> Router {
     let router = Router::new()
+        .route("/blocks", post(write_batch).layer(DefaultBodyLimit::max(BATCH_BYTES_MAX)))
         .route("/blocks/{key}", put(write).get(read).delete(remove))
         .route("/blocks/{key}/checksum", get(checksum))
         .route("/ping", get(ping))
@@ -56,6 +58,15 @@ async fn write(
 ) -> Result<Json<WriteResponse>, Refusal> {
     let Written { size_bytes, digest } = receive(&storage, key, body).await?;
     Ok(Json(WriteResponse { size_bytes, digest: format!("{digest:032x}") }))
+}
+
+async fn write_batch(State(storage): State<Arc<Storage>>, mut body: Bytes) -> Result<StatusCode, Refusal> {
+    let blocks = batch::decode(&mut body);
+    if !body.is_empty() {
+        return Err(Refusal::bad_request("checksum mismatch after the transfer"));
+    }
+    storage.journal.write(blocks).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Writes a request body to the disk of this member only.
@@ -91,8 +102,8 @@ async fn read(
     let store = storage.store.clone();
     let block = Arc::new(blocking(move || store.read(key)).await?);
     let table = Bytes::copy_from_slice(block.digests().as_bytes());
-    let chunks = block.size_bytes().div_ceil(CHUNK_BYTES as u64);
-    let chunks = stream::iter(first..chunks).then(move |number| chunk(Arc::clone(&block), number));
+    let chunks =
+        stream::iter(first..block.chunks().end).then(move |number| chunk(Arc::clone(&block), number));
     Ok(Body::from_stream(stream::once(async { Ok(table) }).chain(chunks)))
 }
 
@@ -112,7 +123,7 @@ pub(crate) async fn checksum_of(storage: &Storage, key: Uuid) -> Result<Checksum
     let store = storage.store.clone();
     let block = Arc::new(blocking(move || store.read(key)).await?);
     let (mut sha256, size_bytes) = (Sha256::new(), block.size_bytes());
-    for number in 0..size_bytes.div_ceil(CHUNK_BYTES as u64) {
+    for number in block.chunks() {
         let chunk = block.chunk(number).await?;
         if !block.digests().matches(number, &chunk) {
             return Err(BlockError::Damaged("checksum mismatch"));
@@ -120,7 +131,7 @@ pub(crate) async fn checksum_of(storage: &Storage, key: Uuid) -> Result<Checksum
         sha256.update(&chunk);
     }
     let digest = format!("{:032x}", block.digests().digest());
-    Ok(Checksum { size_bytes, sha256: hex(&sha256.finalize()), digest })
+    Ok(Checksum { size_bytes, sha256: hex::encode(sha256.finalize()), digest })
 }
 
 async fn remove(State(storage): State<Arc<Storage>>, Path(key): Path<Uuid>) -> Result<StatusCode, Refusal> {
@@ -137,9 +148,9 @@ struct Ping {
 async fn ping(
     State(storage): State<Arc<Storage>>,
     Query(Ping { from }): Query<Ping>,
-) -> Result<Json<DiskSpace>, Refusal> {
+) -> Result<Json<Pong>, Refusal> {
     storage.peers.health.record_request(from, now_ms());
-    Ok(Json(storage.disk_space().await?))
+    Ok(Json(Pong { space: storage.disk_space().await?, transfers: storage.repair.transfers() }))
 }
 
 async fn recover(State(storage): State<Arc<Storage>>) -> Result<Json<Recovered>, Refusal> {

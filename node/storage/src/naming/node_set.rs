@@ -24,7 +24,8 @@ impl NodeSet {
     }
 
     pub fn iter(self) -> impl Iterator<Item = u16> {
-        (0..ORDINALS_MAX).filter(move |node| self.contains(*node))
+        let end = u16::try_from(u64::BITS - self.0.leading_zeros()).unwrap_or(ORDINALS_MAX);
+        (0..end).filter(move |node| self.contains(*node))
     }
 }
 

@@ -1,88 +1,94 @@
-//! Queries of the state.
+//! Queries for files, members and the replication queue.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::cursor::{After, after};
+use super::file::File;
+use super::files::position;
 use super::message::{
-    Files, Keys, List, NodeSummary, RowList, RowStatus, Rows, Strays, SummaryList, Work, WorkList, answer,
-    query,
+    Files, Held, Keys, List, NodeSummary, Reason, Records, RowList, RowStatus, Rows, Strays, SummaryList,
+    Work, WorkList, answer, query,
 };
-use super::snapshot::row_message;
-use super::state::{File, Naming, Row, invalid};
+use super::state::{Naming, Outcome, invalid, ordinal, refused};
 
-const BACKOFF_MS: u64 = 1000;
-const BACKOFF_MS_MAX: u64 = 60_000;
+/// Files that a query for records looks at, so that it does not delay other requests.
+const PAGE_FILES: usize = 1000;
 
 impl Naming {
-    pub(super) fn answer(&self, query: query::Kind) -> answer::Kind {
-        match query {
-            query::Kind::Get(key) => self.get(Uuid::from_slice(&key).unwrap_or_default()),
-            query::Kind::List(list) => self.list(&list),
+    pub(super) fn answer(&self, query: query::Kind) -> Outcome {
+        let not_found = answer::Kind::NotFound(());
+        Ok(match query {
+            query::Kind::Get(key) => self.files.records.get(&key).map_or(not_found, answer::Kind::File),
+            query::Kind::List(list) => return self.list(&list),
             query::Kind::Rows(rows) => answer::Kind::Rows(self.rows(&rows)),
             query::Kind::Work(work) => answer::Kind::Work(self.work(&work)),
             query::Kind::Strays(strays) => answer::Kind::Keys(self.strays(strays)),
             query::Kind::Summary(()) => answer::Kind::Summary(self.summary()),
-        }
+            query::Kind::Held(held) => answer::Kind::Records(self.held(&held)),
+            query::Kind::Lost(limit) => {
+                answer::Kind::Files(self.page(self.files.totals.lost.iter().copied(), limit))
+            }
+            query::Kind::Changes(index) => self.changes(index).map_or(not_found, answer::Kind::Records),
+            query::Kind::Scan(after) => answer::Kind::Records(self.scan(&after)),
+            query::Kind::Object(query) => {
+                let unknown = || refused(Reason::Unsupported, "this version does not support the query");
+                answer::Kind::Objects(self.read_objects(query.read.ok_or_else(unknown)?)?)
+            }
+        })
     }
 
-    pub(super) fn get(&self, key: Uuid) -> answer::Kind {
-        let file = self.files.get(&key).map(File::message);
-        file.map_or(answer::Kind::NotFound(()), answer::Kind::File)
-    }
-
-    fn list(&self, List { prefix, after: text, limit }: &List) -> answer::Kind {
-        let from = match after(text) {
-            After::Nothing => Bound::Included((prefix.as_str().into(), Uuid::nil())),
-            After::Name(name) => Bound::Excluded((name.into(), Uuid::max())),
-            After::File(name, key) => Bound::Excluded((name.into(), key)),
-            After::Key(key) => match self.files.get(&key) {
-                Some(file) => Bound::Excluded((Arc::clone(&file.name), key)),
-                None => {
-                    return invalid("after: this file no longer exists; use `next` of the previous page");
-                }
-            },
+    fn list(&self, List { prefix, after: text, limit }: &List) -> Outcome {
+        let after = match after(text) {
+            After::Nothing => Vec::new(),
+            After::Name(name) => position(name, Uuid::max()),
+            After::File(name, key) => position(name, key),
+            After::Key(key) => {
+                let gone = || invalid("after: this file no longer exists; use `next` of the previous page");
+                position(&self.files.get(key).ok_or_else(gone)?.name, key)
+            }
         };
         // `after` may be before the first file with the prefix.
-        let first = Bound::Included((prefix.as_str().into(), Uuid::nil()));
-        let from = if below(&from, &first) { first } else { from };
-        let mut found = self.names.range::<(Arc<str>, Uuid), _>((from, Bound::Unbounded));
-        let mut found = found.by_ref().take_while(|(name, _)| name.starts_with(prefix.as_str())).peekable();
-        let mut files = Vec::new();
-        while files.len() < *limit as usize
-            && let Some((_, key)) = found.next()
-        {
-            files.extend(self.files.get(key).map(File::message));
-        }
-        answer::Kind::Files(Files { files, more: found.peek().is_some() })
+        let found = self.files.by_name(Bound::Excluded(after.as_slice().max(prefix.as_bytes())));
+        let found = found.take_while(|(name, _)| name.starts_with(prefix.as_bytes()));
+        Ok(answer::Kind::Files(self.page(found.map(|(_, key)| key), *limit)))
     }
 
-    fn rows(&self, Rows { status, limit }: &Rows) -> RowList {
-        let wanted = |row: &super::message::Row| status.is_none_or(|status| status == row.status);
-        let open = self.queue.iter().map(|((node, key), row)| row_message(*node, *key, row, status_of(row)));
-        let completed = self.completed.iter().rev();
-        let completed = completed.map(|(node, key, row)| row_message(*node, *key, row, RowStatus::Completed));
-        let mut total = 0;
-        let mut rows = Vec::new();
-        for row in open.chain(completed).filter(wanted) {
-            total += 1;
-            if rows.len() < *limit as usize {
-                rows.push(row);
-            }
+    fn page(&self, mut keys: impl Iterator<Item = Uuid>, limit: u32) -> Files {
+        let files =
+            keys.by_ref().take(limit as usize).filter_map(|key| self.files.records.get(key.as_bytes()));
+        Files { files: files.collect(), more: keys.next().is_some() }
+    }
+
+    fn rows(&self, Rows { status, limit, started }: &Rows) -> RowList {
+        let wanted = |of_row: RowStatus| status.is_none_or(|status| status == i32::from(of_row));
+        let (queue, failed) = (&self.queue, self.queue.failed());
+        let open_total = usize::from(wanted(RowStatus::Pending)) * (queue.len() - failed)
+            + usize::from(wanted(RowStatus::Failed)) * failed;
+        let open = queue.iter().filter(|(_, _, row)| wanted(row.status())).take(open_total);
+        let open = open.map(|(node, key, row)| row.message(node, key, row.status()));
+        let completed_total = usize::from(wanted(RowStatus::Completed)) * queue.completed.len();
+        let completed = queue.completed.iter().rev().take(completed_total);
+        let completed = completed.map(|(node, key, row)| row.message(*node, *key, RowStatus::Completed));
+        let started = started.iter().filter_map(|copy| {
+            let (node, key) = (ordinal(copy.node)?, Uuid::from_slice(&copy.key).ok()?);
+            queue.get(node, key).map(|row| row.message(node, key, row.status()))
+        });
+        RowList {
+            rows: open.chain(completed).take(*limit as usize).collect(),
+            total: (open_total + completed_total) as u64,
+            started: started.collect(),
         }
-        RowList { rows, total }
     }
 
     fn work(&self, work: &Work) -> WorkList {
         let node = u16::try_from(work.node).unwrap_or(u16::MAX);
         let limit = work.limit as usize;
-        let from = Uuid::from_slice(&work.after)
-            .map_or(Bound::Included((node, Uuid::nil())), |key| Bound::Excluded((node, key)));
-        let mut list = WorkList::default();
-        for ((_, key), row) in self.queue.range((from, Bound::Included((node, Uuid::max())))) {
-            let due_ms = due_ms(row);
+        let mut list = WorkList { layout: self.layout.version, ..WorkList::default() };
+        for (key, row) in self.queue.of(node, Uuid::from_slice(&work.after).ok()) {
+            let due_ms = row.due_ms();
             // If the clock was set back, do not wait longer than planned.
             let waits = due_ms > work.now_ms && row.last_attempt_ms <= work.now_ms;
             if waits && !work.all {
@@ -92,7 +98,7 @@ impl Naming {
                 list.more = true;
                 break;
             } else {
-                list.copy.extend(self.files.get(key).map(File::message));
+                list.copy.extend(self.files.records.get(key.as_bytes()));
             }
         }
         let mut deleted = self.deleted.range((node, Uuid::nil())..=(node, Uuid::max()));
@@ -106,39 +112,71 @@ impl Naming {
         let stray = |bytes: &Vec<u8>| {
             let key = Uuid::from_slice(bytes).unwrap_or_default();
             // Blocks of deleted files are deleted by the repair.
-            !self.files.get(&key).is_some_and(|file| file.owners.contains(node))
+            !self.files.get(key).is_some_and(|file| file.owners.contains(node))
                 && !self.deleted.contains(&(node, key))
         };
         Keys { keys: keys.into_iter().filter(stray).collect() }
     }
 
     fn summary(&self) -> SummaryList {
-        let nodes = self.nodes.iter().map(|(ordinal, node)| {
-            let pending = self.queue.range((*ordinal, Uuid::nil())..=(*ordinal, Uuid::max())).count() as u64;
-            NodeSummary { node: Some(node.message()), pending }
+        let totals = &self.files.totals;
+        let nodes = self.nodes.iter().map(|(ordinal, node)| NodeSummary {
+            node: Some(node.message()),
+            pending: self.queue.len_of(*ordinal) as u64,
+            copies: totals.held[usize::from(*ordinal)],
         });
-        SummaryList { nodes: nodes.collect(), files: self.files.len() as u64, size_bytes: self.file_bytes }
-    }
-}
-
-fn below(one: &Bound<(Arc<str>, Uuid)>, other: &Bound<(Arc<str>, Uuid)>) -> bool {
-    match (one, other) {
-        (Bound::Included(one) | Bound::Excluded(one), Bound::Included(other) | Bound::Excluded(other)) => {
-            one < other
+        SummaryList {
+            nodes: nodes.collect(),
+            files: self.files.records.len() as u64,
+            size_bytes: totals.size_bytes,
+            layout: Some(self.layout.clone()),
+            under_replicated: totals.under_replicated,
+            lost: totals.lost.len() as u64,
         }
-        _ => false,
     }
-}
 
-fn status_of(row: &Row) -> RowStatus {
-    if row.has_failed() { RowStatus::Failed } else { RowStatus::Pending }
-}
-
-/// The backoff doubles after each failure.
-fn due_ms(row: &Row) -> u64 {
-    if row.retries == 0 {
-        return 0;
+    fn held(&self, Held { node, after, until }: &Held) -> Records {
+        let node = u16::try_from(*node).unwrap_or(u16::MAX);
+        let due =
+            self.files.after(after).take_while(|file| file.key.as_bytes().as_slice() <= until.as_slice());
+        let due: Vec<File> = due.take(PAGE_FILES).collect();
+        Records {
+            files: due.iter().filter(|file| file.held.contains(node)).map(File::message).collect(),
+            more: due.len() == PAGE_FILES,
+            last: due.last().map(|file| file.key.as_bytes().to_vec()).unwrap_or_default(),
+            ..Records::default()
+        }
     }
-    let backoff = BACKOFF_MS.checked_shl(row.retries - 1).unwrap_or(BACKOFF_MS_MAX).min(BACKOFF_MS_MAX);
-    row.last_attempt_ms.saturating_add(backoff)
+
+    fn changes(&self, after_index: u64) -> Option<Records> {
+        let (keys, index) = self.files.changes.after(after_index, PAGE_FILES)?;
+        Some(Records { index, more: index < self.files.changes.index, ..self.records(&keys) })
+    }
+
+    fn scan(&self, after: &[u8]) -> Records {
+        let keys: BTreeSet<Uuid> = self.files.after(after).take(PAGE_FILES).map(|file| file.key).collect();
+        Records {
+            index: self.files.changes.index,
+            more: keys.len() == PAGE_FILES,
+            last: keys.last().map(|key| key.as_bytes().to_vec()).unwrap_or_default(),
+            ..self.records(&keys)
+        }
+    }
+
+    fn records(&self, keys: &BTreeSet<Uuid>) -> Records {
+        let mut records = Records::default();
+        let completed = self.queue.completed.iter().filter(|(_, key, _)| keys.contains(key));
+        let completed = completed.filter(|(_, key, _)| self.files.get(*key).is_some());
+        records.rows.extend(completed.map(|(node, key, row)| row.message(*node, *key, RowStatus::Completed)));
+        for key in keys {
+            let Some(file) = self.files.get(*key) else {
+                records.gone.push(key.as_bytes().to_vec());
+                continue;
+            };
+            let open = file.owners.iter().filter_map(|node| Some((node, self.queue.get(node, *key)?)));
+            records.rows.extend(open.map(|(node, row)| row.message(node, *key, row.status())));
+            records.files.push(file.message());
+        }
+        records
+    }
 }

@@ -7,68 +7,16 @@ use prost::{DecodeError, Message};
 use quartet_replica::{CorruptSnapshot, Pieces};
 use uuid::Uuid;
 
-use super::message::{self, DeletedBlock, RowStatus, Snapshot};
-use super::node_set::NodeSet;
-use super::state::{File, Naming, Row};
+use super::file::File;
+use super::message::{DeletedBlock, RowStatus, Snapshot};
+use super::queue::Row;
+use super::state::Naming;
 use super::view::KnownNode;
 
-const VERSION: u32 = 1;
+/// By level.
+const VERSIONS: [u32; 2] = [1, 2];
 /// Records in one piece of a snapshot.
 const PIECE_RECORDS: usize = 1024;
-
-impl File {
-    pub(crate) fn message(&self) -> message::File {
-        message::File {
-            key: self.key.as_bytes().to_vec(),
-            name: self.name.to_string(),
-            size_bytes: self.size_bytes,
-            sha256: self.sha256.to_vec(),
-            digest: self.digest.to_be_bytes().to_vec(),
-            created_ms: self.created_ms,
-            copies: self.copies,
-            held: self.held.0,
-            owners: self.owners.0,
-        }
-    }
-
-    /// Returns None if a field is missing or invalid.
-    pub(crate) fn read(message: message::File) -> Option<Self> {
-        let file = Self {
-            key: Uuid::from_slice(&message.key).ok()?,
-            name: message.name.into(),
-            size_bytes: message.size_bytes,
-            sha256: message.sha256.try_into().ok()?,
-            digest: u128::from_be_bytes(message.digest.try_into().ok()?),
-            created_ms: message.created_ms,
-            copies: message.copies,
-            held: NodeSet(message.held),
-            owners: NodeSet(message.owners),
-        };
-        Some(file).filter(|file| file.copies > 0)
-    }
-}
-
-pub(super) fn row_message(node: u16, key: Uuid, row: &Row, status: RowStatus) -> message::Row {
-    message::Row {
-        node: node.into(),
-        key: key.as_bytes().to_vec(),
-        created_ms: row.created_ms,
-        retries: row.retries,
-        last_attempt_ms: row.last_attempt_ms,
-        error: row.error.to_string(),
-        status: status.into(),
-    }
-}
-
-fn row(message: message::Row) -> Option<(u16, Uuid, Row)> {
-    let row = Row {
-        created_ms: message.created_ms,
-        retries: message.retries,
-        last_attempt_ms: message.last_attempt_ms,
-        error: message.error.into(),
-    };
-    Some((u16::try_from(message.node).ok()?, Uuid::from_slice(&message.key).ok()?, row))
-}
 
 /// Encodes the records a few at a time. Protobuf reads consecutive messages as one, and appends their lists.
 fn append<T>(pieces: &mut Pieces, records: impl Iterator<Item = T>, list: fn(&mut Snapshot) -> &mut Vec<T>) {
@@ -83,20 +31,28 @@ fn append<T>(pieces: &mut Pieces, records: impl Iterator<Item = T>, list: fn(&mu
 /// Snapshots are converted piece by piece, because the whole state as messages needs as much memory as the state.
 impl Naming {
     pub(super) fn encode(&self) -> Pieces {
-        let mut pieces = Pieces::encoded(&Snapshot { version: VERSION, ..Snapshot::default() });
+        let layout = Some(self.layout.clone()).filter(|layout| layout.is_upgraded());
+        let version = VERSIONS[usize::from(layout.is_some())];
+        let mut pieces = Pieces::encoded(&Snapshot { version, layout, ..Snapshot::default() });
         append(&mut pieces, self.nodes.values().map(KnownNode::message), |part| &mut part.nodes);
-        append(&mut pieces, self.files.values().map(File::message), |part| &mut part.files);
-        let queue =
-            self.queue.iter().map(|((node, key), row)| row_message(*node, *key, row, RowStatus::Pending));
+        self.files.records.pages().for_each(|page| pieces.push(page));
+        let queue = self.queue.iter().map(|(node, key, row)| row.message(node, key, RowStatus::Pending));
         append(&mut pieces, queue, |part| &mut part.queue);
-        let completed =
-            self.completed.iter().map(|(node, key, row)| row_message(*node, *key, row, RowStatus::Completed));
+        let completed = self
+            .queue
+            .completed
+            .iter()
+            .map(|(node, key, row)| row.message(*node, *key, RowStatus::Completed));
         append(&mut pieces, completed, |part| &mut part.completed);
         let deleted = self
             .deleted
             .iter()
             .map(|(node, key)| DeletedBlock { node: (*node).into(), key: key.as_bytes().to_vec() });
         append(&mut pieces, deleted, |part| &mut part.deleted);
+        let buckets = &self.buckets;
+        append(&mut pieces, buckets.all.values().cloned(), |part| &mut part.buckets);
+        let pages = buckets.objects.pages().chain(buckets.uploads.pages()).chain(buckets.parts.pages());
+        pages.for_each(|page| pieces.push(page));
         pieces
     }
 
@@ -113,7 +69,7 @@ impl Naming {
             }
             // It is the first field.
             version = part.version;
-            if version != VERSION {
+            if !VERSIONS.contains(&version) {
                 return Err(CorruptSnapshot(format!("unsupported version {version}")));
             }
             read.add(part)?;
@@ -131,20 +87,27 @@ impl Naming {
             self.nodes.insert(node.ordinal, node);
         }
         for message in part.files {
-            self.insert(File::read(message).ok_or_else(|| corrupt("invalid file"))?);
+            self.files.insert(&File::read(message).ok_or_else(|| corrupt("invalid file"))?);
         }
         for message in part.queue {
-            let (node, key, row) = row(message).ok_or_else(|| corrupt("invalid queue entry"))?;
-            self.failed += usize::from(row.has_failed());
-            self.queue.insert((node, key), row);
+            let (node, key, row) = Row::read(message).ok_or_else(|| corrupt("invalid queue entry"))?;
+            self.queue.insert(node, key, row);
         }
-        self.completed.extend(part.completed.into_iter().filter_map(row));
+        self.queue.completed.extend(part.completed.into_iter().filter_map(Row::read));
         for message in part.deleted {
             let (Ok(node), Ok(key)) = (u16::try_from(message.node), Uuid::from_slice(&message.key)) else {
                 return Err(corrupt("invalid deleted block"));
             };
             self.deleted.insert((node, key));
         }
+        if let Some(layout) = part.layout {
+            self.layout = layout;
+        }
+        let buckets = &mut self.buckets;
+        buckets.all.extend(part.buckets.into_iter().map(|bucket| (bucket.name.clone(), bucket)));
+        part.objects.iter().for_each(|object| buckets.objects.insert(object));
+        part.uploads.iter().for_each(|upload| buckets.uploads.insert(upload));
+        part.parts.iter().for_each(|part| buckets.parts.insert(part));
         Ok(())
     }
 }

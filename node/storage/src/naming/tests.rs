@@ -1,4 +1,4 @@
-//! Tests each rule of the naming service, and its invariants with random commands.
+//! Tests each rule of the naming service at level 0. `tests/cluster/naming.rs` sends it random commands.
 
 use std::sync::Arc;
 
@@ -70,6 +70,7 @@ impl Fixture {
             copied: copied.iter().copied().map(bytes).collect(),
             failed: failed.iter().map(fail).collect(),
             removed: removed.iter().copied().map(bytes).collect(),
+            ..Progress::default()
         }))
     }
 
@@ -122,8 +123,7 @@ fn file(key: u128, name: &str) -> File {
         digest: vec![2; 16],
         created_ms: 3,
         copies: 3,
-        held: 0,
-        owners: 0,
+        ..File::default()
     }
 }
 
@@ -147,7 +147,7 @@ fn registering_a_file_needs_a_majority_and_queues_the_other_copies() {
     assert!(matches!(fixture.progress(1, &[1], &[], &[]), Reply::Done(())));
     assert_eq!(fixture.copies(1), Some((vec![0, 1, 2], vec![0, 1, 2])));
     let rows = |status: Option<RowStatus>| {
-        let rows = Rows { status: status.map(i32::from), limit: 10 };
+        let rows = Rows { status: status.map(i32::from), limit: 10, started: vec![] };
         let Reply::Rows(rows) = fixture.ask(query::Kind::Rows(rows)) else { panic!("not rows") };
         rows.total
     };
@@ -272,43 +272,6 @@ fn only_commands_that_grow_the_state_are_rejected_on_a_full_disk() {
     assert!(!grows(command::Kind::Progress(Progress::default())));
 }
 
-#[test]
-fn every_missing_copy_is_queued_and_snapshots_are_complete() {
-    let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(1));
-    for step in 0..4000 {
-        let (key, node) = (random.u128(..40), random.u16(..4));
-        match random.u64(..8) {
-            0 if random.u64(..20) == 0 => drop(fixture.join(node, 1)),
-            1 => drop(fixture.delete(key)),
-            2 | 3 => drop(fixture.progress(node, &[key], &[key + 1], &[key + 2])),
-            4 => drop(fixture.damaged(node, key)),
-            _ => drop(fixture.register(key, &format!("f{}", key % 7), &[node, (node + 1) % 4])),
-        }
-        let naming = &fixture.naming;
-        for (key, file) in &naming.files {
-            assert!(file.held.count() > 0, "step {step}: a file has no copy");
-            let mut open = file.owners.iter().filter(|node| !file.held.contains(*node));
-            assert!(open.all(|node| naming.queue.contains_key(&(node, *key))), "step {step}");
-            assert!(naming.names.contains(&(Arc::clone(&file.name), *key)));
-        }
-        assert!(naming.queue.keys().all(|(node, key)| {
-            naming
-                .files
-                .get(key)
-                .is_some_and(|file| file.owners.contains(*node) && !file.held.contains(*node))
-        }));
-        assert_eq!(naming.names.len(), naming.files.len());
-        assert_eq!(naming.failed, naming.queue.values().filter(|row| row.has_failed()).count());
-        assert_eq!(naming.file_bytes, 10 * naming.files.len() as u64);
-    }
-    let snapshot = fixture.naming.snapshot();
-    let mut other = Naming::new(Limits::DEFAULT, Arc::clone(&fixture.view));
-    other.restore(snapshot.clone()).unwrap();
-    assert_eq!(other.snapshot(), snapshot);
-    assert_eq!((&other.files, &other.names), (&fixture.naming.files, &fixture.naming.names));
-    assert!(other.restore(b"not a snapshot".to_vec().into()).is_err());
-}
-
 /// Version 0.1.0 reads and writes it so.
 #[test]
 fn a_large_snapshot_is_one_protobuf_message() {
@@ -325,5 +288,25 @@ fn a_large_snapshot_is_one_protobuf_message() {
     assert!(whole.encoded_len() as u64 <= fixture.view.counts.snapshot_bytes());
     let mut other = Naming::new(Limits::DEFAULT, Arc::clone(&fixture.view));
     other.restore(whole.encode_to_vec().into()).unwrap();
-    assert!(other.snapshot().joined() == whole.encode_to_vec() && other.name_bytes == 4 * 2999);
+    assert!(other.snapshot().joined() == whole.encode_to_vec() && whole.version == 1);
+}
+
+/// The figures of the sizing table.
+#[test]
+fn the_memory_of_a_record_follows_its_name() {
+    for (name_bytes, most_bytes) in [(50, 380), (1024, 4400)] {
+        let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(1));
+        for _ in 0..2000 {
+            let key = random.u128(..);
+            let file = File {
+                created_ms: 1 << 41,
+                size_bytes: 1 << 20,
+                ..file(key, &format!("{key:0>name_bytes$x}"))
+            };
+            let held = (0..3).map(|node| copy(node, 1)).collect();
+            fixture.run(command::Kind::Register(Register { file: Some(file), held, missing: vec![] }));
+        }
+        let bytes = crate::memory::records_bytes(&fixture.view.counts) / 2000;
+        assert!((most_bytes * 95 / 100..=most_bytes).contains(&bytes), "{bytes} for a name of {name_bytes}");
+    }
 }

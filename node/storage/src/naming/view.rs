@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use super::message::Node;
+use super::message::{Layout, Node};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownNode {
@@ -34,6 +34,7 @@ pub struct View {
     /// Ordinal of this member.
     pub node: u16,
     pub(super) nodes: watch::Sender<Arc<Vec<KnownNode>>>,
+    pub(super) layout: watch::Sender<Arc<Layout>>,
     /// Signals a new copy to make or a new block to delete on this member.
     pub work: Notify,
     pub counts: Counts,
@@ -41,10 +42,22 @@ pub struct View {
 
 #[derive(Debug, Default)]
 pub struct Counts {
+    /// Without the blocks of objects.
     pub files: AtomicU64,
+    pub objects: AtomicU64,
+    /// Size of all files and objects.
     pub file_bytes: AtomicU64,
-    /// Length of the names of all files.
-    pub name_bytes: AtomicU64,
+    /// Memory of the records of files, objects and uploads.
+    pub table_bytes: AtomicU64,
+    /// Files and blocks of objects with too few copies, and with none.
+    pub under_replicated: AtomicU64,
+    pub lost: AtomicU64,
+    /// Copies on this member.
+    pub held: AtomicU64,
+    /// Leaving members that can be forgotten.
+    pub emptied: AtomicU64,
+    /// Missing copies of the members that are not leaving.
+    pub staying_queue: AtomicU64,
     /// Missing copies of all members.
     pub queue: AtomicU64,
     /// Missing copies that have failed repeatedly.
@@ -55,7 +68,7 @@ pub struct Counts {
 impl Counts {
     /// About the size of a snapshot, with errors of usual length.
     pub fn snapshot_bytes(&self) -> u64 {
-        let parts = [(&self.files, 110), (&self.name_bytes, 1), (&self.queue, 150), (&self.deleted, 22)];
+        let parts = [(&self.table_bytes, 1), (&self.queue, 150), (&self.deleted, 22)];
         parts.iter().map(|(count, bytes)| count.load(Ordering::Relaxed) * bytes).sum()
     }
 
@@ -67,7 +80,18 @@ impl Counts {
 
 impl View {
     pub fn new(node: u16) -> Self {
-        Self { node, nodes: watch::Sender::default(), work: Notify::new(), counts: Counts::default() }
+        let (nodes, layout) = Default::default();
+        Self { node, nodes, layout, work: Notify::new(), counts: Counts::default() }
+    }
+
+    pub fn layout(&self) -> Arc<Layout> {
+        Arc::clone(&self.layout.borrow())
+    }
+
+    /// Returns when all members support the commands of this version.
+    pub async fn upgraded(&self) {
+        // The sender is a field of `self`.
+        let _ = self.layout.subscribe().wait_for(|layout| layout.is_upgraded()).await;
     }
 
     pub fn nodes(&self) -> Arc<Vec<KnownNode>> {

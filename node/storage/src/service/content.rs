@@ -8,18 +8,14 @@ use axum::extract::{Path, State};
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use futures::stream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quartet_serve::Refusal;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::files::timestamp;
 use super::range::{self, Wanted};
 use super::request;
-use crate::blocks::CHUNK_BYTES;
+use crate::download::{Download, Unreadable};
+use crate::names::timestamp;
 use crate::naming::File;
-use crate::read::Reader;
 use crate::refusals::no_such_file;
 use crate::storage::Storage;
 
@@ -70,8 +66,11 @@ pub(super) async fn read(
     }
     let (from, until) =
         if let Wanted::Part(part) = &wanted { (part.start, part.end) } else { (0, file.size_bytes) };
-    let memory = storage.memory.download(until - from, file.held.contains(storage.view.node)).await?;
-    let body = Content::open(&storage, &file, from, until, memory).await?;
+    let body = match Download::open(&storage, [(file.key, from..until)].into(), Some(&file)).await {
+        Ok(download) => download.into_body(),
+        Err(Unreadable::Deleted) => return Err(no_such_file()),
+        Err(Unreadable::Refused(refusal)) => return Err(refusal),
+    };
     let length = (until - from).to_string();
     let answer = (file_headers(&file), [(header::CONTENT_LENGTH, length)], body);
     if wanted == Wanted::Whole {
@@ -85,88 +84,6 @@ async fn find(storage: &Storage, key: Result<Path<String>, PathRejection>) -> Re
     storage.names.file(request::key(key)?).await?.ok_or_else(no_such_file)
 }
 
-struct Content {
-    storage: Arc<Storage>,
-    reader: Reader,
-    /// Bytes of the next chunk before the requested range.
-    skip: usize,
-    left: u64,
-    ready: Option<Bytes>,
-    /// Ends when the last piece was sent. A slow client then holds only one chunk in memory.
-    sent: Option<oneshot::Receiver<()>>,
-    _memory: OwnedSemaphorePermit,
-}
-
-/// Bytes that the server has not sent yet.
-struct Unsent {
-    piece: Bytes,
-    _sent: oneshot::Sender<()>,
-}
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.piece
-    }
-}
-
-impl Content {
-    /// Reads the first chunk before responding, so that the response to an unreadable file is an error.
-    async fn open(
-        storage: &Arc<Storage>,
-        file: &File,
-        from: u64,
-        until: u64,
-        memory: OwnedSemaphorePermit,
-    ) -> Result<Body, Refusal> {
-        let chunk = CHUNK_BYTES as u64;
-        let reader = Reader::new(storage, file, from / chunk);
-        let skip = usize::try_from(from % chunk).unwrap_or(0);
-        let mut content = Self {
-            storage: Arc::clone(storage),
-            reader,
-            skip,
-            left: until - from,
-            ready: None,
-            sent: None,
-            _memory: memory,
-        };
-        if content.left > 0 {
-            content.ready = match content.reader.next().await {
-                Ok(chunk) => chunk,
-                // The file may have been deleted in the meantime.
-                Err(_) if storage.names.file(file.key).await?.is_none() => return Err(no_such_file()),
-                Err(why) => return Err(Refusal::unavailable("unreadable", why)),
-            };
-        }
-        Ok(Body::from_stream(stream::unfold(content, |mut content| async {
-            let piece = content.next().await.transpose()?;
-            Some((piece, content))
-        })))
-    }
-
-    /// An error aborts the connection, so that the client detects the incomplete response.
-    async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        if self.left == 0 {
-            return Ok(None);
-        }
-        if let Some(sent) = self.sent.take() {
-            let _ = sent.await;
-        }
-        let chunk = match self.ready.take() {
-            Some(chunk) => Some(chunk),
-            None => self.reader.next().await?,
-        };
-        let Some(chunk) = chunk else { return Err("the file is incomplete".into()) };
-        let mut piece = chunk.slice(std::mem::take(&mut self.skip).min(chunk.len())..);
-        piece.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        self.left -= piece.len() as u64;
-        self.storage.metrics.sent(piece.len() as u64);
-        let (sender, sent) = oneshot::channel();
-        self.sent = Some(sent);
-        Ok(Some(Bytes::from_owner(Unsent { piece, _sent: sender })))
-    }
-}
-
 fn etag(file: &File) -> String {
     format!("\"{}\"", file.checksum())
 }
@@ -175,15 +92,30 @@ fn modified(file: &File) -> String {
     timestamp(file.created_ms).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }
 
-fn file_headers(file: &File) -> [(HeaderName, String); 5] {
+/// Whatever its type, a browser saves the file and runs nothing of it.
+fn file_headers(file: &File) -> [(HeaderName, String); 8] {
+    let content_type = Some(file.content_type.as_str()).filter(|it| !it.is_empty());
     let disposition = format!("attachment; filename*=UTF-8''{}", escape_filename(&file.name));
     [
         (header::ETAG, etag(file)),
         (header::ACCEPT_RANGES, "bytes".to_owned()),
-        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_TYPE, content_type.unwrap_or("application/octet-stream").to_owned()),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+        (header::CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'".to_owned()),
+        (HeaderName::from_static("cross-origin-resource-policy"), resource_policy(file).to_owned()),
         (header::LAST_MODIFIED, modified(file)),
         (header::CONTENT_DISPOSITION, disposition),
     ]
+}
+
+/// Pages of other sites may show pictures, but not include scripts or styles.
+fn resource_policy(file: &File) -> &'static str {
+    let kind = file.content_type.to_ascii_lowercase();
+    if ["script", "css", "wasm"].iter().any(|code| kind.contains(code)) {
+        "same-origin"
+    } else {
+        "cross-origin"
+    }
 }
 
 fn escape_filename(name: &str) -> String {
@@ -214,23 +146,10 @@ fn wanted(headers: &HeaderMap, file: &File) -> Wanted {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
-    use crate::naming::NodeSet;
 
     fn file() -> File {
-        File {
-            key: Uuid::nil(),
-            name: "a b.txt".into(),
-            size_bytes: 10,
-            sha256: [0xab; 32],
-            digest: 0,
-            created_ms: 0,
-            copies: 3,
-            held: NodeSet::default(),
-            owners: NodeSet::default(),
-        }
+        File { size_bytes: 10, sha256: [0xab; 32], ..File::default() }
     }
 
     fn headers(lines: &[(HeaderName, &str)]) -> HeaderMap {

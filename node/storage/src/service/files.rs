@@ -8,18 +8,19 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequest, Path, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use futures::StreamExt;
-use jiff::Timestamp;
-use quartet_client::storage::{FileEntry, FileList, StoredFile, node_name};
+use quartet_client::storage::{FileEntry, FileList, LostFiles, Replication, StoredFile, node_name};
 use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
 
 use super::request;
-use crate::names::{self, unexpected_answer};
-use crate::naming::message::{List, answer, query};
+use crate::names::{self, NamingError, timestamp, unexpected_answer};
+use crate::naming::message::{List, answer, command, query};
 use crate::naming::{File, cursor};
 use crate::refusals::no_such_file;
 use crate::storage::Storage;
-use crate::upload::Upload;
+use crate::upload::{Hasher, Upload};
 
 const FIELD: &str = "file";
 
@@ -48,14 +49,15 @@ pub(super) async fn upload(
             return Err(Refusal::bad_request(message));
         };
         let name = request::filename(&name)?.to_owned();
-        let mut upload = Upload::begin(Arc::clone(&storage), name, size_bytes).await?;
+        let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        let content_type = request::content_type(content_type)?;
+        let mut upload = Upload::begin(&storage, Uuid::new_v4(), size_bytes, Sha256::new()).await?;
         let mut pieces = request.into_body().into_data_stream();
         while let Some(piece) = pieces.next().await {
             upload.add(piece.map_err(|error| invalid_body(&error))?).await?;
         }
-        upload.finish().await?
+        finish(&storage, upload, File { name, content_type, ..File::default() }).await?
     };
-    storage.metrics.stored(stored.size_bytes);
     Ok((StatusCode::CREATED, Json(stored)))
 }
 
@@ -65,7 +67,7 @@ async fn upload_form(
     filename: Option<String>,
     size_bytes: u64,
 ) -> Result<StoredFile, Refusal> {
-    let mut upload: Option<Upload> = None;
+    let mut upload = None;
     while let Some(mut field) = form.next_field().await.map_err(|error| invalid_form(&error))? {
         if field.name() != Some(FIELD) {
             continue;
@@ -74,15 +76,54 @@ async fn upload_form(
             return Err(Refusal::bad_request("file: only one file per request is allowed"));
         }
         let name = upload_name(&field, filename.as_deref())?;
-        let mut started = Upload::begin(Arc::clone(storage), name, size_bytes).await?;
+        let about =
+            File { name, content_type: request::content_type(field.content_type())?, ..File::default() };
+        let mut started = Upload::begin(storage, Uuid::new_v4(), size_bytes, Sha256::new()).await?;
         while let Some(piece) = field.chunk().await.map_err(|error| invalid_form(&error))? {
             started.add(piece).await?;
         }
-        upload = Some(started);
+        upload = Some((started, about));
     }
     match upload {
-        Some(upload) => upload.finish().await,
+        Some((upload, about)) => finish(storage, upload, about).await,
         None => Err(Refusal::bad_request("file: missing in the form (curl -F file=@PATH)")),
+    }
+}
+
+impl Hasher for Sha256 {
+    fn add(&mut self, bytes: &[u8]) {
+        self.update(bytes);
+    }
+}
+
+/// `about`: the name and the content type.
+async fn finish(storage: &Storage, upload: Upload<Sha256>, mut about: File) -> Result<StoredFile, Refusal> {
+    let (received, sha256) = upload.end().await?;
+    about.sha256 = sha256.finalize().into();
+    if !storage.view.layout().is_upgraded() {
+        about.content_type.clear();
+    }
+    let file = registered(received.commit(about, command::Kind::Register).await??)?;
+    Ok(stored(&file, storage.view.node))
+}
+
+pub(super) fn registered(answer: answer::Kind) -> Result<File, NamingError> {
+    if let answer::Kind::File(file) = answer { names::file(file) } else { Err(unexpected_answer()) }
+}
+
+pub(super) fn stored(file: &File, taken_by: u16) -> StoredFile {
+    let others = file.held.iter().filter(|node| *node != taken_by);
+    let nodes: Vec<String> = others.map(node_name).collect();
+    StoredFile {
+        file_key: file.key,
+        original_filename: file.name.clone(),
+        size_bytes: file.size_bytes,
+        checksum_sha256: file.checksum(),
+        replication: Replication {
+            successful: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
+            failed: file.copies.min(file.owners.count()).saturating_sub(file.held.count()),
+            nodes,
+        },
     }
 }
 
@@ -137,6 +178,20 @@ pub(super) async fn list(
     Ok(Json(FileList { files, next }))
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LostQuery {
+    limit: Option<u32>,
+}
+
+pub(super) async fn lost(
+    State(storage): State<Arc<Storage>>,
+    Asked(LostQuery { limit }): Asked<LostQuery>,
+) -> Result<Json<LostFiles>, Refusal> {
+    let files = storage.names.lost(request::limit(limit)?).await?.iter().map(entry).collect();
+    Ok(Json(LostFiles { files, total: storage.names.summary().await?.lost }))
+}
+
 fn entry(file: &File) -> FileEntry {
     FileEntry {
         file_key: file.key,
@@ -145,12 +200,8 @@ fn entry(file: &File) -> FileEntry {
         created_at: timestamp(file.created_ms),
         replicas: file.held.count(),
         nodes: file.held.iter().map(node_name).collect(),
-        original_filename: file.name.to_string(),
+        original_filename: file.title(),
     }
-}
-
-pub(super) fn timestamp(unix_ms: u64) -> Timestamp {
-    i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
 }
 
 pub(super) async fn delete(

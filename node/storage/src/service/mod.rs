@@ -1,8 +1,10 @@
-//! HTTP for clients.
+//! HTTP for clients and for the operator.
 
+mod admin;
 mod content;
 mod files;
 mod nodes;
+mod queue;
 mod range;
 mod register;
 mod request;
@@ -12,6 +14,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post, put};
+
+pub(crate) use admin::{report, routes as admin_routes};
 
 use crate::storage::Storage;
 
@@ -30,7 +34,8 @@ fn routes() -> Router<Arc<Storage>> {
         .route("/nodes", get(nodes::list))
         .route("/nodes/check", post(nodes::check))
         .route("/nodes/{id}/recover", post(nodes::recover))
-        .route("/replication-queue", get(nodes::queue))
+        .route("/replication-queue", get(queue::list))
+        .route("/lost-files", get(files::lost))
         .route("/health", get(nodes::health))
 }
 
@@ -40,6 +45,7 @@ pub(crate) fn operation(path: &str) -> Option<&'static str> {
         "/files" => Some("files"),
         "/files/register" | "/blocks/{key}" => Some("register"),
         "/files/{key}" => Some("file"),
+        path if crate::s3::ROUTES.contains(&path) => Some("s3"),
         _ => None,
     }
 }

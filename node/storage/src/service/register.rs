@@ -15,14 +15,14 @@ use quartet_serve::body;
 use serde::Serialize;
 use uuid::Uuid;
 
+use super::files::{registered, stored};
 use super::request;
 use crate::exchange::{Checksum, checksum_of, receive};
 use crate::names::{copy_on, failed, now_ms};
-use crate::naming::message::Register;
-use crate::naming::{File, KnownNode, NodeSet};
+use crate::naming::message::{Register, command};
+use crate::naming::{File, KnownNode};
 use crate::refusals::no_such_node;
 use crate::storage::Storage;
-use crate::upload::stored;
 
 #[derive(Serialize)]
 pub(super) struct StoredBlock {
@@ -40,6 +40,7 @@ pub(super) async fn store_block(
 ) -> Result<(StatusCode, Json<StoredBlock>), Refusal> {
     let key = key.ok().and_then(|Path(key)| Uuid::try_parse(&key).ok());
     let key = key.ok_or_else(|| Refusal::bad_request("the key must be a UUID"))?;
+    let key = request::new_key(key)?;
     let _memory = storage.memory.upload(None, &storage.view.counts).await?;
     receive(&storage, key, body).await?;
     let Checksum { size_bytes, sha256, .. } = checksum_of(&storage, key).await?;
@@ -53,6 +54,7 @@ pub(super) async fn register(
     body: body::Body,
 ) -> Result<(StatusCode, Json<StoredFile>), Refusal> {
     let asked: RegisterFile = body::read(body)?;
+    request::new_key(asked.file_key)?;
     let name = request::filename(&asked.original_filename)?;
     let sha256 = sha256(&asked.checksum_sha256)?;
     storage.memory.admit_file(&storage.view.counts)?;
@@ -91,11 +93,11 @@ pub(super) async fn register(
         sha256,
         digest,
         created_ms: now_ms(),
-        copies: storage.settings.copies,
-        held: NodeSet::default(),
-        owners: NodeSet::default(),
+        copies: storage.copies(),
+        ..File::default()
     };
-    let file = storage.names.register(Register { file: Some(file.message()), held, missing }).await?;
+    let register = command::Kind::Register(Register { file: Some(file.message()), held, missing });
+    let file = registered(storage.names.commit(register).await?)?;
     // Report the first location as the member that received the upload.
     let taken_by = file.held.iter().next().unwrap_or(storage.view.node);
     Ok((StatusCode::CREATED, Json(stored(&file, taken_by))))
@@ -118,11 +120,6 @@ async fn check(storage: &Storage, node: &KnownNode, asked: &RegisterFile) -> Res
 }
 
 fn sha256(text: &str) -> Result<[u8; 32], Refusal> {
-    let text = text.trim();
-    let byte = |at: usize| text.get(2 * at..2 * at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
-    let bytes: Option<Vec<u8>> = (0..32).map(byte).collect();
-    bytes
-        .filter(|_| text.len() == 64)
-        .and_then(|bytes| bytes.try_into().ok())
-        .ok_or_else(|| Refusal::bad_request("checksum_sha256: must be 64 hexadecimal digits"))
+    hex::FromHex::from_hex(text.trim())
+        .map_err(|_| Refusal::bad_request("checksum_sha256: must be 64 hexadecimal digits"))
 }

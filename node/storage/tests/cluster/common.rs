@@ -6,24 +6,31 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use quartet_client::StorageClient;
+use quartet_client::admin::{AdminClient, MemberClient, MemberReport};
+use quartet_client::storage::admin::StorageReport;
 use quartet_client::storage::{QueueStatus, StoredFile};
 use quartet_storage::Settings;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-const TIMEOUT: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(2);
+const TOKEN: &str = "token";
 
 pub(crate) struct Cluster {
     data: tempfile::TempDir,
     peers: BTreeMap<u16, String>,
     http: Vec<SocketAddr>,
+    admin: Vec<SocketAddr>,
     members: Vec<Option<Member>>,
     pub(crate) reserve_bytes: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) copies: Option<u32>,
     pub(crate) sweep_after: Duration,
+    /// Changes the settings of a member before it starts.
+    pub(crate) change: Box<dyn Fn(u16, &mut Settings) + Send + Sync>,
 }
 
 struct Member {
@@ -52,6 +59,8 @@ impl Cluster {
             data: tempfile::tempdir().unwrap(),
             peers: (0..).zip(listen.iter().map(ToString::to_string)).collect(),
             http: http.to_vec(),
+            admin: free_ports(members.into()),
+            change: Box::new(|_, _| {}),
             members: (0..members).map(|_| None).collect(),
             reserve_bytes: 0,
             memory_bytes: 1 << 30,
@@ -74,6 +83,8 @@ impl Cluster {
         let place = usize::from(node);
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         std::fs::create_dir_all(self.folder(node)).unwrap();
+        let token_file = self.data.path().join("token");
+        std::fs::write(&token_file, TOKEN).unwrap();
         let member = quartet_member::Settings {
             cluster: "files".into(),
             ordinal: node,
@@ -81,19 +92,20 @@ impl Cluster {
             http: self.http[place],
             listen: self.peers[&node].parse().unwrap(),
             peers: Some(self.peers.clone()),
-            admin: None,
+            admin: Some(quartet_member::AdminSettings { listen: self.admin[place], token_file }),
             groups: 1,
             drain_timeout: Duration::from_secs(5),
             quiet: Duration::ZERO,
         };
         let usual = Settings::new(member, any);
-        let settings = Settings {
+        let mut settings = Settings {
             copies: self.copies.unwrap_or(usual.copies),
             memory_bytes: self.memory_bytes,
             sweep_after: self.sweep_after,
             reserve_bytes: Some(self.reserve_bytes),
             ..usual
         };
+        (self.change)(node, &mut settings);
         let running = quartet_storage::start(settings).await.unwrap();
         let (stops, stop) = watch::channel(0);
         let serving = tokio::spawn(async move { running.serve_until(stop).await.unwrap() });
@@ -135,6 +147,44 @@ impl Cluster {
         self.client(node).get(key).await.unwrap().bytes().await.unwrap().to_vec()
     }
 
+    /// Waits for a report of the leader that meets the condition.
+    pub(crate) async fn leader(
+        &self,
+        what: &str,
+        holds: impl Fn(&StorageReport) -> bool,
+    ) -> (MemberClient, MemberReport) {
+        let (client, mut found) = (AdminClient::new(TIMEOUT).unwrap(), None);
+        until(what, async || {
+            for member in self.admin.iter().map(|address| client.member(*address, TOKEN)) {
+                let report = member.report().await.ok().filter(|it| it.storage.as_ref().is_some_and(&holds));
+                found = found.take().or(report.map(|report| (member, report)));
+            }
+            found.is_some()
+        })
+        .await;
+        found.unwrap()
+    }
+
+    /// Waits until all members hold copies, and these are where they belong.
+    pub(crate) async fn settled(&self, members: usize) -> StorageReport {
+        let is_settled = |it: &StorageReport| {
+            it.upgraded
+                && it.holders.len() == members
+                && !it.rebalancing
+                && it.queued + it.under_replicated == 0
+        };
+        self.leader("the copies are where they belong", is_settled).await.1.storage.unwrap()
+    }
+
+    /// Stores files with different contents, which are their names.
+    pub(crate) async fn put_many(&self, count: usize) -> Vec<StoredFile> {
+        let client = self.client(0);
+        let puts = (0..count)
+            .map(|number| format!("file {number}"))
+            .map(async |name| client.put(&name, name.clone()).await.unwrap());
+        futures::stream::iter(puts).buffer_unordered(32).collect().await
+    }
+
     /// Waits until the replication queue is empty.
     pub(crate) async fn all_copied(&self, node: u16) {
         let client = self.client(node);
@@ -165,7 +215,7 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 /// Below the ephemeral ports of the kernel, so that the ports of a stopped member stay free.
-fn free_ports(count: usize) -> Vec<SocketAddr> {
+pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 10_000 + u16::try_from(std::process::id() % 200).unwrap() * 100;
     let ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));

@@ -127,3 +127,35 @@ async fn a_client_may_write_the_copies_itself_and_register_the_file() {
     cluster.all_copied(0).await;
     assert_eq!(cluster.get(2, key).await, b"by hand");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_keeps_its_content_type_and_no_browser_runs_it() {
+    let cluster = Cluster::stopped(1).started().await;
+    cluster.settled(1).await;
+    let http = Client::builder().no_proxy().build().unwrap();
+    let upload =
+        http.post(format!("{}/files?filename=a.html", cluster.url(0))).header("content-type", "text/html");
+    let stored: StoredFile = upload.body("<script>").send().await.unwrap().json().await.unwrap();
+    let answer = cluster.client(0).get(stored.file_key).await.unwrap();
+    let names = ["content-type", "content-disposition", "content-security-policy", "x-content-type-options"];
+    assert_eq!(
+        names.map(|name| answer.headers()[name].to_str().unwrap()),
+        ["text/html", "attachment; filename*=UTF-8''a.html", "sandbox; default-src 'none'", "nosniff"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_route_without_a_signature_accepts_the_key_of_an_objects_block() {
+    let cluster = Cluster::stopped(1).started().await;
+    let key = quartet_storage::naming::object_block_key(uuid::Uuid::new_v4());
+    // As if an upload of an object had written it.
+    std::fs::copy(cluster.block(0, cluster.put(0, "a", b"").await.file_key), cluster.block(0, key)).unwrap();
+    let (http, url) = (Client::builder().no_proxy().build().unwrap(), cluster.url(0));
+    let register = serde_json::json!({"file_key": key, "original_filename": "a", "size_bytes": 0, "locations": ["node-1"],
+        "checksum_sha256": "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"});
+    for request in
+        [http.put(format!("{url}/blocks/{key}")), http.post(format!("{url}/files/register")).json(&register)]
+    {
+        assert!(request.send().await.unwrap().text().await.unwrap().contains("the key is reserved"));
+    }
+}

@@ -63,7 +63,7 @@ async fn files_are_refused_before_their_records_outgrow_the_memory() {
                     return keys;
                 }
             }
-            assert!(keys.len() < 100, "the records are larger than the memory");
+            assert!(keys.len() < 400, "the records are larger than the memory");
         }
     };
     let long_names = fill(cluster.client(0), &"n".repeat(1024)).await;

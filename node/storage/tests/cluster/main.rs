@@ -3,6 +3,10 @@
 
 mod common;
 mod faults;
+mod health;
 mod http;
+mod layout;
 mod limits;
+mod mysql;
+mod naming;
 mod openapi;

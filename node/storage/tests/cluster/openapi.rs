@@ -17,7 +17,10 @@ async fn ask(url: &str, method: &str, path: &str, body: String) -> (u16, Value) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_match_the_openapi_document() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::stopped(3);
+    cluster.change = Box::new(|_, settings| settings.zone = Some("a".into()));
+    let mut cluster = cluster.started().await;
+    cluster.settled(3).await;
     let url = cluster.url(0);
     let (_, served) = ask(&url, "GET", "/openapi.json", String::new()).await;
     let mut document = Document::parse(&served.to_string());
@@ -43,6 +46,7 @@ async fn responses_match_the_openapi_document() {
     check("POST /files/register", "/files/register", register.to_string()).await;
     for operation in [
         "GET /replication-queue",
+        "GET /lost-files",
         "GET /nodes",
         "POST /nodes/check",
         "GET /health",
@@ -59,7 +63,7 @@ async fn responses_match_the_openapi_document() {
     check("DELETE /files/{key}", &format!("/files/{key}"), String::new()).await;
     check("GET /files/{key}", &format!("/files/{key}"), String::new()).await;
     // Only the leader knows the position of the others, and a stopped member makes no attempts.
-    let excused = ["RaftMember.matched_index", "QueueItem.last_attempt"];
+    let excused = ["RaftMember.matched_index", "QueueItem.last_attempt", "QueueItem.source_node"];
     let unseen: Vec<_> =
         document.unseen().into_iter().filter(|field| !excused.contains(&field.as_str())).collect();
     assert!(unseen.is_empty(), "{unseen:?}");

@@ -1,4 +1,5 @@
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn the_default_pool_works_as_on_one_postgresql() {

@@ -1,4 +1,5 @@
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn migrations_queries_and_the_admin_give_the_results_of_one_postgresql() {

@@ -1,6 +1,7 @@
 //! The oracle is the dump of one PostgreSQL that got the same statements.
 
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn a_dump_is_that_of_one_postgresql_and_restores_anywhere() {

@@ -1,4 +1,5 @@
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn a_fetch_size_reads_more_than_the_router_would_buffer() {

@@ -2,7 +2,8 @@
 
 use std::process::Stdio;
 
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 /// Each table, and the position of its amount.
 const AMOUNTS: [(&str, usize); 4] = [("accounts", 2), ("tellers", 2), ("branches", 1), ("history", 3)];

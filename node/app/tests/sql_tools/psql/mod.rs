@@ -1,4 +1,5 @@
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn a_script_prints_the_same_as_on_one_postgresql() {

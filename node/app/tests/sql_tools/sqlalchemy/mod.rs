@@ -1,4 +1,5 @@
-use crate::database::{Database, run};
+use crate::database::Database;
+use crate::installed::run;
 
 #[test]
 fn alembic_and_the_orm_give_the_results_of_one_postgresql() {

@@ -1,15 +1,12 @@
-//! What the operator and the console exchange with the members of a StorageCluster, in addition to [`crate::admin`].
+//! What the operator exchanges with the members of a StorageCluster, in addition to [`crate::admin`].
 //!
 //! | request on port 8199 | does |
 //! |---|---|
 //! | `GET /v1/member` | the leader's report contains a [`StorageReport`] |
 //! | `POST /v1/storage/arrange` [`Arrange`] | sets which members hold copies, and their zones |
-//! | `GET /v1/storage/buckets` | [`BucketList`] |
-//! | `POST /v1/storage/objects` [`ListObjects`] | [`ObjectList`] |
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -73,55 +70,8 @@ pub struct Arrange {
     pub zones: BTreeMap<u16, String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketList {
-    pub buckets: Vec<BucketEntry>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketEntry {
-    pub name: String,
-    pub created_at: Timestamp,
-    pub objects: u64,
-    pub size_bytes: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct ListObjects {
-    pub bucket: String,
-    pub prefix: String,
-    /// `next` of the previous page.
-    pub after: String,
-    /// 1 to 1000.
-    pub limit: u32,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectList {
-    pub objects: Vec<ObjectEntry>,
-    pub next: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectEntry {
-    pub key: String,
-    pub size_bytes: u64,
-    /// Without quotes.
-    pub etag: String,
-    pub modified_at: Timestamp,
-}
-
 impl MemberClient {
     pub async fn arrange(&self, command: &Arrange) -> Result<(), AdminError> {
         self.tell("/v1/storage/arrange", command).await
-    }
-
-    pub async fn buckets(&self) -> Result<BucketList, AdminError> {
-        self.ask("/v1/storage/buckets").await
-    }
-
-    pub async fn objects(&self, list: &ListObjects) -> Result<ObjectList, AdminError> {
-        self.exchange("/v1/storage/objects", list).await
     }
 }

@@ -1,6 +1,9 @@
 //! Buckets and keys of a StorageCluster: the JSON file of `storage --s3-settings`.
 
+use hmac::{Hmac, Mac};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 pub const PORT: u16 = 9000;
 /// Requests may be signed for any region.
@@ -29,5 +32,64 @@ pub struct S3Key {
 impl std::fmt::Debug for S3Key {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("S3Key").field("access_key_id", &self.access_key_id).finish_non_exhaustive()
+    }
+}
+
+impl S3Key {
+    /// The headers that sign a request with AWS Signature Version 4. `target`: the path and the query, both encoded, and
+    /// the parameters sorted. `payload`: the SHA-256 of the body in hexadecimal.
+    pub fn sign(
+        &self,
+        method: &str,
+        host: &str,
+        target: &str,
+        payload: &str,
+        now: Timestamp,
+    ) -> [(&'static str, String); 4] {
+        const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
+        let (time, (path, query)) =
+            (now.strftime("%Y%m%dT%H%M%SZ").to_string(), target.split_once('?').unwrap_or((target, "")));
+        let headers = format!("host:{host}\nx-amz-content-sha256:{payload}\nx-amz-date:{time}\n");
+        let request = Sha256::digest(format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{payload}"));
+        let scope = format!("{}/{REGION}/s3/aws4_request", &time[..8]);
+        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request:x}");
+        // HMAC accepts keys of any length.
+        let sign = |key: Vec<u8>, part: &str| {
+            Hmac::<Sha256>::new_from_slice(&key)
+                .map(|mac| mac.chain_update(part).finalize().into_bytes().to_vec())
+                .unwrap_or_default()
+        };
+        let signature = scope
+            .split('/')
+            .chain([text.as_str()])
+            .fold(format!("AWS4{}", self.secret_access_key).into_bytes(), sign);
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={SIGNED}, Signature={}",
+            self.access_key_id,
+            hex::encode(signature)
+        );
+        [
+            ("host", host.into()),
+            ("x-amz-content-sha256", payload.into()),
+            ("x-amz-date", time),
+            ("authorization", authorization),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The example "Get Bucket (List Objects)" in Amazon's description of the signature.
+    #[test]
+    fn the_signature_is_that_of_amazons_example() {
+        let secret_access_key = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into();
+        let key =
+            S3Key { access_key_id: "example".into(), secret_access_key, buckets: None, read_only: true };
+        let (empty, time) = (format!("{:x}", Sha256::digest("")), "2013-05-24T00:00:00Z".parse().unwrap());
+        let [.., (_, authorization)] =
+            key.sign("GET", "examplebucket.s3.amazonaws.com", "/?max-keys=2&prefix=J", &empty, time);
+        assert!(authorization.ends_with("=34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"));
     }
 }

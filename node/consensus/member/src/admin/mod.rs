@@ -23,31 +23,29 @@ use uuid::Uuid;
 
 pub(crate) use report::role_of;
 
-use crate::Shell;
+use crate::{Role, Shell};
 
 struct Admin {
     /// The member is quiet after so long without requests.
     quiet: Duration,
     shell: Shell,
-    hold: Hold,
+    role: Arc<dyn Role>,
 }
-
-/// See [`crate::Role::hold`].
-pub(crate) type Hold = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// A member serves again if the operator does not repeat the command to drain.
 const DRAIN_LAPSES: Duration = Duration::from_secs(20);
 
 /// `token_file`: see [`token::required`].
-pub(crate) fn router(token_file: PathBuf, quiet: Duration, shell: Shell, hold: Hold) -> Router {
+pub(crate) fn router(token_file: PathBuf, quiet: Duration, shell: Shell, role: Arc<dyn Role>) -> Router {
+    let own = Arc::clone(&role).admin_routes();
     let routes = Router::new()
         .route("/v1/member", get(report))
         .route("/v1/found", post(found))
         .route("/v1/membership", post(change_membership))
         .route("/v1/drain", post(drain))
         .route("/v1/reset", post(reset))
-        .with_state(Arc::new(Admin { quiet, shell, hold }));
-    token::required(routes::only(routes), token_file)
+        .with_state(Arc::new(Admin { quiet, shell, role }));
+    token::required(routes::only(routes.merge(own)), token_file)
 }
 
 async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
@@ -56,12 +54,14 @@ async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
         (0, 0)
     });
     let report = admin.shell.report().await;
-    Json(MemberReport {
+    let mut report = MemberReport {
         draining: admin.shell.is_draining(),
         quiet: admin.shell.is_quiet(admin.quiet),
-        hold: (admin.hold)(),
+        hold: admin.role.hold(),
         ..report::member(&report, admin.shell.about(), room)
-    })
+    };
+    admin.role.complete_report(&mut report).await;
+    Json(report)
 }
 
 async fn found(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<CommandOutcome>, Refusal> {

@@ -13,7 +13,23 @@ use uuid::Uuid;
 
 use super::router;
 use crate::fixture::{ID, Nothing, Single};
-use crate::{About, Shell};
+use crate::{About, Role, Shell};
+
+struct Holding;
+
+impl Role for Holding {
+    fn routes(self: Arc<Self>) -> Router {
+        Router::new()
+    }
+
+    fn operation(&self, _: &str) -> Option<&'static str> {
+        None
+    }
+
+    fn hold(&self) -> Option<String> {
+        Some("Copies are missing.".to_owned())
+    }
+}
 
 struct Bench {
     member: Single<Nothing>,
@@ -29,8 +45,7 @@ impl Bench {
         let member = Single::new(1, |_| Nothing);
         let about = About { cluster: "demo".into(), ordinal: ID.ordinal, version: "1.2.3".into() };
         let shell = Shell::new(about, Arc::new(member.clone()));
-        let hold = Arc::new(|| Some("Copies are missing.".to_owned()));
-        let router = router(token.path().to_owned(), Duration::ZERO, shell.clone(), hold);
+        let router = router(token.path().to_owned(), Duration::ZERO, shell.clone(), Arc::new(Holding));
         Self { member, shell, router, _token: token }
     }
 

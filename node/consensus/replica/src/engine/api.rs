@@ -19,6 +19,8 @@ pub struct EngineSettings {
     pub tick: Duration,
     /// A group takes a snapshot when its log since the last one is larger than this.
     pub snapshot_after_bytes: u64,
+    /// The log must also be larger than this percentage of the last snapshot.
+    pub log_percent: u64,
     /// Number of entries kept before a snapshot, for slightly slower followers.
     pub keep_entries: u64,
     /// Maximum number of pending requests of this member. Requests that can make the state larger may use three
@@ -51,6 +53,7 @@ impl Default for EngineSettings {
             raft: quartet_raft::Settings::default(),
             tick: Duration::from_millis(50),
             snapshot_after_bytes: 8 << 20,
+            log_percent: 100,
             keep_entries: 1024,
             requests_max: 16_384,
             keys_max: 65_536,

@@ -71,9 +71,9 @@ impl<S: StateMachine> Group<S> {
 
     pub(super) fn take_snapshot_if_due(&mut self, wanted: bool, out: &mut Outbox) {
         let (after_bytes, state_bytes) = (self.settings.snapshot_after_bytes, self.size().bytes());
-        // A large state is written again only when the log has grown by as much, or when that frees half of its space.
+        // A large state is written again only when the log has grown in proportion, or when that frees half of its space.
         let due = wanted
-            || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes)
+            || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes * self.settings.log_percent / 100)
             || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16;
         let newer = self.snapshot_submitted < self.applied;
         if !due || !newer || self.snapshot_pending.is_some() || self.skipped.is_some() {

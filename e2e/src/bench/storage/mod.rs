@@ -1,0 +1,169 @@
+//! Benchmarks of StorageCluster: S3 compared with other stores, and the cost of many files.
+
+mod many;
+mod stores;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use jiff::Timestamp;
+pub(super) use many::files;
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use stores::Store;
+use uuid::Uuid;
+
+use super::http::Connection;
+use super::rates::{self, Peer, Plan};
+use crate::machine::rust;
+use crate::machine::tools::{self, Need};
+use crate::paths::Paths;
+use crate::progress::Progress;
+
+/// A client that writes large objects overwrites so many in turn, so that the disk does not fill.
+const LARGE_OBJECTS: u64 = 2;
+
+pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
+    let (folder, node) = (super::data(paths), node(paths, progress).await?);
+    for tool in ["minio", "garage", "weed"] {
+        tools::ensure(paths, progress, Need::Only(tool)).await?;
+    }
+    let stores = [
+        Store::quartet(&node, &folder, 3).await?,
+        Store::minio(&tools::path(paths, "minio"), &folder).await?,
+        Store::garage(&tools::path(paths, "garage"), &folder).await?,
+        Store::seaweedfs(&tools::path(paths, "weed"), &folder).await?,
+    ];
+    let mut tables = serde_json::Map::new();
+    for (size, bytes, clients) in [("1_kib", 1 << 10, 64), ("8_mib", 8 << 20, 4)] {
+        let body = Arc::new(Body::random(bytes));
+        for method in ["GET", "PUT"] {
+            let operation = format!("{}_{size}", method.to_lowercase());
+            let sides = stores.each_ref().map(|store| Side { store, method, body: Arc::clone(&body) });
+            let plan = Plan { operation: &operation, clients: &[clients], rounds: 3, each: None };
+            let table = rates::compare(&sides, &plan, progress).await?;
+            tables.insert(operation, table);
+        }
+    }
+    Ok(json!({
+        "method": "three servers each; closed-loop clients with a connection each, spread over the servers, with signed \
+            payloads; servers and clients on this machine; medians of alternating rounds",
+        "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
+        "s3": tables,
+    }))
+}
+
+async fn node(paths: &Paths, progress: &Progress) -> Result<std::path::PathBuf> {
+    progress
+        .step("quartet-node", async { Ok((rust::node(paths, rust::RELEASE).await?, "built".to_owned())) })
+        .await
+}
+
+struct Body {
+    bytes: Vec<u8>,
+    sha256: String,
+}
+
+impl Body {
+    /// Random, so that no store can compress it.
+    fn random(length: usize) -> Self {
+        let mut bytes = vec![0; length];
+        Xoshiro256PlusPlus::seed_from_u64(1).fill_bytes(&mut bytes);
+        Self::of(bytes)
+    }
+
+    fn of(bytes: Vec<u8>) -> Self {
+        Self { sha256: format!("{:x}", Sha256::digest(&bytes)), bytes }
+    }
+
+    /// Differs from all others in each MiB, so that no store can keep it only once.
+    fn varied(&self) -> Self {
+        let mut bytes = self.bytes.clone();
+        bytes.chunks_mut(1 << 20).for_each(|chunk| chunk[..16].copy_from_slice(Uuid::new_v4().as_bytes()));
+        Self::of(bytes)
+    }
+}
+
+struct Side<'a> {
+    store: &'a Store,
+    method: &'static str,
+    body: Arc<Body>,
+}
+
+impl Peer for Side<'_> {
+    type Client = Client;
+
+    fn name(&self) -> &str {
+        self.store.name
+    }
+
+    async fn client(&self, number: usize) -> Result<Client> {
+        let mut s3 = S3::open(self.store.s3[number % self.store.s3.len()]).await?;
+        let is_large = self.body.bytes.len() > 1 << 20;
+        let path =
+            if is_large { format!("/bench/large-{number}") } else { format!("/bench/{}", Uuid::new_v4()) };
+        if self.method == "GET" {
+            s3.ask("PUT", &format!("{path}-0"), &self.body.varied()).await?;
+        }
+        let objects = match (self.method, is_large) {
+            ("GET", _) => 1,
+            (_, true) => LARGE_OBJECTS,
+            (_, false) => u64::MAX,
+        };
+        Ok(Client { s3, method: self.method, path, objects, done: 0, body: Arc::clone(&self.body) })
+    }
+
+    fn cpu_seconds(&self) -> Result<f64> {
+        self.store.cpu_seconds()
+    }
+}
+
+struct Client {
+    s3: S3,
+    method: &'static str,
+    path: String,
+    objects: u64,
+    done: u64,
+    body: Arc<Body>,
+}
+
+impl rates::Client for Client {
+    async fn operate(&mut self) -> Result<()> {
+        let path = format!("{}-{}", self.path, self.done % self.objects);
+        self.done += 1;
+        if self.method == "PUT" {
+            return self.s3.ask("PUT", &path, &self.body.varied()).await.map(drop);
+        }
+        let read = self.s3.ask("GET", &path, &Body::of(Vec::new())).await?;
+        ensure!(read.len() == self.body.bytes.len(), "{path} has {} bytes", read.len());
+        Ok(())
+    }
+}
+
+struct S3 {
+    connection: Connection,
+    host: String,
+}
+
+impl S3 {
+    async fn open(address: SocketAddr) -> Result<Self> {
+        Ok(Self { connection: Connection::open(address).await?, host: address.to_string() })
+    }
+
+    async fn ask(&mut self, method: &str, path: &str, body: &Body) -> Result<Vec<u8>> {
+        let headers = stores::key().sign(method, &self.host, path, &body.sha256, Timestamp::now());
+        let headers = headers.map(|(name, value)| format!("{name}: {value}\r\n")).concat();
+        let mut head =
+            format!("{method} {path} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n", body.bytes.len())
+                .into_bytes();
+        // A small request is one write.
+        let (first, rest) = body.bytes.split_at(body.bytes.len().min(4096));
+        head.extend(first);
+        let (status, answer) = self.connection.send(&[&head, rest]).await?;
+        ensure!(status == 200, "{method} {path}: {status} {}", String::from_utf8_lossy(&answer));
+        Ok(answer)
+    }
+}

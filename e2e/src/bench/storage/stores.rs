@@ -1,0 +1,232 @@
+//! Runs three servers of each store as local processes, with the bucket `bench`.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use quartet_client::storage::s3::{S3Key, S3Settings};
+use serde_json::json;
+use tokio::process::{Child, Command};
+
+use super::super::processor;
+use super::{Body, S3};
+use crate::wait::until;
+
+const START_DEADLINE: Duration = Duration::from_mins(2);
+const SERVERS: usize = 3;
+
+/// Garage accepts only keys of this form.
+pub(super) fn key() -> S3Key {
+    let (access_key_id, secret_access_key) = (format!("GK{}", "a".repeat(24)), "b".repeat(64));
+    S3Key { access_key_id, secret_access_key, buckets: None, read_only: false }
+}
+
+/// Killed when dropped.
+pub(super) struct Store {
+    pub(super) name: &'static str,
+    pub(super) s3: Vec<SocketAddr>,
+    /// Of Quartet's `/files`.
+    pub(super) http: Vec<SocketAddr>,
+    program: PathBuf,
+    folder: PathBuf,
+    /// With their arguments.
+    processes: Vec<(String, Child)>,
+}
+
+impl Store {
+    pub(super) async fn quartet(program: &Path, data: &Path, copies: u32) -> Result<Self> {
+        let mut store = Self::new("Quartet", program, data)?;
+        let ([s3, http, peers], settings) = (ports()?, S3Settings { buckets: Vec::new(), keys: vec![key()] });
+        std::fs::write(store.folder.join("s3.json"), serde_json::to_vec(&settings)?)?;
+        let all =
+            peers.iter().enumerate().map(|(id, peer)| format!("{id}={peer}")).collect::<Vec<_>>().join(",");
+        for id in 0..SERVERS {
+            store.start(&format!(
+                "storage --id {id} --peers {all} --listen {} --blocks 127.0.0.1:0 --http {} --s3 {} --s3-settings s3.json \
+                 --copies {copies} --data {id}",
+                peers[id], http[id], s3[id]
+            ))?;
+        }
+        (store.s3, store.http) = (s3, http);
+        store.serving().await
+    }
+
+    /// It has no plain copies: an object is two data parts and one of parity.
+    pub(super) async fn minio(program: &Path, data: &Path) -> Result<Self> {
+        let mut store = Self::new("MinIO", program, data)?;
+        let [s3] = ports()?;
+        let drive = |(id, address)| format!("http://{address}{}/{id}", store.folder.display());
+        let drives = s3.iter().enumerate().map(drive).collect::<Vec<_>>().join(" ");
+        for address in &s3 {
+            store.start(&format!("server --quiet --address {address} {drives}"))?;
+        }
+        store.s3 = s3;
+        store.serving().await
+    }
+
+    /// With its syncs turned on.
+    pub(super) async fn garage(program: &Path, data: &Path) -> Result<Self> {
+        let mut store = Self::new("Garage", program, data)?;
+        let [s3, rpc] = ports()?;
+        for id in 0..SERVERS {
+            let (secret, rpc) = ("c".repeat(64), rpc[id]);
+            let settings = format!(
+                "metadata_dir = '{id}/meta'\ndata_dir = '{id}/data'\nreplication_factor = 3\nmetadata_fsync = true\n\
+                 data_fsync = true\nrpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\nrpc_secret = '{secret}'\n\
+                 [s3_api]\ns3_region = 'us-east-1'\napi_bind_addr = '{}'\n",
+                s3[id]
+            );
+            std::fs::write(store.folder.join(format!("{id}.toml")), settings)?;
+            store.start(&format!("-c {id}.toml server"))?;
+        }
+        for id in 0..SERVERS {
+            let node = store.ask(&format!("-c {id}.toml node id -q")).await?;
+            if id > 0 {
+                store.ask(&format!("-c 0.toml node connect {node}")).await?;
+            }
+            store.ask(&format!("-c 0.toml layout assign -z {id} -c 100G {}", &node[..16])).await?;
+        }
+        let S3Key { access_key_id: id, secret_access_key: secret, .. } = key();
+        for words in [
+            "layout apply --version 1",
+            &format!("key import --yes {id} {secret}"),
+            &format!("key allow --create-bucket {id}"),
+        ] {
+            store.ask(&format!("-c 0.toml {words}")).await?;
+        }
+        store.s3 = s3;
+        store.serving().await
+    }
+
+    /// One master, three volume servers and one filer with S3. The filer asks the volume servers to sync.
+    pub(super) async fn seaweedfs(program: &Path, data: &Path) -> Result<Self> {
+        let mut store = Self::new("SeaweedFS", program, data)?;
+        let [http, grpc, volumes, volumes_grpc] = ports()?;
+        let S3Key { access_key_id: id, secret_access_key: secret, .. } = key();
+        let identity = json!({"name": "bench", "credentials": [{"accessKey": id, "secretKey": secret}], "actions": ["Admin", "Read", "Write"]});
+        std::fs::write(store.folder.join("s3.json"), json!({"identities": [identity]}).to_string())?;
+        let listen = |http: &SocketAddr, grpc: &SocketAddr| {
+            format!("-ip=127.0.0.1 -port={} -port.grpc={}", http.port(), grpc.port())
+        };
+        let master = format!("-master={}.{}", http[0], grpc[0].port());
+        store.start(&format!(
+            "master {} -peers=none -mdir=. -defaultReplication=002 -volumeSizeLimitMB=1024",
+            listen(&http[0], &grpc[0])
+        ))?;
+        for (id, (http, grpc)) in volumes.iter().zip(&volumes_grpc).enumerate() {
+            store.start(&format!("volume {} {master} -dir={id} -max=32", listen(http, grpc)))?;
+        }
+        let s3 = format!(
+            "-s3 -s3.config=s3.json -s3.port={} -s3.port.grpc={} -s3.port.iceberg=0",
+            http[2].port(),
+            grpc[2].port()
+        );
+        store.start(&format!("filer {} {master} -defaultStoreDir=. {s3}", listen(&http[1], &grpc[1])))?;
+        store.s3 = vec![http[2]];
+        let store = store.serving().await?;
+        let rules =
+            json!({"locations": [{"locationPrefix": "/buckets/", "replication": "002", "fsync": true}]});
+        let url = format!("http://{}/etc/seaweedfs/filer.conf", http[1]);
+        reqwest::Client::builder()
+            .no_proxy()
+            .build()?
+            .put(url)
+            .body(rules.to_string())
+            .send()
+            .await?
+            .error_for_status()?;
+        Ok(store)
+    }
+
+    pub(super) fn cpu_seconds(&self) -> Result<f64> {
+        self.process_folders()?.iter().map(|folder| processor::of_process(folder)).sum()
+    }
+
+    /// Their folders in /proc.
+    pub(super) fn process_folders(&self) -> Result<Vec<PathBuf>> {
+        let ids = self.processes.iter().map(|(_, process)| process.id().context("a server has ended"));
+        ids.map(|id| Ok(PathBuf::from(format!("/proc/{}", id?)))).collect()
+    }
+
+    /// Kills the server and starts it again.
+    pub(super) async fn restart(&mut self, server: usize) -> Result<()> {
+        self.processes[server].1.kill().await?;
+        self.processes[server].1 = self.spawn(&self.processes[server].0)?;
+        Ok(())
+    }
+
+    fn new(name: &'static str, program: &Path, data: &Path) -> Result<Self> {
+        let folder = data.join(name);
+        std::fs::remove_dir_all(&folder).ok();
+        (0..SERVERS).try_for_each(|id| std::fs::create_dir_all(folder.join(id.to_string())))?;
+        Ok(Self {
+            name,
+            s3: Vec::new(),
+            http: Vec::new(),
+            program: program.to_owned(),
+            folder,
+            processes: Vec::new(),
+        })
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let (mut command, key) = (Command::new(&self.program), key());
+        command.args(words.split(' ')).current_dir(&self.folder).stdin(Stdio::null()).kill_on_drop(true);
+        command
+            .env("RUST_LOG", "warn")
+            .env("MINIO_ROOT_USER", key.access_key_id)
+            .env("MINIO_ROOT_PASSWORD", key.secret_access_key);
+        // MinIO refuses folders on the root file system otherwise.
+        command.envs([("MINIO_CI_CD", "on"), ("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
+        command
+    }
+
+    fn spawn(&self, words: &str) -> Result<Child> {
+        let log = std::fs::File::options().create(true).append(true).open(self.folder.join("log"))?;
+        self.command(words)
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn()
+            .with_context(|| format!("start {}", self.name))
+    }
+
+    fn start(&mut self, words: &str) -> Result<()> {
+        self.processes.push((words.to_owned(), self.spawn(words)?));
+        Ok(())
+    }
+
+    /// Repeats the command until it succeeds.
+    async fn ask(&self, words: &str) -> Result<String> {
+        until(&format!("{} {words}", self.name), START_DEADLINE, async || {
+            let done = self.command(words).output().await?;
+            ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+            Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned())
+        })
+        .await
+    }
+
+    async fn serving(self) -> Result<Self> {
+        for address in &self.s3 {
+            until(
+                &format!("{} to serve ({}/log)", self.name, self.folder.display()),
+                START_DEADLINE,
+                async || {
+                    // It may exist already.
+                    S3::open(*address).await?.ask("PUT", "/bench", &Body::of(Vec::new())).await.ok();
+                    S3::open(*address).await?.ask("PUT", "/bench/first", &Body::random(1 << 20)).await
+                },
+            )
+            .await?;
+        }
+        Ok(self)
+    }
+}
+
+/// Lists of free addresses, one for each server. All stay bound until all are chosen, so that they differ.
+fn ports<const N: usize>() -> Result<[Vec<SocketAddr>; N]> {
+    let held = (0..N * SERVERS).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    let all = held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    Ok(std::array::from_fn(|list| all[list * SERVERS..][..SERVERS].to_vec()))
+}

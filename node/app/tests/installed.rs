@@ -1,0 +1,50 @@
+//! Packages of client programs. They are installed once, into `QUARTET_CACHE` or `~/.cache/quartet`.
+
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Returns the standard output. The program must succeed.
+pub(crate) fn run(command: &mut Command) -> String {
+    let done = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+    let (output, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    assert!(done.status.success(), "{command:?} failed:\n{output}\n{errors}");
+    output.into_owned()
+}
+
+/// A folder in `tests`.
+pub(crate) fn tests_folder(name: &str) -> PathBuf {
+    // Set by cargo at run time. The compiled-in path may be that of another checkout.
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&package).join("tests").join(name)
+}
+
+/// Python with the packages of `requirements.txt` in this folder.
+pub(crate) fn python(folder: &Path) -> PathBuf {
+    let packages = installed(&folder.join("requirements.txt"), |list, into| {
+        run(Command::new("python3").args(["-m", "venv"]).arg(into));
+        run(Command::new(into.join("bin/pip")).args(["install", "--quiet", "--requirement"]).arg(list));
+    });
+    packages.join("bin/python")
+}
+
+/// The folder with the packages of a list. Another list gets another folder.
+pub(crate) fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
+    let mut hasher = DefaultHasher::new();
+    std::fs::read(list).unwrap_or_else(|error| panic!("{}: {error}", list.display())).hash(&mut hasher);
+    let in_home = || std::env::home_dir().unwrap().join(".cache/quartet");
+    let cache = std::env::var_os("QUARTET_CACHE").map_or_else(in_home, PathBuf::from).join("client-packages");
+    let packages = cache.join(format!("{:016x}", hasher.finish()));
+    std::fs::create_dir_all(cache).unwrap();
+    let lock = File::create(packages.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
+    let stamp = packages.join("installed");
+    if !stamp.is_file() {
+        std::fs::remove_dir_all(&packages).ok();
+        std::fs::create_dir(&packages).unwrap();
+        install(list, &packages);
+        File::create(stamp).unwrap();
+    }
+    packages
+}

@@ -1,0 +1,17 @@
+"""An upload is aborted after its expiry, and its part is deleted from all members."""
+
+import json
+import sys
+import time
+from urllib.request import urlopen
+
+import boto3
+
+s3 = boto3.client("s3")
+upload = s3.create_multipart_upload(Bucket="declared", Key="left")["UploadId"]
+s3.upload_part(Bucket="declared", Key="left", UploadId=upload, PartNumber=1, Body=b"part")
+deadline = time.monotonic() + 60
+while "Uploads" in s3.list_multipart_uploads(Bucket="declared"):
+    assert time.monotonic() < deadline, "the upload has not expired"
+    time.sleep(0.1)
+assert [node["copies"] for node in json.load(urlopen(f"{sys.argv[1]}/nodes"))["nodes"]] == [0, 0, 0]

@@ -1,0 +1,73 @@
+//! S3 of a StorageCluster with real clients: boto3, the AWS CLI, rclone and restic, each with its defaults.
+
+mod tools;
+
+use std::process::Command;
+
+use serde_json::json;
+
+use crate::installed::{python, run, tests_folder};
+use crate::processes::{Cluster, until};
+
+const SECRET: &str = "a/secret+of-the-test";
+
+async fn start(role: &'static [&'static str]) -> Cluster {
+    let cluster = Cluster::start(role).await;
+    let key = |id: &str| json!({"accessKeyId": id, "secretAccessKey": SECRET});
+    let (mut reader, mut limited) = (key("reader"), key("limited"));
+    (reader["readOnly"], limited["buckets"]) = (json!(true), json!(["declared"]));
+    let settings = json!({"buckets": ["declared"], "keys": [key("app"), reader, limited]});
+    std::fs::write(cluster.s3_settings(), format!("\u{feff}{settings}\r\n")).unwrap();
+    // The members started without keys.
+    for port in &cluster.s3 {
+        let url = format!("http://127.0.0.1:{port}/?AWSAccessKeyId=app&Expires=9999999999&Signature=a");
+        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let is_known = async || {
+            http.get(&url).send().await.unwrap().text().await.unwrap().contains("SignatureDoesNotMatch")
+        };
+        until("the member knows the key", async || is_known().await.then_some(())).await;
+    }
+    cluster
+}
+
+/// A program that knows only the variables of a key's Secret.
+fn client(program: impl AsRef<std::ffi::OsStr>, port: u16) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().envs(
+        std::env::vars_os()
+            .filter(|(name, _)| name == "PATH" || name.as_encoded_bytes().starts_with(b"QUARTET_S3_")),
+    );
+    command.env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{port}")).envs([
+        ("AWS_ACCESS_KEY_ID", "app"),
+        ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ("AWS_REGION", "us-east-1"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("PYTHONDONTWRITEBYTECODE", "1"),
+    ]);
+    command
+}
+
+async fn script(name: &str, cluster: &Cluster) {
+    let folder = tests_folder("s3");
+    let mut command = client(python(&folder), cluster.s3[0]);
+    command
+        .arg(folder.join(name))
+        .arg(cluster.url(0))
+        .args(cluster.s3.iter().map(|port| format!("http://127.0.0.1:{port}")));
+    println!("{}", tokio::task::spawn_blocking(move || run(&mut command)).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn boto3_gets_what_the_manual_promises() {
+    script("promises.py", &start(&["storage"]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn generated_requests_get_the_answers_of_another_implementation() {
+    script("generated.py", &start(&["storage"]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_that_is_not_completed_expires() {
+    script("expiry.py", &start(&["storage", "--s3-upload-expiry", "5 s"]).await).await;
+}

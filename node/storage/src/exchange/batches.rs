@@ -1,0 +1,55 @@
+//! Sends small blocks to other members. Those that arrive while a request is under way share the next one.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use reqwest::RequestBuilder;
+use tokio::sync::{mpsc, oneshot};
+
+use super::PeerError;
+use super::client::send_request;
+use crate::blocks::batch::{self, BATCH_BLOCKS, SmallBlock};
+use crate::naming::KnownNode;
+
+type Waiting = (SmallBlock, oneshot::Sender<Result<(), PeerError>>);
+
+/// One task for each member. It ends when its sender is dropped.
+#[derive(Default)]
+pub(super) struct Batches(Mutex<BTreeMap<u16, (KnownNode, mpsc::Sender<Waiting>)>>);
+
+impl Batches {
+    /// `request`: the request for `node`, without a body.
+    pub(super) async fn write(
+        &self,
+        node: &KnownNode,
+        block: SmallBlock,
+        request: impl FnOnce() -> RequestBuilder,
+    ) -> Result<(), PeerError> {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.queue_of(node, request).send((block, answer)).await;
+        answered.await.unwrap_or_else(|_| Err(PeerError::Unavailable("the request was not sent".into())))
+    }
+
+    fn queue_of(&self, node: &KnownNode, request: impl FnOnce() -> RequestBuilder) -> mpsc::Sender<Waiting> {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, queue)) = queues.get(&node.ordinal).filter(|(known, _)| known == node) {
+            return queue.clone();
+        }
+        let (queue, waiting) = mpsc::channel(BATCH_BLOCKS);
+        tokio::spawn(keep_sending(request(), waiting));
+        queues.insert(node.ordinal, (node.clone(), queue.clone()));
+        queue
+    }
+}
+
+async fn keep_sending(request: RequestBuilder, mut queue: mpsc::Receiver<Waiting>) {
+    let mut waiting = Vec::new();
+    while queue.recv_many(&mut waiting, BATCH_BLOCKS).await > 0 {
+        let Some(request) = request.try_clone() else { return };
+        let body = batch::encode(waiting.iter().map(|(block, _)| block));
+        let sent = send_request(request.body(body)).await.map(drop);
+        for (_, answer) in waiting.drain(..) {
+            let _ = answer.send(sent.clone());
+        }
+    }
+}

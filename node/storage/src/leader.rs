@@ -1,0 +1,86 @@
+//! Commands that only the leader sends, because one sender is enough. Each is harmless if a former leader sends it.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quartet_client::storage::admin::VOTERS_MAX;
+use quartet_raft::MemberId;
+use quartet_replica::engine::{GroupChange, MemberCommand};
+
+use crate::names::{GROUP, NamingError, now_ms};
+use crate::naming::message::{LEVEL, LEVEL_VERSION, command};
+use crate::s3;
+use crate::storage::Storage;
+
+const POLL: Duration = Duration::from_millis(100);
+/// Rebalancing waits while so many copies are queued, which bounds its memory.
+const QUEUED_MAX: u64 = 10_000;
+/// Uploads that began before a member was leaving get this long to finish on it.
+const FORGET_AFTER: Duration = Duration::from_secs(5);
+
+pub(crate) async fn keep_leading(storage: &Storage) {
+    let mut emptied_since = None;
+    let mut upkeep = s3::Upkeep::default();
+    loop {
+        tokio::time::sleep(POLL).await;
+        if !storage.shell.leads(GROUP) {
+            continue;
+        }
+        // What fails is tried again in the next round.
+        if storage.view.layout().is_upgraded() {
+            limit_voters(storage).await;
+            let _ = upkeep.run(storage).await;
+            let _ = rebalance(storage, &mut emptied_since).await;
+        } else {
+            let _ = raise_level(storage).await;
+        }
+    }
+}
+
+/// A member of an older version would skip the commands of the level, and its state would diverge.
+async fn raise_level(storage: &Storage) -> Result<(), NamingError> {
+    let (report, versions) = (storage.shell.report().await, storage.shell.versions());
+    let is_supported =
+        |id: &MemberId| *id == report.id || versions.get(id).is_some_and(|it| *it >= LEVEL_VERSION);
+    if report.groups.first().is_some_and(|group| group.configuration.members().iter().all(is_supported)) {
+        storage.names.execute(command::Kind::Level(LEVEL)).await?;
+    }
+    Ok(())
+}
+
+async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Result<(), NamingError> {
+    let (view, counts) = (&storage.view, &storage.view.counts);
+    let layout = view.layout();
+    let is_known = layout.wanted_copies(layout.staying(view.nodes().iter().map(|it| it.ordinal))).is_some();
+    let has_emptied = counts.emptied.load(Ordering::Relaxed) > 0;
+    *emptied_since = has_emptied.then(|| emptied_since.unwrap_or_else(Instant::now));
+    let is_due = match emptied_since {
+        Some(since) => since.elapsed() >= FORGET_AFTER,
+        None => {
+            is_known
+                && layout.unbalanced_after.is_some()
+                && counts.staying_queue.load(Ordering::Relaxed) < QUEUED_MAX
+        }
+    };
+    if is_due {
+        storage.names.execute(command::Kind::Rebalance(now_ms())).await?;
+    }
+    Ok(())
+}
+
+/// Members that create a cluster from `--peers` all vote at first. With an operator, it chooses the voters.
+async fn limit_voters(storage: &Storage) {
+    if storage.settings.member.peers.as_ref().is_none_or(|peers| peers.len() <= VOTERS_MAX.into()) {
+        return;
+    }
+    let report = storage.shell.report().await;
+    let (Some(cluster), Some(group)) = (report.cluster, report.groups.first()) else { return };
+    let now = &group.configuration;
+    let all = now.members().into_iter().filter_map(|id| Some((id, now.addresses.get(&id)?.clone())));
+    let (voters, learners): (Vec<_>, Vec<_>) = all.partition(|(id, _)| id.ordinal < VOTERS_MAX);
+    // Fewer voters if `--peers` skips ordinals, which would be a surprise.
+    if now.voters.len() > voters.len() && voters.len() == usize::from(VOTERS_MAX) {
+        let change = GroupChange { group: GROUP, expected: group.configuration_index, voters, learners };
+        let _ = storage.shell.command(MemberCommand::Change { cluster, groups: vec![change] }).await;
+    }
+}

@@ -1,0 +1,127 @@
+//! Moves copies to where the layout wants them.
+//!
+//! Comparing a file with the layout only adds rows to the queue. A copy is given up only when all wanted copies are
+//! listed, and at the moment when a member confirms that it has read or written one of them whole.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::file::File;
+use super::message::{Arrange, LEVEL, Reason};
+use super::node_set::{NodeSet, ORDINALS_MAX};
+use super::state::{DONE, Naming, Outcome, invalid, refused};
+
+/// Files that one command compares with the layout.
+const STEP_FILES: usize = 1024;
+
+impl Naming {
+    pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
+        if level > LEVEL {
+            return Err(refused(Reason::Unsupported, "this version does not support the level"));
+        }
+        if level > self.layout.level {
+            self.layout.level = level;
+            self.layout_changed();
+        }
+        DONE
+    }
+
+    pub(super) fn arrange(&mut self, Arrange { expected, members, zones, copies }: Arrange) -> Outcome {
+        if expected.is_some_and(|expected| expected != self.layout.version) {
+            return Err(refused(Reason::Replaced, "the layout has changed"));
+        }
+        let mut ordinals = zones.keys().chain(copies.keys());
+        if members == Some(0) || copies.values().any(|copies| *copies == 0) {
+            return Err(invalid("members and copies must be at least 1"));
+        }
+        if ordinals.any(|node| *node >= ORDINALS_MAX.into()) {
+            return Err(invalid("ordinals must be below 64"));
+        }
+        let before = self.layout.clone();
+        self.layout.members = members.or(before.members);
+        self.layout.zones.extend(zones);
+        self.layout.copies.extend(copies);
+        if self.layout != before {
+            self.layout_changed();
+        }
+        DONE
+    }
+
+    /// All files must be compared with the layout again.
+    pub(super) fn layout_changed(&mut self) {
+        self.layout.version += 1;
+        self.layout.unbalanced_after = Some(Vec::new());
+        self.publish_members();
+        // Copies that this member is making now will not be accepted.
+        self.view.work.notify_one();
+    }
+
+    pub(super) fn rebalance(&mut self, at_ms: u64) -> Outcome {
+        if let Some(after) = self.layout.unbalanced_after.clone()
+            && self.layout.wanted_copies(self.staying()).is_some()
+        {
+            let files: Vec<File> = self.files.after(&after).take(STEP_FILES).collect();
+            let last = files.last().filter(|_| files.len() == STEP_FILES);
+            self.layout.unbalanced_after = last.map(|file| file.key.as_bytes().to_vec());
+            for before in files {
+                let mut file = before.clone();
+                self.place(&mut file, at_ms, "the copy moves to this member");
+                self.files.replace(&before, &file);
+            }
+        }
+        for node in self.emptied().iter() {
+            self.nodes.remove(&node);
+            self.layout.copies.remove(&node.into());
+            self.deleted.retain(|(holder, _)| *holder != node);
+        }
+        self.publish_members();
+        DONE
+    }
+
+    /// Leaving members that own nothing. Once they are forgotten, copies that uploads wrote to them no longer count.
+    pub(super) fn emptied(&self) -> NodeSet {
+        let owns = |node: u16| self.files.totals.held[usize::from(node)] > 0 || self.queue.len_of(node) > 0;
+        self.nodes.keys().copied().filter(|node| self.layout.is_leaving(*node) && !owns(*node)).collect()
+    }
+
+    /// Queues the copies that the layout wants. Returns false if the number of copies is not known yet.
+    pub(super) fn place(&mut self, file: &mut File, at_ms: u64, why: &str) -> bool {
+        let Some((copies, wanted)) = self.wanted(file.key) else { return false };
+        file.copies = copies;
+        let lacking: Vec<u16> = wanted.iter().filter(|node| !file.held.contains(*node)).collect();
+        let is_checked = wanted.iter().any(|node| self.queue.get(node, file.key).is_some());
+        if !lacking.is_empty() {
+            let why: Arc<str> = why.into();
+            lacking.into_iter().for_each(|node| self.enqueue(node, file, at_ms, &why));
+        } else if file.owners != wanted && !is_checked && wanted.count() == copies {
+            let checker = self.layout.rank(file.key, wanted)[0];
+            self.enqueue(checker, file, at_ms, &"the copy is checked before another one is deleted".into());
+        }
+        true
+    }
+
+    /// `checked` has just confirmed its copy.
+    pub(super) fn delete_extra_copies(&mut self, checked: u16, file: &mut File) {
+        let Some((copies, wanted)) = self.wanted(file.key) else { return };
+        let is_complete = wanted.count() == copies && wanted.iter().all(|node| file.held.contains(node));
+        if is_complete && wanted.contains(checked) {
+            file.copies = copies;
+            file.owners
+                .iter()
+                .filter(|node| !wanted.contains(*node))
+                .for_each(|node| self.disown(node, file));
+        }
+    }
+
+    /// The number of copies, and the members for them, of which there may be too few.
+    fn wanted(&self, key: Uuid) -> Option<(u32, NodeSet)> {
+        let staying = self.staying();
+        let copies = self.layout.wanted_copies(staying)?;
+        Some((copies, self.layout.rank(key, staying).into_iter().take(copies as usize).collect()))
+    }
+
+    fn staying(&self) -> NodeSet {
+        self.layout.staying(self.nodes.keys().copied())
+    }
+}

@@ -1,0 +1,57 @@
+//! Our errors as those of S3.
+
+use axum::http::StatusCode;
+use quartet_serve::Refusal;
+use s3s::{S3Error, S3ErrorCode};
+
+use crate::download::Unreadable;
+use crate::names::NamingError;
+use crate::naming::message::Reason;
+
+impl From<NamingError> for S3Error {
+    fn from(error: NamingError) -> Self {
+        let code = match error.reason() {
+            Some(Reason::NoSuchBucket) => S3ErrorCode::NoSuchBucket,
+            Some(Reason::NoSuchObject) => S3ErrorCode::NoSuchKey,
+            Some(Reason::NoSuchUpload) => S3ErrorCode::NoSuchUpload,
+            Some(Reason::BucketNotEmpty) => S3ErrorCode::BucketNotEmpty,
+            Some(Reason::TooManyBuckets) => S3ErrorCode::TooManyBuckets,
+            Some(Reason::ConditionFailed) => S3ErrorCode::PreconditionFailed,
+            Some(Reason::PartChanged) => S3ErrorCode::InvalidPart,
+            _ => return refused(error.into()),
+        };
+        Self::with_message(code, error.to_string())
+    }
+}
+
+impl From<Unreadable> for S3Error {
+    fn from(error: Unreadable) -> Self {
+        match error {
+            Unreadable::Deleted => Self::with_message(
+                S3ErrorCode::ServiceUnavailable,
+                "the object was replaced while it was read",
+            ),
+            Unreadable::Refused(refusal) => refused(refusal),
+        }
+    }
+}
+
+/// Clients repeat a request after 503, and give up after 507.
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+pub(super) fn refused(refusal: Refusal) -> S3Error {
+    let message = refusal.detail().message.clone();
+    match refusal.detail().code.as_str() {
+        "disk_full" => custom("StorageFull", StatusCode::INSUFFICIENT_STORAGE, message),
+        "too_many_files" => custom("TooManyObjects", StatusCode::INSUFFICIENT_STORAGE, message),
+        _ if refusal.status() == StatusCode::TOO_MANY_REQUESTS => {
+            S3Error::with_message(S3ErrorCode::SlowDown, message)
+        }
+        _ => S3Error::with_message(S3ErrorCode::ServiceUnavailable, message),
+    }
+}
+
+pub(super) fn custom(code: &'static str, status: StatusCode, message: String) -> S3Error {
+    let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message);
+    error.set_status_code(status);
+    error
+}

@@ -1,0 +1,138 @@
+//! S3, on a port of its own. The crate `s3s` parses requests and checks signatures.
+//!
+//! A request passes `gate` (before `s3s`), `access` (after the signature), and then its operation. Whatever these do
+//! not list is `NotImplemented`.
+
+mod access;
+mod buckets;
+mod chunks;
+mod cors;
+mod errors;
+mod gate;
+mod get;
+mod headers;
+mod list;
+mod multipart;
+mod operations;
+mod put;
+mod sums;
+mod upkeep;
+
+use std::sync::{Arc, OnceLock};
+
+pub use access::check_s3_settings;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use quartet_client::storage::s3::S3Settings;
+use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{S3Error, S3Result, s3_error};
+use tokio::sync::watch;
+pub(crate) use upkeep::{CreatedBuckets, Upkeep};
+
+use crate::naming::message::{ObjectChange, ObjectCommand, ObjectRead, Objects, answer, command};
+use crate::storage::Storage;
+
+pub(crate) const ROUTES: [&str; 2] = ["/", "/{*path}"];
+/// Enough for 10,000 parts, or for 1,000 long keys.
+const XML_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone)]
+struct Api {
+    storage: Arc<Storage>,
+    settings: watch::Receiver<S3Settings>,
+}
+
+/// Extension of a request: its operation, once it is known.
+#[derive(Clone, Default)]
+struct Operation(Arc<OnceLock<String>>);
+
+pub(crate) fn router(storage: Arc<Storage>, settings: watch::Receiver<S3Settings>) -> Router {
+    let api = Api { storage, settings };
+    let mut config = S3Config::default();
+    config.xml_max_body_size = XML_BYTES_MAX;
+    let mut service = S3ServiceBuilder::new(api.clone());
+    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+    service.set_auth(api.clone());
+    service.set_access(api.clone());
+    let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
+    routes.with_state(Arc::new((api, service.build())))
+}
+
+async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request) -> Response {
+    let ((api, service), operation) = (&*state, Operation::default());
+    request.extensions_mut().insert(operation.clone());
+    let is_head = request.method() == Method::HEAD;
+    let cors = cors::Asked::of(&request);
+    let answer = if request.method() == Method::OPTIONS {
+        api.preflight(cors).await
+    } else {
+        let mut response = call(service, request).await.unwrap_or_else(error_response);
+        response.headers_mut().extend(api.cors_headers(cors).await.unwrap_or_default());
+        Ok(response)
+    };
+    let mut response = answer.unwrap_or_else(error_response);
+    if is_head
+        && response.status() == StatusCode::OK
+        && response.headers().contains_key(header::CONTENT_RANGE)
+    {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    }
+    api.storage
+        .metrics
+        .s3_answered(operation.0.get().map_or("other", String::as_str), response.status().as_u16());
+    response
+}
+
+async fn call(service: &S3Service, request: Request) -> S3Result<Response> {
+    let answer = service.call(gate::admit(request)?).await;
+    Ok(answer.map_err(|error| s3_error!(InternalError, "{error:?}"))?.map(Body::new))
+}
+
+fn error_response(error: S3Error) -> Response {
+    error
+        .to_http_response()
+        .map_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response(), |it| it.map(Body::new))
+}
+
+impl Api {
+    async fn read(&self, read: ObjectRead) -> S3Result<Objects> {
+        Ok(self.storage.names.objects(read).await?)
+    }
+
+    async fn execute(&self, command: ObjectCommand) -> S3Result<answer::Kind> {
+        Ok(self.storage.names.commit(command.into()).await?)
+    }
+}
+
+impl From<ObjectChange> for ObjectCommand {
+    fn from(change: ObjectChange) -> Self {
+        Self { change: Some(change), ..Self::default() }
+    }
+}
+
+impl From<ObjectCommand> for command::Kind {
+    fn from(command: ObjectCommand) -> Self {
+        Self::Object(Box::new(command))
+    }
+}
+
+/// The name of an object in the naming service.
+fn name(bucket: &str, key: &str) -> S3Result<String> {
+    if key.contains('\0') {
+        return Err(s3_error!(InvalidArgument, "a key must not contain NUL"));
+    }
+    Ok(format!("{bucket}/{key}"))
+}
+
+fn key_of(name: &str) -> &str {
+    name.split_once('/').map_or("", |(_, key)| key)
+}
+
+fn signed(number: u64) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
