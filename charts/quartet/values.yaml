@@ -58,7 +58,7 @@ concurrency: 8
 log:
   # -- Format of the logs: text or json.
   format: json
-  # -- Log level, also per module: `info,quartet_operator=debug`.
+  # -- Log level: off, error, warn, info, debug or trace. Also per module: `info,quartet_operator=debug`.
   level: info
 
 serviceAccount:
