@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 
 mod cluster;
+mod dev;
 mod managed;
 mod processes;
 mod queues;

@@ -1,5 +1,7 @@
 //! The ShardedDatabase of `dev`: the PostgreSQL of this machine with instance managers, one member of the topology, and a router.
 
+mod fixed;
+mod ready;
 pub(super) mod spec;
 
 use std::collections::BTreeMap;
@@ -7,27 +9,23 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Args;
 use futures::FutureExt;
 use quartet_client::database::INTERNAL_USER;
 use quartet_postgres::Supervisor;
 use quartet_topology::MoreMetrics;
 use quartet_topology::client::Access;
-use quartet_topology::view::View;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::console::Shown;
-use super::{DRAIN, POLL, Started, folder, peers, settings, token};
+use super::{DRAIN, Started, folder, peers, settings, token};
 use crate::router::{PRIMARY_WITHIN, client_threads};
 use quartet_postgres::Programs;
-use spec::{Login, Spec};
+use spec::Spec;
 
-/// Creating and copying the databases takes most of this time.
-const READY_WITHIN: Duration = Duration::from_secs(90);
 const CONNECTIONS_MAX: usize = 5000;
 
 #[derive(Debug, Args)]
@@ -61,15 +59,18 @@ impl Database {
         let data = folder(started.data.join("database"))?;
         // Two ports for the topology, and two for each instance: PostgreSQL and its manager.
         let instances = spec.shards * spec.instances();
-        let ports = peers(&data, 2 + 2 * instances)?;
+        let fixed = fixed::check(&data, &spec)?;
+        let ports = peers(&data, 2 + 2 * instances)
+            .context("spec.shards and spec.replicasPerShard cannot be changed")?;
         let (users, user) = watch::channel(());
         // The router needs the topology, which serves the router's metrics.
         let measured = Arc::new(OnceLock::new());
         let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
         started.shown.push(Shown::database(&spec, address, &access));
         let (inputs, access) = (watch::Sender::new(spec.inputs(&access)), watch::Sender::new(access));
-        for number in 0..instances {
-            let options = self.instance(&data, &ports, number, spec.instances())?;
+        let instances = (0..instances).map(|number| self.instance(&data, &ports, number, spec.instances()));
+        let instances = instances.collect::<anyhow::Result<Vec<_>>>()?;
+        for options in instances.clone() {
             let (inputs, stops) = (inputs.subscribe(), started.stops.clone());
             let run = quartet_postgres::run(options, inputs, Supervisor::System, stops);
             let user = user.clone();
@@ -98,7 +99,10 @@ impl Database {
             let _kept = (inputs, access, settings);
             Ok(serving.await??)
         });
-        started.ready.push(ready(view, spec, address).boxed());
+        let ready = ready::wait(view, spec, instances, address);
+        started
+            .ready
+            .push(ready.map(move |text| text.and_then(|text| fixed.record().map(|()| text))).boxed());
         Ok(())
     }
 
@@ -170,42 +174,4 @@ fn reachable(data: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     std::fs::set_permissions(data, std::fs::Permissions::from_mode(mode | 0o011)).with_context(failed)
-}
-
-/// Waits until every shard has a primary with all databases, and its replicas.
-async fn ready(mut view: watch::Receiver<View>, spec: Spec, address: SocketAddr) -> anyhow::Result<String> {
-    let replicas = usize::from(spec.instances()) - 1;
-    let complete =
-        |view: &View| view.is_complete() && view.shards.iter().all(|shard| shard.replicas.len() >= replicas);
-    let all = async {
-        let known = view.wait_for(complete).await.context("the router stopped")?.clone();
-        for primary in known.shards.into_iter().filter_map(|shard| shard.primary) {
-            for login in spec.logins(&primary.address) {
-                while !is_initialised(&login).await {
-                    tokio::time::sleep(POLL).await;
-                }
-            }
-        }
-        anyhow::Ok(())
-    };
-    match tokio::time::timeout(READY_WITHIN, all).await {
-        Ok(ready) => ready?,
-        Err(_) => bail!("the ShardedDatabase was not ready within {} s", READY_WITHIN.as_secs()),
-    }
-    let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  psql {}", login.uri));
-    let (shards, instances) = (spec.shards, spec.instances());
-    Ok(format!("ShardedDatabase: {shards} shards, {instances} instances each{}", lines.collect::<String>()))
-}
-
-/// True if the user can log in and the database's initSql has run.
-async fn is_initialised(login: &Login) -> bool {
-    let Ok((client, connection)) = tokio_postgres::connect(&login.uri, tokio_postgres::NoTls).await else {
-        return false;
-    };
-    let connection = tokio::spawn(connection);
-    let done = client
-        .query_one("SELECT coalesce(current_setting('quartet.initialised', true), '') = 'true'", &[])
-        .await;
-    connection.abort();
-    done.is_ok_and(|row| row.get::<_, bool>(0) || !login.has_init_sql)
 }

@@ -199,6 +199,15 @@ impl Spec {
         self.replicas_per_shard + 1
     }
 
+    /// The fields that cannot be changed, with their values.
+    pub(super) fn fixed(&self) -> BTreeMap<String, String> {
+        let locales = self.databases.iter().map(|database| {
+            (format!("databases[{}].locale", database.name), database.locale.clone().unwrap_or("C".into()))
+        });
+        let counts = [("shards", self.shards), ("replicasPerShard", self.replicas_per_shard)];
+        locales.chain(counts.map(|(field, count)| (field.to_owned(), count.to_string()))).collect()
+    }
+
     pub(in crate::dev) fn apply_delay_ms(&self) -> u64 {
         self.replication.apply_delay.map_or(0, |delay| delay.ms)
     }
