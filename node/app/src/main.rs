@@ -42,8 +42,17 @@ async fn main() -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("quartet-node: {error:#}");
+            // Why another program's answer is not our JSON helps nobody.
+            let causes =
+                error.chain().take_while(|cause| !(is_unreadable(&error) && cause.is::<serde_json::Error>()));
+            eprintln!("quartet-node: {}", causes.map(ToString::to_string).collect::<Vec<_>>().join(": "));
             ExitCode::FAILURE
         }
     }
+}
+
+fn is_unreadable(error: &anyhow::Error) -> bool {
+    error
+        .chain()
+        .any(|cause| matches!(cause.downcast_ref(), Some(quartet_client::ClientError::Unreadable { .. })))
 }

@@ -55,7 +55,7 @@ pub enum ClientError {
     },
     #[error("{status} {}: {}", body.error.code, body.error.message)]
     Refused { status: u16, body: Box<ErrorBody> },
-    #[error("unexpected answer from {url}: {status}")]
+    #[error("unexpected answer from {url}: {status}. Is this the right address and port?")]
     Unreadable {
         url: String,
         status: u16,
