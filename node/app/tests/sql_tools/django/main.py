@@ -107,6 +107,12 @@ def read():
         Article.objects.aggregate(Avg("price"), Count("author", distinct=True)).items(),
     ]:
         print(list(query))
+    # Server-side cursors: WITH HOLD outside of a transaction, without it inside.
+    print([it.title for it in articles.iterator(chunk_size=7)])
+    with transaction.atomic():
+        print(sorted(it.pk for it in Sale.objects.iterator(chunk_size=4)))
+        for sale in sales.filter(tenant=1).iterator(chunk_size=2):
+            print(sale.article.title)
 
 
 def administer():

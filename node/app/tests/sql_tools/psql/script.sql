@@ -20,3 +20,5 @@ SELECT count(DISTINCT token), count(*) FILTER (WHERE id = number), currval('happ
 SELECT body FROM memos WHERE id BETWEEN 100 AND 106;
 SELECT id FROM memos WHERE id < 7 ORDER BY id DESC;
 SELECT count(*) FROM memos;
+ALTER TABLE memos ADD written timestamptz DEFAULT now();
+SELECT column_default FROM information_schema.columns WHERE table_name = 'memos' AND column_name = 'written';

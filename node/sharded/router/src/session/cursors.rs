@@ -13,6 +13,7 @@ use postgres_protocol::escape::escape_identifier;
 use super::Session;
 use super::connections::{Access, Connection};
 use super::execute::Execution;
+use super::filter::Filter;
 use super::participants::Needs;
 use super::prepared::Description;
 use super::response::{Describe, Request, put_columns, relay, rows_of, without_position};
@@ -43,6 +44,8 @@ struct Cursor {
     options: i32,
     /// It may read the time of the transaction.
     timed: bool,
+    /// Its rows may show the guards.
+    reads_catalog: bool,
     /// The session's counter when it was declared. `None` after its transaction has committed.
     number: Option<u64>,
     /// A FETCH over several shards has failed, and rows may be lost.
@@ -108,7 +111,9 @@ impl Session {
         }
         self.begin(Kind::Statement);
         let timed = statement.scan.timed || catalog.timed;
-        let cursor = Cursor { options, timed, number: Some(self.counter), ..Cursor::default() };
+        let reads_catalog = self.reads_catalog(statement).await?;
+        let cursor =
+            Cursor { options, timed, reads_catalog, number: Some(self.counter), ..Cursor::default() };
         self.cursors.opening = Some((format!("{} ", start.unwrap_or_default()), cursor));
         let inner = Execution { prepared: &prepared, statement, describe: Describe::Nothing, ..execution };
         let opened = Box::pin(self.query(inner)).await.map_err(without_position);
@@ -193,7 +198,12 @@ impl Session {
         let oids = self.oids(&catalog, connection).await?;
         let instance = self.connections.get(connection)?;
         request.send(instance, &oids, false).await?;
-        relay(&mut self.client, instance, &oids, None, describe).await
+        if cursor.reads_catalog {
+            self.client.begin_filter(Filter::Definitions);
+        }
+        let tag = relay(&mut self.client, instance, &oids, None, describe).await;
+        self.client.end_filter();
+        tag
     }
 
     pub(super) async fn describe_fetch(&mut self, name: &str, sql: &str) -> Result<Description, QueryError> {
