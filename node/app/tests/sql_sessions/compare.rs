@@ -85,6 +85,14 @@ pub(crate) fn difference(
         (Some(_), _) if router.0.iter().skip_while(|reply| !matches!(reply, Reply::Error(_))).count() > 1 => {
             Some("messages after an error".into())
         }
+        // A statement with two faults. PostgreSQL converts the parameters before it finds that the schema has changed.
+        (Some(ours), Some(theirs))
+            if ours.code.starts_with("42")
+                && theirs.code.starts_with("22")
+                && is_about_prepared(router, oracle) =>
+        {
+            None
+        }
         (Some(ours), Some(theirs)) => errors_differ(any_order, ours, theirs),
         // A portal whose Bind has failed is left empty in PostgreSQL.
         (Some(ours), None) if ours.code == "25P02" && oracle.0.contains(&Reply::Empty) => None,
@@ -92,6 +100,11 @@ pub(crate) fn difference(
         (None, Some(theirs)) => Some(format!("only PostgreSQL fails: {}", general(theirs))),
         (None, None) => results_differ(statement, router, oracle),
     }
+}
+
+/// Whether PostgreSQL has failed in the Bind of a statement that an earlier request had parsed.
+fn is_about_prepared(router: &Outcome, oracle: &Outcome) -> bool {
+    router.0.first() == Some(&Reply::Bound) && oracle.0.len() == 1
 }
 
 /// Whether both servers are still in the same state after a difference, as far as the replies show.

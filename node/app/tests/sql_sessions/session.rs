@@ -156,6 +156,9 @@ impl Bench {
         let substitute = refusal.map(|_| compare::failing_at_refusal(request, &replies));
         let expected = self.oracle.named(oracle.send(substitute.as_ref().unwrap_or(request)));
         let theirs = compare::outcomes(request, &expected);
+        if theirs.iter().filter_map(Outcome::error).any(is_stale_plan) {
+            return false;
+        }
         let has_failed = ours[last].error().is_some();
         run.statements += ours.len();
         if let Some(refusal) = refusal {
@@ -244,6 +247,11 @@ pub(crate) fn answers(router: &Outcome, oracle: &Outcome) -> String {
 
 fn is_refusal(error: &Report) -> bool {
     error.code == "0A000" && !error.hint.is_empty()
+}
+
+/// PostgreSQL fails if this connection has run a trigger before a column got another type. The router does not.
+fn is_stale_plan(error: &Report) -> bool {
+    error.message.contains("does not match that when preparing the plan")
 }
 
 /// A partitioned table of PostgreSQL also rejects a row that fits no partition with a violated constraint.

@@ -75,6 +75,7 @@ impl Instance {
             prepared: HashSet::new(),
             portals: Vec::new(),
             settings: 0,
+            catalog: None,
             interrupts: Interrupts::default(),
             canceled: None,
             queued: BytesMut::new(),

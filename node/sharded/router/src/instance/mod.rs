@@ -47,6 +47,8 @@ pub(crate) struct Instance {
     portals: Vec<(String, Weak<str>)>,
     /// Version of the session's settings that this connection has.
     pub(crate) settings: u64,
+    /// The fingerprint of the catalog of its last statement.
+    catalog: Option<u64>,
     pub(crate) interrupts: Interrupts,
     canceled: Option<Instant>,
     /// Requests that are sent together with the next one.
@@ -93,6 +95,15 @@ impl Instance {
         frontend::query(sql, &mut self.queued)?;
         self.unread += 1;
         Ok(())
+    }
+
+    /// PL/pgSQL keeps its plans when a column gets another type, and then fails until the client connects again. That would
+    /// not help a client of the pool.
+    pub(crate) fn forget_old_plans(&mut self, catalog: u64) {
+        if self.catalog.replace(catalog).is_some_and(|last| last != catalog) {
+            // Fails only for a zero byte in the text.
+            let _ = self.queue("DISCARD PLANS");
+        }
     }
 
     /// Closes a prepared statement.

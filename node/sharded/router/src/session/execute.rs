@@ -66,6 +66,12 @@ impl Session {
         if statement.scan.changes > 0 && !self.portals.is_empty() {
             self.start_bound_reads().await?;
         }
+        if matches!(
+            statement.action,
+            Action::Deallocate(_) | Action::Prepare | Action::Close | Action::CloseAll
+        ) {
+            self.note_query();
+        }
         let tag = match &statement.action {
             Action::Transaction(step) => return self.step(step, statement).await,
             Action::Set(name) => self.set(statement, name.as_ref()).await?,

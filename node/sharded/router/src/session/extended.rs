@@ -159,8 +159,10 @@ impl Session {
         let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
         let mut prepared = self.prepare(statement, types, !name.is_empty());
         self.check_not_failed(&prepared)?;
-        if let Some(Statement { action: Action::Refused(error), .. }) = &prepared.statement {
-            return Err(error.clone().into());
+        match prepared.statement.as_ref().map(|statement| &statement.action) {
+            Some(Action::Refused(error)) => return Err(error.clone().into()),
+            Some(Action::Query | Action::Explain) => self.note_query(),
+            _ => {}
         }
         // This fixes its columns. A statement that is used only once is checked when it runs.
         if prepared.named || group.executions == 0 {

@@ -84,6 +84,21 @@ impl Session {
         self.join(first.map_or(self.any_shard(), |participant| participant.connection.shard)).await
     }
 
+    /// Records a statement that fixes the options of its transaction, such as the isolation level.
+    pub(super) fn note_query(&mut self) {
+        self.transaction.iter_mut().for_each(|transaction| transaction.has_queried = true);
+    }
+
+    /// A participant that knows whether the options of the transaction can still be changed.
+    pub(super) async fn for_options(&mut self) -> Result<Connection, QueryError> {
+        let first = self.any_participant().await?;
+        if self.transaction.as_ref().is_some_and(|transaction| transaction.has_queried) {
+            self.enter(&[first.shard], Access::Write, Needs { snapshot: true, time: false }).await?;
+            self.connections.get(first)?.queue("SELECT")?;
+        }
+        Ok(first)
+    }
+
     async fn join(&mut self, shard: u16) -> Result<Connection, QueryError> {
         self.handle.interrupts.check()?;
         let Some(transaction) = &self.transaction else { return self.connection(shard, Access::Write).await };

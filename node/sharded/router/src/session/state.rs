@@ -12,7 +12,7 @@ use super::connections::{Access, Connection};
 use super::execute::Execution;
 use crate::catalog::Catalog;
 use crate::instance::{Instance, QueryError};
-use crate::plan::{Effects, Statement, is_custom_setting};
+use crate::plan::{Action, Effects, Statement, is_custom_setting};
 use crate::shards::SettingValues as Values;
 use crate::wire::{SqlError, SqlState};
 
@@ -176,6 +176,9 @@ impl Session {
         self.state.changes += 1;
         let connection = match &self.transaction {
             None => self.connection(self.any_shard(), Access::Read).await?,
+            Some(_) if statement.text.to_ascii_lowercase().contains("transaction") => {
+                self.for_options().await?
+            }
             Some(_) => self.any_participant().await?,
         };
         let instance = self.connections.get(connection)?;
@@ -200,7 +203,8 @@ impl Session {
         Ok(tag)
     }
 
-    /// Before a statement whose code may change the session: notes where to look afterwards, also if it fails.
+    /// Before a statement that may run stored code. If that may change the session, notes where to look afterwards, also
+    /// if it fails.
     pub(super) fn touch(
         &mut self,
         connections: &[Connection],
@@ -208,6 +212,14 @@ impl Session {
         catalog: &Catalog,
         effects: Effects,
     ) {
+        if execution.statement.action != Action::FirstShard && self.direct.is_none() {
+            for connection in connections {
+                self.connections
+                    .get(*connection)
+                    .iter_mut()
+                    .for_each(|it| it.forget_old_plans(catalog.snapshot.fingerprint));
+            }
+        }
         let Some(transaction) = &mut self.transaction else { return };
         if effects.has_any(Effects::SESSION_LOCK) {
             (transaction.touched.locks, self.state.holds_locks) = (true, true);

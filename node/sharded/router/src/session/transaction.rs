@@ -39,6 +39,8 @@ pub(super) struct Transaction {
     pub(super) isolation: Isolation,
     /// It has one snapshot for all its statements, so no more shards can join.
     pub(super) has_snapshot: bool,
+    /// On one server, its first query would have run. The router may have answered that without a shard.
+    pub(super) has_queried: bool,
     /// The connection whose `now()` counts, and that time once another shard has needed it.
     pub(super) clock: Option<(Connection, Option<String>)>,
     pub(super) touched: Touched,
@@ -98,6 +100,7 @@ impl Session {
             steps: Vec::new(),
             isolation: Isolation::ReadCommitted,
             has_snapshot: false,
+            has_queried: false,
             clock: None,
             touched: Touched::default(),
             copied_triggers: Vec::new(),
@@ -168,12 +171,14 @@ impl Session {
     }
 
     async fn begin_block(&mut self, sql: &str) -> Result<(), QueryError> {
-        let is_new =
-            self.transaction.as_ref().is_none_or(|it| it.kind != Kind::Block && it.participants.is_empty());
+        let is_new = self
+            .transaction
+            .as_ref()
+            .is_none_or(|it| it.kind != Kind::Block && it.participants.is_empty() && !it.has_queried);
         self.begin(Kind::Block);
         if !is_new {
             // PostgreSQL applies its options to the open transaction.
-            let first = self.any_participant().await?;
+            let first = self.for_options().await?;
             self.connections.get(first)?.query(sql).await?;
             self.repeat(sql, first).await?;
         }

@@ -257,3 +257,16 @@ fn a_new_client_gets_no_connection_from_before_its_role_has_changed() {
         drop(before);
     });
 }
+
+#[test]
+fn a_trigger_works_after_a_column_got_another_type() {
+    shared().block_on(async {
+        let cluster = tiny_pool().await;
+        let client = cluster.client().await;
+        run(&client, "CREATE FUNCTION no_13() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT NEW.x <> 13; RETURN NEW; END'").await;
+        run(&client, "CREATE TRIGGER no_13 BEFORE INSERT ON plain FOR EACH ROW EXECUTE FUNCTION no_13()").await;
+        run(&client, "INSERT INTO plain (x) VALUES (1)").await;
+        run(&client, "ALTER TABLE plain ALTER x TYPE bigint").await;
+        run(&client, "INSERT INTO plain (x) VALUES (2)").await;
+    });
+}

@@ -329,3 +329,15 @@ fn a_commit_that_fails_on_one_shard_is_an_error() {
         assert!(ids(&client).await.is_empty(), "nothing was committed anywhere");
     });
 }
+
+#[test]
+fn what_the_router_answers_alone_also_fixes_the_isolation_level() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        run(&client, "BEGIN; DEALLOCATE ALL").await;
+        assert_eq!(refused(&client, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").await, "25001");
+        run(&client, "ROLLBACK; BEGIN").await;
+        client.prepare("SELECT id FROM data").await.unwrap();
+        assert_eq!(refused(&client, "BEGIN ISOLATION LEVEL SERIALIZABLE").await, "25001");
+    });
+}
