@@ -47,8 +47,8 @@ use crate::server::{Router, stopped};
 use crate::sessions::{Handle, Interrupt};
 use crate::shards::Usage;
 use crate::wire::{
-    Backend, Bind, Delivery, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, field_of,
-    with_position,
+    Backend, Bind, Delivery, Field, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, code_of,
+    field_of, with_position,
 };
 use client::Client;
 use connections::Connections;
@@ -278,6 +278,12 @@ impl Session {
                 self.check_space(&shards.collect::<Vec<_>>())
                     .err()
                     .map_or(QueryError::Postgres(body), Into::into)
+            }
+            QueryError::Postgres(body)
+                if field_of(&body, Field::Message).ends_with("not yet defined in this session") =>
+            {
+                let hint = "If the router's pool is full, the value can be lost when its transaction ends. Use RETURNING.";
+                SqlError::new(code_of(&body), field_of(&body, Field::Message)).hint(hint).into()
             }
             other => guard::as_refusal(other),
         };
