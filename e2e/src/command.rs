@@ -63,8 +63,8 @@ impl Command {
     }
 
     /// With the lowest priority, so that it does not slow down work that has deadlines.
-    pub fn in_background(program: &str) -> Self {
-        Self::new("nice").args(["-n", "19", program])
+    pub fn in_background(program: impl AsRef<OsStr>) -> Self {
+        Self::new("nice").args(["-n", "19"]).arg(program)
     }
 
     pub fn arg(mut self, arg: impl AsRef<OsStr>) -> Self {
@@ -229,7 +229,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_nested_cargo_does_not_see_variables_of_this_package() {
-        assert!(std::env::var_os("CARGO_PKG_NAME").is_some(), "cargo runs this test");
+        assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some(), "it is set for tests");
         let given = Command::new("env").text().await.unwrap();
         assert!(!given.contains("CARGO_PKG_") && !given.contains("CARGO_MANIFEST_"), "{given}");
     }

@@ -23,15 +23,30 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<E
         rust::build(paths, rust::QUICK).await?;
     }
     let _lock = RunLock::take(paths).await?;
-    let mut outcomes = match options.filter {
-        None => {
-            needs::check(paths, progress, Work::Checks, &options.up).await?;
-            checked(paths, progress, options).await
-        }
-        Some(_) => Vec::new(),
+    let outcomes = if options.filter.is_some() {
+        on_cluster(paths, progress, options, chosen, async { Vec::new() }).await
+    } else {
+        needs::check(paths, progress, Work::Checks, &options.up).await?;
+        let first = first_checks(paths, progress, options).await;
+        let rest = on_cluster(paths, progress, options, chosen, local_checks(paths, progress));
+        let (background, rest) = tokio::join!(checks::in_background(paths, options), Box::pin(rest));
+        [first, background, rest].concat()
     };
+    Ok(if report::print(&outcomes) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs `meanwhile` while the cluster starts, and then the scenarios.
+async fn on_cluster(
+    paths: &Paths,
+    progress: &Progress,
+    options: &Test,
+    chosen: Vec<Scenario>,
+    meanwhile: impl Future<Output = Vec<Outcome>>,
+) -> Vec<Outcome> {
     let started = Instant::now();
-    match up::bring_up(paths, progress, &options.up).await {
+    let (mut outcomes, cluster) =
+        tokio::join!(meanwhile, Box::pin(up::bring_up(paths, progress, &options.up)));
+    match cluster {
         Ok(test_cluster) => {
             println!("==> {} scenarios", chosen.len());
             outcomes.extend(runner::run(paths, &test_cluster, chosen).await);
@@ -42,7 +57,7 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<E
             outcomes.push(Outcome::report("cluster", started.elapsed(), Err(error)));
         }
     }
-    Ok(if report::print(&outcomes) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    outcomes
 }
 
 fn choose(options: &Test) -> Result<Vec<Scenario>> {
@@ -61,8 +76,8 @@ fn choose(options: &Test) -> Result<Vec<Scenario>> {
     Ok(chosen)
 }
 
-/// Runs the checks, and prepares the cluster in the background.
-async fn checked(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
+/// Runs the first checks, and builds the images in the background.
+async fn first_checks(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
     // Both need the tools, which must not be compiled twice. Each reports a missing tool itself.
     tools::ensure(paths, progress, tools::Need::Client).await.ok();
     let prepared = async {
@@ -73,11 +88,15 @@ async fn checked(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outc
             progress.note(&format!("{error:#}"));
         }
     };
-    let (mut outcomes, ()) = tokio::join!(checks::run(paths, progress, options), prepared);
-    // After the preparation, because both build the node's program.
-    outcomes.push(checks::one("readme", readme::check(paths)).await);
-    outcomes.push(checks::one("clients", clients::check(paths, progress)).await);
-    outcomes.push(checks::one("workflows", checks::workflows(paths, progress)).await);
-    outcomes.push(checks::one("console-pages", Box::pin(console::check(paths))).await);
-    outcomes
+    tokio::join!(checks::first(paths, progress, options), prepared).0
+}
+
+/// They need the node's program of the images, but no cluster.
+async fn local_checks(paths: &Paths, progress: &Progress) -> Vec<Outcome> {
+    vec![
+        checks::one("readme", readme::check(paths)).await,
+        checks::one("clients", clients::check(paths, progress)).await,
+        checks::one("workflows", checks::workflows(paths, progress)).await,
+        checks::one("console-pages", Box::pin(console::check(paths))).await,
+    ]
 }

@@ -1,7 +1,8 @@
 //! Builds Quartet's static binaries, and manages the toolchain and the build output.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 
@@ -24,7 +25,13 @@ const CRATE_PREFIX: &str = "quartet-";
 /// Call it before building. Checkouts share the build output, and cargo compares only file times, so it would reuse
 /// crates that another checkout built later. So Quartet's crates are rebuilt after a change of checkout.
 pub fn take_over_build_output(paths: &Paths) -> Result<()> {
-    take_over(&paths.cargo_target(), paths.checkout())
+    // This process began as `cargo run`. What that has compiled until it linked this program is of this checkout.
+    let own = modified(Path::new("/proc/self"))..modified(Path::new("/proc/self/exe"));
+    take_over(&paths.cargo_target(), paths.checkout(), &own)
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    std::fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
 /// Whether this checkout was the last to build.
@@ -36,7 +43,8 @@ fn owner(target: &Path) -> PathBuf {
     target.join("checkout")
 }
 
-fn take_over(target: &Path, checkout: &Path) -> Result<()> {
+/// Keeps the crates whose compilation began in the period `own`.
+fn take_over(target: &Path, checkout: &Path, own: &Range<Option<SystemTime>>) -> Result<()> {
     let (owner, checkout) = (owner(target), checkout.to_string_lossy());
     if stamp::matches(&owner, &checkout) {
         return Ok(());
@@ -48,7 +56,9 @@ fn take_over(target: &Path, checkout: &Path) -> Result<()> {
         let Ok(built) = std::fs::read_dir(target.join(profile).join(".fingerprint")) else { continue };
         for entry in built {
             let entry = entry.context("read cargo's fingerprints")?;
-            if entry.file_name().to_string_lossy().starts_with(CRATE_PREFIX) {
+            if entry.file_name().to_string_lossy().starts_with(CRATE_PREFIX)
+                && !own.contains(&modified(&entry.path().join("invoked.timestamp")))
+            {
                 std::fs::remove_dir_all(entry.path()).context("remove a fingerprint of another checkout")?;
             }
         }
@@ -80,6 +90,15 @@ pub const IS_TARGET: bool = cfg!(all(target_os = "linux", target_arch = "x86_64"
 /// Whether [`build`] has its compilers, or can install them.
 pub fn can_build_here() -> bool {
     IS_TARGET && in_path("rustup") && packages::unavailable(packages::COMPILERS).is_empty()
+}
+
+/// Builds `quartet-node` as `cargo install` does, and returns its path.
+pub async fn installed_node(paths: &Paths) -> Result<PathBuf> {
+    packages::install(paths, packages::COMPILERS).await?;
+    let cargo = Command::new("cargo").args(["build", "--release", "-p", "quartet-node"]);
+    let cargo = cargo.env("CARGO_TARGET_DIR", paths.cargo_target()).dir(paths.checkout());
+    cargo.deadline(BUILD_DEADLINE).logged(&paths.logs().join("binaries.log")).await?;
+    Ok(paths.cargo_target().join(RELEASE).join("quartet-node"))
 }
 
 /// Builds all programs and returns the path of `quartet-node`.
@@ -114,12 +133,17 @@ mod tests {
         let (ours, others) = (prints.join("quartet-raft-1"), prints.join("tokio-1"));
         let build = || [&ours, &others].map(|path| std::fs::create_dir_all(path).unwrap());
         build();
-        take_over(&target, Path::new("/one")).unwrap();
+        take_over(&target, Path::new("/one"), &(None..None)).unwrap();
         assert!(!ours.exists() && others.exists());
         build();
-        take_over(&target, Path::new("/one")).unwrap();
+        take_over(&target, Path::new("/one"), &(None..None)).unwrap();
         assert!(ours.exists(), "built by the same checkout");
-        take_over(&target, Path::new("/other")).unwrap();
+        let began = ours.join("invoked.timestamp");
+        std::fs::write(&began, "").unwrap();
+        let around = |seconds| modified(&began)..modified(&began).map(|it| it + Duration::from_secs(seconds));
+        take_over(&target, Path::new("/other"), &around(1)).unwrap();
+        assert!(ours.exists(), "built for this run");
+        take_over(&target, Path::new("/one"), &around(0)).unwrap();
         assert!(!ours.exists() && others.exists());
         std::fs::remove_dir_all(&target).unwrap();
     }

@@ -92,10 +92,11 @@ pub(crate) fn signal(process: u32, name: &str) {
     Command::new("kill").args([format!("-{name}"), process.to_string()]).status().unwrap();
 }
 
-/// Below the kernel's ephemeral ports, so that a restarted member finds its ports free.
+/// Below the kernel's ephemeral ports, so that a restarted member finds its ports free. Other test programs, which
+/// may run at the same time, use those from 10,000.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + u16::try_from(std::process::id() % 200).unwrap() * 100;
+    let first = 2000 + u16::try_from(std::process::id() % 60).unwrap() * 100;
     let ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
     ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(count).collect()
 }

@@ -1,10 +1,13 @@
 //! The checks that need no cluster. All run, even if one fails.
 
+mod unit;
+
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::args::{self, Test};
+use crate::args::Test;
 use crate::command::{Command, in_path};
 use crate::machine::{packages, rust, tools};
 use crate::paths::Paths;
@@ -16,61 +19,68 @@ const DEADLINE: Duration = Duration::from_hours(1);
 const SEEDS: u64 = 200;
 const ALL_SEEDS: u64 = 1000;
 
-pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
-    let cargo = |args: &[&str]| {
-        Command::new("cargo").args(args).env("CARGO_TARGET_DIR", paths.cargo_target()).dir(paths.checkout())
-    };
+/// The quick checks and the unit tests.
+pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
     if let Err(error) = rust::ensure_components(paths).await {
         progress.note(&format!("rustup: {error:#}"));
     }
-    let check = async |name: &str, command: Command| {
-        let log = paths.logs().join(format!("check-{name}.log"));
-        one(name, async { Ok(command.deadline(DEADLINE).logged(&log).await?) }).await
-    };
-    let mut outcomes = vec![
-        check("format", cargo(&["fmt", "--all", "--check"])).await,
-        check("lints", cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])).await,
-    ];
+    let format = Command::new("cargo").args(["fmt", "--all", "--check"]);
+    let mut outcomes = vec![logged(paths, "format", format).await];
     // Only if cargo-deny is installed: compiling it takes minutes.
     outcomes.push(if tools::path(paths, "cargo-deny").is_file() || in_path("cargo-deny") {
-        let deny = Command::new(tools::path(paths, "cargo-deny")).dir(paths.checkout());
-        check("licences", deny.args(["--offline", "check", "licenses", "bans", "sources"])).await
+        let deny = Command::new(tools::path(paths, "cargo-deny"));
+        logged(paths, "licences", deny.args(["--offline", "check", "licenses", "bans", "sources"])).await
     } else {
         Outcome::skipped("licences", "cargo-deny is not installed (cargo install cargo-deny)")
     });
     // Before the unit tests, because those of the chart need helm.
     outcomes.push(match tools::ensure(paths, progress, tools::Need::Client).await {
         Ok(_) => {
-            let lint = Command::new(tools::path(paths, "helm")).args(["lint", "--strict"]);
-            check("chart", lint.arg(paths.checkout().join("charts/quartet"))).await
+            let lint = Command::new(tools::path(paths, "helm")).args(["lint", "--strict", "charts/quartet"]);
+            logged(paths, "chart", lint).await
         }
         Err(error) => one("chart", async { Err(error.context("helm")) }).await,
     });
-    if let Err(error) = packages::install(paths, packages::POSTGRES).await {
-        progress.note(&format!("{error:#}"));
+    for programs in [packages::POSTGRES, packages::SQL_TOOLS, packages::MARIADB_CLIENT] {
+        if let Err(error) = packages::install(paths, programs).await {
+            progress.note(&format!("{error:#}"));
+        }
     }
-    // Without doc tests: there are none, and looking for them takes seconds per crate.
-    let mut unit = cargo(&["test", "--workspace", "--lib", "--bins", "--tests", "--no-fail-fast"]);
-    if let Err(error) = packages::install(paths, packages::SQL_TOOLS).await {
-        progress.note(&format!("{error:#}"));
-    }
-    if options.all {
-        unit = unit.env(args::ALL, "true");
-    }
-    if let Err(error) = packages::install(paths, packages::MARIADB_CLIENT).await {
-        progress.note(&format!("{error:#}"));
-    }
-    outcomes.push(check("unit-tests", unit).await);
-    // With the features of the unit tests. Building a single program selects others and compiles much again.
-    outcomes.push(check("programs", cargo(&["test", "--workspace", "--no-run"])).await);
-    let built =
-        |name: &str| Command::new(paths.cargo_target().join("debug").join(name)).dir(paths.checkout());
+    let mut tests = Vec::new();
+    outcomes.push(one("programs", async { unit::build(paths).await.map(|built| tests = built) }).await);
+    outcomes.push(one("unit-tests", unit::run(paths, progress, &tests, options.all)).await);
     let crds = ["crds", "--out", "crds", "--chart", "charts/quartet", "--check"];
-    outcomes.push(check("crds-up-to-date", built("quartet-operator").args(crds)).await);
-    let seeds = options.seeds.unwrap_or(if options.all { ALL_SEEDS } else { SEEDS });
-    let simulation = built("quartet-sim").args(["--seeds", &seeds.to_string()]);
-    outcomes.push(check("simulation", simulation).await);
+    outcomes.push(
+        logged(paths, "crds-up-to-date", Command::new(built(paths, "quartet-operator")).args(crds)).await,
+    );
     outcomes
+}
+
+/// Checks that only compute. They use the time in which other checks and the scenarios wait. Call it after [`first`].
+pub async fn in_background(paths: &Paths, options: &Test) -> Vec<Outcome> {
+    let lints = Command::in_background("cargo").args([
+        "clippy",
+        "--workspace",
+        "--all-targets",
+        "--",
+        "-D",
+        "warnings",
+    ]);
+    let seeds = options.seeds.unwrap_or(if options.all { ALL_SEEDS } else { SEEDS });
+    let simulation =
+        Command::in_background(built(paths, "quartet-sim")).args(["--seeds", &seeds.to_string()]);
+    vec![logged(paths, "lints", lints).await, logged(paths, "simulation", simulation).await]
+}
+
+/// A program that was built with the unit tests. Building it alone would select other features, and compile much again.
+fn built(paths: &Paths, program: &str) -> PathBuf {
+    paths.cargo_target().join("debug").join(program)
+}
+
+async fn logged(paths: &Paths, name: &str, command: Command) -> Outcome {
+    let command = command.env("CARGO_TARGET_DIR", paths.cargo_target()).dir(paths.checkout());
+    let log = paths.logs().join(format!("check-{name}.log"));
+    one(name, async { Ok(command.deadline(DEADLINE).logged(&log).await?) }).await
 }
 
 /// Checks the syntax and the expressions of the workflows.
