@@ -89,7 +89,7 @@ struct System<'a> {
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     packages::install(paths, PROGRAMS).await?;
-    let node = rust::node(paths, "release").await?;
+    let node = rust::installed_node(paths).await?;
     // The servers do not run as root, and may have no access to the checkout.
     let folder = std::env::temp_dir().join(format!("quartet-bench-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
