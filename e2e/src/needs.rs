@@ -53,6 +53,7 @@ pub async fn check(paths: &Paths, progress: &Progress, work: Work, options: &Up)
             packages::BROWSER,
             packages::POSTGRES,
             packages::SQL_TOOLS,
+            packages::STORAGE_TOOLS,
             packages::MARIADB_CLIENT,
         ] {
             missing.packages.extend(packages::unavailable(needed));

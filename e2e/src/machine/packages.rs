@@ -32,6 +32,9 @@ pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
+/// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
+pub const STORAGE_TOOLS: &[Program] =
+    &[("rclone", "rclone"), ("restic", "restic"), ("mariadbd", "mariadb-server-core")];
 /// For building the node image.
 pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
 

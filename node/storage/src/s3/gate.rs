@@ -46,7 +46,10 @@ pub(super) fn admit(request: Request) -> S3Result<HttpRequest> {
     let payload = head.headers.get("x-amz-content-sha256").map_or(&[][..], |it| it.as_bytes());
     if payload.starts_with(b"STREAMING-") {
         body = chunks::limited(body);
-    } else if parameters.contains_key("delete") || parameters.contains_key("cors") {
+    } else if [(Method::POST, "delete"), (Method::PUT, "cors")]
+        .iter()
+        .any(|it| it.0 == head.method && parameters.contains_key(it.1))
+    {
         let xml = Xml::default();
         head.extensions.insert(xml.clone());
         let keep = move |piece: &bytes::Bytes| {
