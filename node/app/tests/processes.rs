@@ -24,7 +24,6 @@ impl Drop for Process {
 }
 
 pub(crate) struct Cluster {
-    data: tempfile::TempDir,
     /// `sync` or `storage`, with options.
     role: &'static [&'static str],
     peers: String,
@@ -32,6 +31,8 @@ pub(crate) struct Cluster {
     /// Used by `storage`, with the settings in [`Self::s3_settings`].
     pub(crate) s3: Vec<u16>,
     pub(crate) members: Vec<Option<Process>>,
+    /// Last, so that it is deleted after the members have ended.
+    data: tempfile::TempDir,
 }
 
 impl Cluster {

@@ -96,8 +96,9 @@ impl Memory {
 
 /// The memory that the records of all files need at their peak.
 pub(crate) fn records_bytes(counts: &Counts) -> u64 {
-    let [tables, deleted] = [&counts.table_bytes, &counts.deleted].map(|it| it.load(Ordering::Relaxed));
-    tables * TABLES_PERCENT / 100 + deleted * DELETED_BYTES
+    let [tables, names, deleted] =
+        [&counts.table_bytes, &counts.name_bytes, &counts.deleted].map(|it| it.load(Ordering::Relaxed));
+    (tables + names) * TABLES_PERCENT / 100 + deleted * DELETED_BYTES
 }
 
 #[derive(Debug)]

@@ -20,6 +20,8 @@ use crate::storage::Storage;
 const ROUND_PERCENT: u64 = 90;
 const STEPS_PER_ROUND: u32 = 100;
 const STEP_MAX: Duration = Duration::from_secs(10);
+/// A step begins no further copies after this time.
+const STEP_BUSY_MAX: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Blocks that are opened or reported at the same time.
 const PARALLEL: usize = 8;
@@ -51,9 +53,9 @@ pub(crate) async fn keep_scrubbing(storage: &Arc<Storage>) {
     }
 }
 
-/// Reads copies that are due, for at most about a second. Returns true if more are due.
+/// Reads copies that are due. Returns true if more are due.
 async fn step(storage: &Storage, position: &mut Position, round_ms: u64) -> Result<bool, NamingError> {
-    let (now, began) = (now_ms(), Instant::now());
+    let now = now_ms();
     position.round_began_ms = position.round_began_ms.min(now);
     let elapsed_ms = now - position.round_began_ms;
     let key_at = |ms: u64| Uuid::from_u128((u128::MAX / u128::from(round_ms)).saturating_mul(ms.into()));
@@ -62,19 +64,14 @@ async fn step(storage: &Storage, position: &mut Position, round_ms: u64) -> Resu
     let lag_ms = elapsed_ms.saturating_sub(done_ms.try_into().unwrap_or(u64::MAX));
     storage.metrics.scrub_lags(Duration::from_millis(lag_ms));
     let (files, last) = held(storage, position.after, until).await?;
-    for file in &files {
-        let evict = || {
-            let (store, key) = (storage.store.clone(), file.key);
-            tokio::task::spawn_blocking(move || store.evict(key))
-        };
-        let _ = evict().await;
-        check(storage, file, read_whole(storage, file).await).await?;
-        let _ = evict().await;
-        storage.metrics.scrubbed(file.size_bytes);
-        position.after = Some(file.key);
-        if began.elapsed() > Duration::from_secs(1) {
-            return Ok(true);
-        }
+    let (count, mut read, began) = (files.len(), 0, Instant::now());
+    let in_time = files.into_iter().take_while(|_| began.elapsed() < STEP_BUSY_MAX);
+    let mut checks = stream::iter(in_time).map(|file| scrub(storage, file)).buffered(PARALLEL);
+    while let Some(key) = checks.try_next().await? {
+        (position.after, read) = (Some(key), read + 1);
+    }
+    if read < count {
+        return Ok(true);
     }
     position.after = position.after.max(Some(last.unwrap_or(until)));
     if position.after == Some(Uuid::max()) {
@@ -83,6 +80,19 @@ async fn step(storage: &Storage, position: &mut Position, round_ms: u64) -> Resu
         *position = Position { round_began_ms, after: None };
     }
     Ok(last.is_some())
+}
+
+/// Reads a copy from the disk, not from the kernel's cache, and leaves nothing in that. Returns its key.
+async fn scrub(storage: &Storage, file: File) -> Result<Uuid, NamingError> {
+    let evict = || {
+        let (store, key) = (storage.store.clone(), file.key);
+        tokio::task::spawn_blocking(move || store.evict(key))
+    };
+    let _ = evict().await;
+    check(storage, &file, read_whole(storage, &file).await).await?;
+    let _ = evict().await;
+    storage.metrics.scrubbed(file.size_bytes);
+    Ok(file.key)
 }
 
 /// Reports each copy of this member whose file is missing, has the wrong length, or belongs to other content.

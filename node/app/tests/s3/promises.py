@@ -15,14 +15,16 @@ import urllib3
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
+from botocore.session import get_session
 
 FILES, *MEMBERS = sys.argv[1:]
-B = "declared"
+B, SECRET = "declared", os.environ["AWS_SECRET_ACCESS_KEY"]
 http = urllib3.PoolManager(retries=False)
 
 
-def client(key="app", member=0, secret=os.environ["AWS_SECRET_ACCESS_KEY"], **config):
+def client(key="app", member=0, secret=SECRET, **config):
     config = Config(retries={"max_attempts": 0}, **config)
     return boto3.client("s3", endpoint_url=MEMBERS[member], aws_access_key_id=key, aws_secret_access_key=secret, config=config)
 
@@ -49,7 +51,7 @@ def crc32(content):
 def signed(method, path, body=b"", payload=None, unsigned={}, **headers):
     """`payload` replaces the SHA-256 of the body. `unsigned` headers are added after signing."""
     request = AWSRequest(method, MEMBERS[0] + path, {name.replace("_", "-"): value for name, value in headers.items()}, body)
-    signer = S3SigV4Auth(boto3.Session().get_credentials(), "s3", "us-east-1")
+    signer = S3SigV4Auth(Credentials("app", SECRET), "s3", "us-east-1")
     if payload:
         signer.payload = lambda _: payload
     signer.add_auth(request)
@@ -110,11 +112,13 @@ class Promises(unittest.TestCase):
         self.assertEqual(code(s3.delete_object, Bucket=B, Key="kept", VersionId="1"), "NotImplemented")
         # Every request of the SDK's own list that differs from a supported one only by a parameter.
         supported = {"cors", "delete", "uploads", "location", "versions", "list-type=2"}
-        for operation in map(s3.meta.service_model.operation_model, s3.meta.service_model.operation_names):
+        model = get_session().get_service_model("s3")
+        for operation in map(model.operation_model, model.operation_names):
             method, (path, _, query) = operation.http["method"], operation.http["requestUri"].partition("?")
             if query and query not in supported and operation.name not in ("GetBucketVersioning", "GetObjectTagging"):
                 path = path.replace("{Bucket}", B).replace("{Key+}", "kept")
-                self.assertEqual(signed(method, f"{path}?{query}").status, 501, operation.name)
+                answer = signed(method, f"{path}?{query}")
+                self.assertEqual(answer.status, 501, (operation.name, answer.data))
         form = s3.generate_presigned_post(B, "kept")
         self.assertEqual(http.request("POST", form["url"], fields={**form["fields"], "file": ("a", b"")}).status, 501)
         self.assertEqual(read("kept"), b"kept")

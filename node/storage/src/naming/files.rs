@@ -149,9 +149,9 @@ impl Files {
         self.names.len()
     }
 
-    /// The memory that it uses.
-    pub(super) fn bytes(&self) -> usize {
-        self.records.bytes() + self.names.bytes()
+    /// The memory of the index by name.
+    pub(super) fn name_bytes(&self) -> usize {
+        self.names.bytes()
     }
 
     /// The key must be new.

@@ -49,6 +49,8 @@ pub struct Counts {
     pub file_bytes: AtomicU64,
     /// Memory of the records of files, objects and uploads.
     pub table_bytes: AtomicU64,
+    /// Memory of the index of names, which is not part of a snapshot.
+    pub name_bytes: AtomicU64,
     /// Files and blocks of objects with too few copies, and with none.
     pub under_replicated: AtomicU64,
     pub lost: AtomicU64,

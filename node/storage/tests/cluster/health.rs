@@ -40,7 +40,7 @@ async fn the_scrub_replaces_a_thousand_flipped_cut_and_removed_copies() {
         }
     }
     until("all copies are good again", async || {
-        damaged.retain(|(path, good)| fs::read(path).ok().as_ref() != Some(good));
+        while damaged.pop_if(|(path, good)| fs::read(path).ok().as_ref() == Some(good)).is_some() {}
         damaged.is_empty()
     })
     .await;
