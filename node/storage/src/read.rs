@@ -154,7 +154,7 @@ impl Reader {
         self.failed.insert(node);
         match error {
             ReadError::Unavailable(error) => {
-                tracing::warn!(file = %self.key, node = name, error, "cannot read a copy")
+                tracing::warn!(file = %self.key, node = name, error, "cannot read a copy");
             }
             // A copy that is not listed may be in the making, and complete before the report arrives.
             ReadError::Damaged(_) if !self.held.contains(node) => {}

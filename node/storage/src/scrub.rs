@@ -151,7 +151,7 @@ async fn open(storage: &Storage, file: &File) -> Result<Block, BlockError> {
 async fn check(storage: &Storage, file: &File, read: Result<(), BlockError>) -> Result<(), NamingError> {
     match read {
         Err(error) if error.is_damage() => {
-            report_damage(storage, storage.view.node, file.key, &error.to_string()).await?
+            report_damage(storage, storage.view.node, file.key, &error.to_string()).await?;
         }
         Err(error) => tracing::warn!(file = %file.key, %error, "cannot check a copy"),
         Ok(()) => {}

@@ -50,7 +50,9 @@ fn round_trip(tool: &str, port: u16, home: &Path, round: usize) {
         }
     };
     let program = if ["aws", "boto3"].contains(&tool) { &python } else { Path::new(tool) };
-    steps.iter().for_each(|words| call(program, words));
+    for words in steps {
+        call(program, &words);
+    }
     call(Path::new("diff"), &format!("-r in {out}{}", if tool == "restic" { "/in" } else { "" }));
 }
 

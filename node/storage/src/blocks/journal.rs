@@ -190,7 +190,9 @@ mod tests {
         for length in 0..=whole.len() {
             let confirmed = &batches[..confirmed_at.partition_point(|end| *end <= length)];
             let unconfirmed = batches[confirmed.len()..].concat();
-            unconfirmed.iter().for_each(|block| store.remove(block.key).unwrap());
+            for block in &unconfirmed {
+                store.remove(block.key).unwrap();
+            }
             let garbage: Vec<u8> = std::iter::repeat_with(|| random.u8(..2)).take(length % 3 * 20).collect();
             for _ in 0..2 {
                 fs::write(&path, [&whole[..length], &garbage].concat()).unwrap();

@@ -93,7 +93,9 @@ impl Naming {
         let is_checked = wanted.iter().any(|node| self.queue.get(node, file.key).is_some());
         if !lacking.is_empty() {
             let why: Arc<str> = why.into();
-            lacking.into_iter().for_each(|node| self.enqueue(node, file, at_ms, &why));
+            for node in lacking {
+                self.enqueue(node, file, at_ms, &why);
+            }
         } else if file.owners != wanted && !is_checked && wanted.count() == copies {
             let checker = self.layout.rank(file.key, wanted)[0];
             self.enqueue(checker, file, at_ms, &"the copy is checked before another one is deleted".into());

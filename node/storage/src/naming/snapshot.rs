@@ -31,7 +31,7 @@ fn append<T>(pieces: &mut Pieces, records: impl Iterator<Item = T>, list: fn(&mu
 /// Snapshots are converted piece by piece, because the whole state as messages needs as much memory as the state.
 impl Naming {
     pub(super) fn encode(&self) -> Pieces {
-        let layout = Some(self.layout.clone()).filter(|layout| layout.is_upgraded());
+        let layout = self.layout.is_upgraded().then(|| self.layout.clone());
         let version = VERSIONS[usize::from(layout.is_some())];
         let mut pieces = Pieces::encoded(&Snapshot { version, layout, ..Snapshot::default() });
         append(&mut pieces, self.nodes.values().map(KnownNode::message), |part| &mut part.nodes);

@@ -53,7 +53,7 @@ pub(super) fn admit(request: Request) -> S3Result<HttpRequest> {
         let xml = Xml::default();
         head.extensions.insert(xml.clone());
         let keep = move |piece: &bytes::Bytes| {
-            xml.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(piece)
+            xml.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(piece);
         };
         body = Body::from_stream(body.into_data_stream().inspect_ok(keep));
     }

@@ -219,7 +219,9 @@ impl Api {
         let listed = input.multipart_upload.as_ref().and_then(|it| it.parts.as_deref()).unwrap_or_default();
         let parts = chosen(listed, &uploaded)?;
         let mut md5s = Sums::new(None);
-        parts.iter().for_each(|part| md5s.add(&part.md5));
+        for part in &parts {
+            md5s.add(&part.md5);
+        }
         let object = Object {
             name: Multipart::name(id).to_owned(),
             size_bytes: parts.iter().map(|part| part.extent.size_bytes).sum(),

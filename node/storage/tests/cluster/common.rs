@@ -19,6 +19,9 @@ use uuid::Uuid;
 const TIMEOUT: Duration = Duration::from_mins(2);
 const TOKEN: &str = "token";
 
+/// Changes the settings of a member before it starts.
+type Change = Box<dyn Fn(u16, &mut Settings) + Send + Sync>;
+
 pub(crate) struct Cluster {
     data: tempfile::TempDir,
     peers: BTreeMap<u16, String>,
@@ -29,8 +32,7 @@ pub(crate) struct Cluster {
     pub(crate) memory_bytes: u64,
     pub(crate) copies: Option<u32>,
     pub(crate) sweep_after: Duration,
-    /// Changes the settings of a member before it starts.
-    pub(crate) change: Box<dyn Fn(u16, &mut Settings) + Send + Sync>,
+    pub(crate) change: Change,
 }
 
 struct Member {

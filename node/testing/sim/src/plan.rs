@@ -56,6 +56,7 @@ impl Plan {
             groups,
             raft,
             tick,
+            log_percent: 100,
             snapshot_after_bytes: rng.between(512, 8192),
             keep_entries: rng.below(20),
             requests_max: 256,
