@@ -114,10 +114,17 @@ fn folder() -> TempDir {
     folder
 }
 
+/// `dev` reads the same variable.
 fn postgres_program(name: &str) -> Command {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is not installed");
-    let newest = versions.map(|version| version.unwrap().path()).max().expect("PostgreSQL is not installed");
-    let mut command = Command::new(newest.join("bin").join(name));
+    let newest = || {
+        let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is not installed");
+        versions
+            .map(|version| version.unwrap().path().join("bin"))
+            .max()
+            .expect("PostgreSQL is not installed")
+    };
+    let folder = std::env::var_os("QUARTET_POSTGRES_BIN").map_or_else(newest, PathBuf::from);
+    let mut command = Command::new(folder.join(name));
     // PostgreSQL does not run as root.
     if Path::new("/proc/self").metadata().unwrap().uid() == 0 {
         let id = |flag| output("id", &[flag, "postgres"]).trim().parse().unwrap();

@@ -8,6 +8,7 @@
 //! | `QUARTET_SQL_KEEP_GOING` | | if set, prints one example of each kind of difference instead of ending at the first |
 //! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
 //! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
+//! | `QUARTET_POSTGRES_BIN` | | the folder with the programs of another version of PostgreSQL |
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
