@@ -21,6 +21,8 @@ const REST: Batch = Batch { bytes: 256 << 10, writers: 16, refusal: "disk_full" 
 /// The figures of the sizing table.
 const LONG_NAMES_MIN: usize = 55_000;
 const STORED_BYTES_MIN: usize = 4 << 30;
+/// The least that a file takes on ext4.
+const BLOCK_BYTES: usize = 4 << 10;
 const SOON: Duration = Duration::from_mins(2);
 
 /// Files of one size, which are stored until this refusal.
@@ -50,7 +52,7 @@ impl Filled for Files {
         files.remove(&client, &SMALL, 1000).await?;
         files.store(&client, &LARGE).await?;
         files.store(&client, &REST).await?;
-        let bytes: usize = files.0.values().sum();
+        let bytes: usize = files.0.values().map(|bytes| bytes.next_multiple_of(BLOCK_BYTES)).sum();
         println!("    {} files with {} MiB", files.0.len(), bytes >> 20);
         ensure!(bytes >= STORED_BYTES_MIN, "only {} MiB were accepted", bytes >> 20);
         Ok(files)
