@@ -195,6 +195,10 @@ class Promises(unittest.TestCase):
         s3.delete_bucket_cors(Bucket=B)
         self.assertEqual(preflight(page), (403, None))
 
+    def test_a_client_that_waits_to_send_its_body_must_reconnect_after_a_refusal(self):
+        answer = signed("PUT", f"/{B}/a", b"a", unsigned={"expect": "100-continue"}, x_amz_tagging="a=b")
+        self.assertEqual((answer.status, answer.headers["connection"]), (501, "close"))
+
     def test_objects_are_not_files(self):
         s3.put_object(Bucket=B, Key="object", Body=b"object")
         self.assertEqual(json.loads(http.request("GET", f"{FILES}/files").data)["files"], [])

@@ -88,11 +88,10 @@ impl Api {
         request: S3Request<dto::DeleteBucketInput>,
     ) -> S3Result<dto::DeleteBucketOutput> {
         let name = request.input.bucket;
-        // A bucket with objects gets the error that clients know.
-        if self.settings.borrow().buckets.contains(&name) && self.bucket(&name).await?.objects == 0 {
+        if self.settings.borrow().buckets.contains(&name) {
             return Err(s3_error!(
                 AccessDenied,
-                "the bucket is listed in spec.s3.buckets; remove it there first"
+                "remove the bucket from spec.s3.buckets or --s3-settings first"
             ));
         }
         self.execute(ObjectChange::DeleteBucket(name).into()).await?;

@@ -24,7 +24,7 @@ pub use access::check_s3_settings;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use quartet_client::storage::s3::S3Settings;
@@ -67,6 +67,7 @@ async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request)
     let ((api, service), operation) = (&*state, Operation::default());
     request.extensions_mut().insert(operation.clone());
     let is_head = request.method() == Method::HEAD;
+    let waits_to_send = request.headers().contains_key(header::EXPECT);
     let cors = cors::Asked::of(&request);
     let answer = if request.method() == Method::OPTIONS {
         api.preflight(cors).await
@@ -76,6 +77,10 @@ async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request)
         Ok(response)
     };
     let mut response = answer.unwrap_or_else(error_response);
+    // A refused client does not send its body, and its next request would be read as that.
+    if waits_to_send && !response.status().is_success() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     if is_head
         && response.status() == StatusCode::OK
         && response.headers().contains_key(header::CONTENT_RANGE)
