@@ -294,7 +294,7 @@ fn a_large_snapshot_is_one_protobuf_message() {
 /// The figures of the sizing table.
 #[test]
 fn the_memory_of_a_record_follows_its_name() {
-    for (name_bytes, most_bytes) in [(50, 380), (1024, 4400)] {
+    for (name_bytes, most_bytes) in [(50, 340), (1024, 4200)] {
         let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(1));
         for _ in 0..2000 {
             let key = random.u128(..);
