@@ -63,6 +63,8 @@ pub(super) async fn run(
             let log = paths.logs().join(format!("check-unit-tests/{name}.log"));
             let test =
                 Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
+            // Only the end of the log is shown, and a backtrace would push the message out of it.
+            let test = test.env("RUST_BACKTRACE", "0");
             let test = if all { test.env(args::ALL, "true") } else { test };
             failures.extend(test.deadline(DEADLINE).logged(&log).await.err().map(|error| error.to_string()));
             if began.elapsed().as_secs() >= SLOW_SECONDS {
