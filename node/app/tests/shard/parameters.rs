@@ -75,13 +75,18 @@ async fn a_database_has_its_extensions_and_locale() {
     let primary = &cluster.shards[0][cluster.primary(0).await];
     let german =
         |locale: &str| Database { name: "de".into(), locale: Some(locale.into()), ..Database::default() };
+    // The router creates its schema. An earlier version has put an extension there.
+    let application = cluster.session().await;
+    primary.superuser().await.unwrap().batch_execute("CREATE EXTENSION hstore SCHEMA quartet").await.unwrap();
     change(&cluster, |settings| settings.databases.push(german("deutsch")));
     reports(primary, r#"database de: locale "deutsch" is unknown"#).await;
     change(&cluster, |settings| {
         settings.databases[0].extensions = vec!["pg_trgm".into(), "pg_stat_statements".into()];
         settings.databases[1] = german("de_DE.UTF-8");
     });
-    holds(primary, "similarity('word', 'words') > 0.5").await;
+    let works = "SELECT WHERE similarity('word', 'words') > 0.5 AND 'a=>b'::hstore ? 'a'";
+    until("the application can use the extensions", async || application.query_one(works, &[]).await.ok())
+        .await;
     until("the library needs a restart", async || primary.report().await.filter(|it| it.pending_restart))
         .await;
     let mut config = tokio_postgres::Config::new();

@@ -79,11 +79,18 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
     Ok(())
 }
 
+/// Earlier versions created extensions in the routers' schema if it existed, because it has the superuser's name.
+const MOVE_EXTENSIONS: &str = "DO $$ DECLARE name name; BEGIN
+    FOR name IN SELECT extname FROM pg_extension WHERE extrelocatable AND extnamespace = to_regnamespace('quartet') LOOP
+        EXECUTE format('ALTER EXTENSION %I SET SCHEMA public', name);
+    END LOOP; END $$";
+
 /// Most extensions need a superuser. The database's owner gets them, because a restore sets their comments. No statement
 /// changes the owner of an extension.
 async fn ensure_extension(local: &Local, database: &str, name: &str, owner: &str) -> Result<(), SqlError> {
     let sql = format!(
-        "CREATE EXTENSION IF NOT EXISTS {} CASCADE; SET LOCAL search_path = pg_catalog, pg_temp; \
+        "SET LOCAL search_path = public; CREATE EXTENSION IF NOT EXISTS {} CASCADE; \
+         SET LOCAL search_path = pg_catalog, pg_temp; {MOVE_EXTENSIONS}; \
          UPDATE pg_extension SET extowner = (SELECT oid FROM pg_roles WHERE rolname = {}) \
          WHERE extname <> 'plpgsql' AND pg_get_userbyid(extowner) = current_user",
         escape_identifier(name),
