@@ -22,7 +22,7 @@ use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::reporter::{Facts, Status};
 use crate::run::Options;
-use crate::server::{Server, kill_all};
+use crate::server::{Server, kill_all, waits_for_wal};
 use crate::space::Space;
 use crate::sql::{Local, SqlError};
 use crate::tools::{Programs, ToolError};
@@ -81,6 +81,8 @@ pub(crate) struct Manager {
     must_reload: bool,
     /// The current primary, and when this instance was last connected to it.
     following: Option<(Id, Instant)>,
+    /// When `following` was last checked.
+    checked: Instant,
     /// The data was rewound since it last streamed.
     rewound: bool,
     /// The standbys that writes must wait for. They remain when the lease ends, as long as PostgreSQL may run.
@@ -102,8 +104,6 @@ pub(crate) struct Manager {
 
 /// A standby that is disconnected for longer has diverged from the primary, or needs WAL that is no longer kept.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
-/// The same for a standby that is still replaying WAL after its start and accepts no connections.
-const START_TIMEOUT: Duration = Duration::from_mins(5);
 /// A standby that fails to start this often has diverged from the primary, or is damaged.
 const FAILED_STARTS_MAX: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,6 +120,7 @@ impl Manager {
             written: String::new(),
             must_reload: false,
             following: None,
+            checked: Instant::now(),
             rewound: false,
             standbys: Vec::new(),
             has_served: false,
@@ -251,10 +252,16 @@ impl Manager {
         if is_new {
             self.drained = *self.parts.drain_until.borrow();
         }
-        // The time in which the primary is not ready does not count.
+        // The time in which the primary is not ready does not count, nor that in which the standby replays its own WAL.
+        let now = Instant::now();
         if primary.connected || primary.timeline == 0 || is_new {
-            self.following = Some((primary.id, Instant::now()));
+            self.following = Some((primary.id, now));
+        } else if let Some((_, since)) = &mut self.following
+            && !waits_for_wal(&self.parts.volume.pgdata())
+        {
+            *since = now.min(*since + (now - self.checked));
         }
+        self.checked = now;
         Ok(())
     }
 
@@ -340,9 +347,8 @@ impl Manager {
             (_, Role::Standby) => decide::Server::Standby,
             (_, Role::Primary) => decide::Server::Primary,
         };
-        let limit = if server == decide::Server::Standby { STUCK_AFTER } else { START_TIMEOUT };
         let disconnected = server != decide::Server::Down
-            && self.following.is_some_and(|(_, since)| since.elapsed() > limit);
+            && self.following.is_some_and(|(_, since)| since.elapsed() > STUCK_AFTER);
         let fails = server == decide::Server::Down && self.failed_starts >= FAILED_STARTS_MAX;
         let foreign = upstream(&status.assignment).is_some_and(|primary| self.has_other_history(primary));
         Situation {

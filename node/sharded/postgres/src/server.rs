@@ -121,6 +121,16 @@ pub(crate) fn kill_all(folder: &Path) {
     }
 }
 
+/// Whether the process that replays WAL is asleep. SQL cannot tell: a standby that lacks WAL may accept no connections.
+pub(crate) fn waits_for_wal(data: &Path) -> bool {
+    processes_in(data).into_iter().any(|process| {
+        let read =
+            |file| fs::read_to_string(format!("/proc/{}/{file}", process.as_raw_pid())).unwrap_or_default();
+        // The title is `postgres: <cluster_name>: startup recovering <segment>`.
+        read("cmdline").split([' ', '\0']).nth(2) == Some("startup") && read("status").contains("State:\tS")
+    })
+}
+
 /// Zombies have no working directory, so they are not included.
 fn processes_in(folder: &Path) -> Vec<Pid> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
