@@ -77,6 +77,9 @@ async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request)
         Ok(response)
     };
     let mut response = answer.unwrap_or_else(error_response);
+    if let Ok(id) = HeaderValue::try_from(uuid::Uuid::new_v4().to_string()) {
+        response.headers_mut().insert("x-amz-request-id", id);
+    }
     // A refused client does not send its body, and its next request would be read as that.
     if waits_to_send && !response.status().is_success() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
