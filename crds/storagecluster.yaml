@@ -47,6 +47,54 @@ spec:
           spec:
             description: Replicated file storage.
             properties:
+              auth:
+                description: Without this field, HTTP clients need no token.
+                nullable: true
+                properties:
+                  tokens:
+                    description: Removing an entry revokes the token and deletes its generated Secret.
+                    items:
+                      properties:
+                        name:
+                          description: Lower-case letters, digits and `-`. Part of the name of the Secret.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                          x-kubernetes-validations:
+                          - message: 'auth.tokens: name must be lower-case letters, digits and ''-'', beginning and ending with a letter or digit'
+                            rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
+                        readOnly:
+                          default: false
+                          description: If true, the token allows only GET and HEAD.
+                          type: boolean
+                        secretRef:
+                          description: 'Your own token. Default: it is generated, as `token` in the Secret `NAME-token-TOKEN`.'
+                          nullable: true
+                          properties:
+                            key:
+                              default: token
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            name:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                required:
+                - tokens
+                type: object
               copies:
                 description: |-
                   Copies of each file, at most one per member. Default: 3, or `replicas` if that is less. An upload is acknowledged
@@ -1188,15 +1236,29 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: Encryption. Not available yet.
+                  required: false
+                description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
                     default: false
+                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
-                    x-kubernetes-validations:
-                    - message: 'tls.enabled: true is not available in this version, only false is allowed'
-                      rule: '!self'
+                  required:
+                    default: false
+                    description: If true, clients without TLS are refused.
+                    type: boolean
+                  secretName:
+                    description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                 type: object
+                x-kubernetes-validations:
+                - message: 'tls.required needs tls.enabled: true'
+                  rule: self.enabled || !self.required
+                - message: 'tls.secretName needs tls.enabled: true'
+                  rule: self.enabled || !has(self.secretName)
             type: object
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
@@ -1431,6 +1493,25 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 nullable: true
                 type: string
+              tls:
+                description: Absent while TLS is off.
+                nullable: true
+                properties:
+                  ca:
+                    description: The CAs for clients, as in the Secret `NAME-ca`. Absent until all members accept TLS.
+                    nullable: true
+                    type: string
+                  expiresAt:
+                    description: When the certificate that clients see expires.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    description: '`enabled` or `required`; `accept` or `connect` while TLS is being turned on or off.'
+                    type: string
+                required:
+                - mode
+                type: object
               version:
                 description: Version of the members. During an upgrade, the oldest one.
                 nullable: true

@@ -72,7 +72,8 @@ words! {
             => "Use another key.",
         SecretNotFound: "A Secret in the spec, or its key, does not exist. The last valid value stays in effect."
             => "Create the Secret, or correct its name. The rest of the spec is in effect.",
-        SecretInvalid: "The value of a Secret is empty, longer than 256 characters, or contains line breaks or control characters. \
+        SecretInvalid: "A password or token is empty, longer than 256 characters, or contains line breaks or control characters. \
+                        Or a certificate cannot be used. \
                         The last valid value stays in effect."
             => "Change the value of the key that the message names. The rest of the spec is in effect.",
         SpecInvalid: "Another value in the spec is invalid, or the API server rejects an object made from the spec."
@@ -98,6 +99,8 @@ words! {
             => "If this lasts, the message says what it is waiting for.",
         RolloutWaiting: "The rolling update is waiting for members to become healthy."
             => "See [Rolling update does not finish](operations.md#rolling-update-does-not-finish).",
+        Securing: "Members are applying new certificates or tokens. Clients are served."
+            => "If this lasts, check the log of the pod that the message names, and that its image supports `tls` and `auth`.",
         ResizingVolumes: "The volumes are being expanded."
             => "If this lasts, run `kubectl describe pvc`.",
         Settled: "No changes are in progress.",

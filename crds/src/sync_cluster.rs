@@ -91,6 +91,9 @@ pub struct SyncClusterSpec {
     /// The Service for clients, `NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<OuterService>,
+    /// Without this field, HTTP clients need no token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<common::Auth>,
     #[serde(flatten)]
     pub common: CommonSpec,
 }
@@ -115,6 +118,7 @@ impl Default for SyncClusterSpec {
             image: None,
             resources: Resources::default(),
             service: None,
+            auth: None,
             common: CommonSpec::default(),
         }
     }
@@ -263,6 +267,8 @@ pub struct SyncClusterStatus {
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<common::TlsStatus>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -35,7 +35,8 @@ impl Browser {
     pub async fn during<T>(paths: &Paths, work: impl AsyncFnOnce(&Self) -> Result<T>) -> Result<T> {
         let browser = Self::start(paths).await?;
         let done = work(&browser).await;
-        let end = reqwest::Client::new().get(format!("{}/shutdown", browser.url)).timeout(START_DEADLINE);
+        let end =
+            quartet_client::http().build()?.get(format!("{}/shutdown", browser.url)).timeout(START_DEADLINE);
         end.send().await.context("stop the browser")?;
         done
     }

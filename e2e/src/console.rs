@@ -30,7 +30,7 @@ pub async fn check(paths: &Paths) -> Result<()> {
 }
 
 async fn pages(paths: &Paths) -> Result<()> {
-    let http = reqwest::Client::new();
+    let http = quartet_client::http().build()?;
     until("all resources to be ready", UP_WITHIN, async || {
         let fleet: Value = http.get(format!("{CONSOLE}/api")).send().await?.json().await?;
         let resources = fleet["resources"].as_array().context("no resources")?;

@@ -39,7 +39,7 @@ pub struct Stage {
 impl Stage {
     /// Creates the namespace `e2e-<scenario>`. Deletes an old one first.
     pub async fn create(client: Client, scenario: &str, images: Option<Images>) -> Result<Self> {
-        let http = reqwest::Client::builder().timeout(HTTP_DEADLINE).no_proxy().build()?;
+        let http = quartet_client::http().timeout(HTTP_DEADLINE).build()?;
         let stage = Self { client, namespace: format!("e2e-{scenario}"), images, http };
         stage.clear().await?;
         objects::ensure_namespace(&stage.client, &stage.namespace, json!({LABEL: scenario})).await?;
@@ -198,7 +198,7 @@ impl Stage {
     /// Succeeds if the URL returns 2xx within the deadline.
     pub async fn responds(&self, url: &str, deadline: Duration) -> Result<()> {
         // Use a new connection. An idle one may have been cut without notice.
-        let client = reqwest::Client::builder().timeout(deadline).no_proxy().build()?;
+        let client = quartet_client::http().timeout(deadline).build()?;
         client.get(url).send().await?.error_for_status()?;
         Ok(())
     }

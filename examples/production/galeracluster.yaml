@@ -21,6 +21,7 @@ spec:
       limits: {memory: 256Mi}
   databases: [{name: app}]
   users: [{name: app, database: app}]
+  tls: {enabled: true, required: true}
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

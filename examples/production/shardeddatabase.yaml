@@ -30,6 +30,7 @@ spec:
     - {table: orders, column: customer, hash: {}}
   referenceTables: [countries]
   users: [{name: app, database: app}]
+  tls: {enabled: true, required: true}
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

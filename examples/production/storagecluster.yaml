@@ -24,6 +24,10 @@ spec:
   resources:
     requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 2Gi}
+  tls: {enabled: true, required: true}
+  auth:
+    # Each gets a Secret: files-token-app, files-token-reports.
+    tokens: [{name: app}, {name: reports, readOnly: true}]
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

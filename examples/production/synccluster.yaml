@@ -14,6 +14,10 @@ spec:
   resources:
     requests: {cpu: "1", memory: 4Gi}
     limits: {memory: 4Gi}
+  tls: {enabled: true, required: true}
+  auth:
+    # Each gets a Secret: demo-token-app, demo-token-reports.
+    tokens: [{name: app}, {name: reports, readOnly: true}]
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

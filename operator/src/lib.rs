@@ -23,6 +23,7 @@ pub mod plan;
 pub mod raft;
 pub mod reconcile;
 pub mod run;
+pub mod security;
 pub mod sharded_database;
 pub mod spec;
 pub mod status;

@@ -53,9 +53,24 @@ pub fn settings(resource: &str) -> String {
     format!("{resource}-settings")
 }
 
-/// Secret with the token of the members' authenticated port.
+/// Secret with the token of the members' authenticated port, their certificates, and the tokens of clients.
 pub fn admin(resource: &str) -> String {
     format!("{resource}-admin")
+}
+
+/// Secret with the CAs that clients trust.
+pub fn ca(resource: &str) -> String {
+    format!("{resource}-ca")
+}
+
+/// Secret with the key of the CA. No pod mounts it.
+pub fn ca_key(resource: &str) -> String {
+    format!("{resource}-ca-key")
+}
+
+/// Secret with one generated token, for clients.
+pub fn token(resource: &str, token: &str) -> String {
+    format!("{resource}-token-{token}")
 }
 
 /// Deployment of the proxies and its related objects.

@@ -24,6 +24,7 @@ use crate::{
     failure::Failure,
     kube::Context,
     plan::{Guard, ObjectKind, Plan},
+    security::Secured,
     spec::faults,
 };
 
@@ -91,6 +92,9 @@ pub trait Kind: Send + Sync + 'static {
         seen: &Self::Observed,
         inputs: &Inputs,
     ) -> Plan<Self::Call>;
+
+    /// What TLS and tokens depend on. None for a kind without members.
+    fn secured<'a>(obj: &'a Self::Resource, seen: &'a Self::Observed) -> Option<Secured<'a>>;
 
     /// Sends one command. If the member rejects it, the error has the class Conflict.
     fn call(

@@ -38,8 +38,6 @@ use crate::{
 /// Timeout for running reconciliations at shutdown. The rest of the pod's grace period of 30 s is for releasing the
 /// Lease.
 const SHUTDOWN: Duration = Duration::from_secs(20);
-/// Timeout of a request to a member.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn main(arguments: Arguments) -> anyhow::Result<()> {
     telemetry::init(arguments.log_format, &arguments.log).context("--log")?;
@@ -169,7 +167,7 @@ async fn context(
         client,
         settings: Settings { user_ids, ..settings.clone() },
         metrics,
-        members: AdminClient::new(MEMBER_TIMEOUT)?,
+        members: AdminClient::new(crate::members::observe::TIMEOUT)?,
         written: Arc::default(),
     })
 }

@@ -102,6 +102,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::SwitchingOver
             | Reason::RolloutWaiting
             | Reason::SchemaPending
+            | Reason::Securing
             | Reason::Shrinking
             | Reason::StartingMembers
             | Reason::WaitingForMembers

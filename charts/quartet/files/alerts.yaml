@@ -26,6 +26,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: partition {{ $labels.partition }}{{ $labels.group }} has no leader"
+      - alert: QuartetCertificateExpiring
+        expr: min by (namespace, resource) (tls_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: a certificate expires in {{ $value | humanizeDuration }}"
       - alert: QuartetSlowDisk
         expr: |-
           histogram_quantile(0.99, sum by (namespace, resource, pod, le) (rate(fsync_seconds_bucket[5m]))) > 0.5

@@ -1,6 +1,7 @@
 //! Fields and rules of all kinds.
 
 mod network;
+mod security;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
+pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 
 use crate::quantity::Bytes;
 
@@ -305,17 +307,6 @@ pub struct PodMetadata {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "long_values")]
     pub annotations: BTreeMap<String, String>,
-}
-
-/// Encryption. Not available yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-#[cfg_attr(test, x_kube(cel))]
-pub struct Tls {
-    #[serde(default)]
-    #[x_kube(validation = Rule::new("!self")
-        .message("tls.enabled: true is not available in this version, only false is allowed"))]
-    pub enabled: bool,
 }
 
 fn short_values(_: &mut SchemaGenerator) -> Schema {

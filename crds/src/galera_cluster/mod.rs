@@ -48,6 +48,8 @@ pub use status::{
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
+    validation = Rule::new("!self.tls.enabled || self.sst.lowerAscii() != 'rsync'")
+        .message("sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed"),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
         .message("storage.size must be at least 512Mi: MariaDB needs some of it for its own files"),
     validation = Rule::new(

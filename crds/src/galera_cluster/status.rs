@@ -76,6 +76,8 @@ pub struct GaleraClusterStatus {
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<common::TlsStatus>,
 }
 
 /// A member that a manual recovery continued without.

@@ -72,11 +72,11 @@ fn hibernation_does_not_change_while_paused() {
 }
 
 #[test]
-fn tls_cannot_be_enabled_yet() {
+fn no_setting_of_tls_is_accepted_without_effect() {
     for kind in KINDS {
-        kind.accepts(&json!({"tls": {"enabled": false}}));
-        let why = "tls.enabled: true is not available in this version";
-        kind.refuses(&json!({"tls": {"enabled": true}}), why);
+        kind.accepts(&json!({"tls": {"enabled": true, "required": true, "secretName": "public"}}));
+        kind.refuses(&json!({"tls": {"required": true}}), "tls.required needs tls.enabled");
+        kind.refuses(&json!({"tls": {"secretName": "public"}}), "tls.secretName needs tls.enabled");
     }
 }
 

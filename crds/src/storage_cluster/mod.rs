@@ -97,6 +97,9 @@ pub struct StorageClusterSpec {
     /// The Service for clients, `NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<OuterService>,
+    /// Without this field, HTTP clients need no token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<common::Auth>,
     #[serde(flatten)]
     pub common: CommonSpec,
 }
@@ -122,6 +125,7 @@ impl Default for StorageClusterSpec {
             image: None,
             resources: Resources::default(),
             service: None,
+            auth: None,
             common: CommonSpec::default(),
         }
     }
@@ -241,6 +245,8 @@ pub struct StorageClusterStatus {
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<common::TlsStatus>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -123,6 +123,8 @@ fn name(error: &ClientError) -> String {
         }
         ClientError::NoAnswer { .. } => "no response, connection lost".to_owned(),
         ClientError::Unreadable { status, .. } => format!("{status} unreadable"),
-        ClientError::Address { .. } | ClientError::Client(_) => "not sent".to_owned(),
+        ClientError::Address { .. } | ClientError::Credentials(_) | ClientError::Client(_) => {
+            "not sent".to_owned()
+        }
     }
 }

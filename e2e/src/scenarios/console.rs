@@ -21,10 +21,11 @@ const CONSOLE: &str = "quartet-console";
 const SOON: Duration = Duration::from_mins(2);
 
 pub(super) async fn used(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 3, "storage": {"size": "1Gi"}});
+    let tls = json!({"enabled": true, "required": true});
+    let spec = json!({"replicas": 3, "storage": {"size": "1Gi"}, "tls": tls});
+    let of_locks = json!({"replicas": 3, "tls": tls, "auth": {"tokens": [{"name": "app"}]}});
     let shop = galera_cluster::Cluster::create(&stage, "shop", spec);
-    let (shop, locks) =
-        tokio::try_join!(shop, sync_cluster::Cluster::create(&stage, "locks", json!({"replicas": 3})))?;
+    let (shop, locks) = tokio::try_join!(shop, sync_cluster::Cluster::create(&stage, "locks", of_locks))?;
     let (url, token) = url_and_token(&stage).await?;
     let pages = |kind: &str, name: &str| format!("{url}/{kind}/{}/{name}", stage.namespace);
     Browser::during(&Paths::find()?, async |browser| {

@@ -20,7 +20,7 @@ const WRITABLE: Duration = Duration::from_mins(1);
 fn spec(shards: u16, sharding: &Value, replicas: u16, replication: &Value) -> Value {
     json!({
         "shards": shards, "replicasPerShard": replicas, "replication": replication,
-        "storage": {"size": "512Mi"},
+        "storage": {"size": "512Mi"}, "tls": {"enabled": true},
         "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigint PRIMARY KEY, value text)"}],
         "sharding": [sharding],
         "reads": {"from": "replica"},

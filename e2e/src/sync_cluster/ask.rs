@@ -81,7 +81,8 @@ impl Cluster {
     pub async fn resident_bytes(&self) -> Result<BTreeMap<u16, u64>> {
         let mut members = BTreeMap::new();
         for (ordinal, url) in self.member_urls().await? {
-            let text = reqwest::get(format!("{url}/metrics")).await?.text().await?;
+            let text =
+                quartet_client::http().build()?.get(format!("{url}/metrics")).send().await?.text().await?;
             members.insert(ordinal, resident(&text).with_context(|| format!("metrics of member {ordinal}"))?);
         }
         Ok(members)

@@ -9,6 +9,7 @@ use crate::files::Files;
 use crate::galera::{Galera, GaleraNotified, GaleraProxy};
 use crate::postgres::Postgres;
 use crate::router::Router;
+use crate::security::Login;
 use crate::storage::Storage;
 use crate::sync::Sync;
 use crate::{cache, queue};
@@ -71,6 +72,8 @@ pub(crate) struct To<Command: Subcommand> {
     /// Address or URL of a member or of the Service
     #[arg(long, env = "QUARTET_SERVER", default_value = "http://127.0.0.1:8101", global = true)]
     pub(crate) server: String,
+    #[command(flatten)]
+    pub(crate) login: Login,
     #[command(subcommand)]
     pub(crate) command: Command,
 }

@@ -27,8 +27,9 @@ pub(crate) enum Command {
     Delete { key: String },
 }
 
-pub(crate) async fn run(To { server, command }: To<Command>) -> anyhow::Result<()> {
-    let client = SyncClient::new(&server).context("--server")?;
+pub(crate) async fn run(To { server, login, command }: To<Command>) -> anyhow::Result<()> {
+    let client = SyncClient::with_credentials(&server, &login.credentials()?)
+        .context("--server, --ca-file or --token")?;
     match command {
         Command::Get { key } => {
             let Some(cached) = client.cache_get(&key).await? else {

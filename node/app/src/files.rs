@@ -18,6 +18,8 @@ pub(crate) struct Files {
     /// Address or URL of a member or of the Service
     #[arg(long, env = "QUARTET_SERVER", default_value = "http://127.0.0.1:8001", global = true)]
     server: String,
+    #[command(flatten)]
+    login: crate::security::Login,
     #[command(subcommand)]
     command: Command,
 }
@@ -53,8 +55,9 @@ enum Command {
     },
 }
 
-pub(crate) async fn run(Files { server, command }: Files) -> anyhow::Result<()> {
-    let client = StorageClient::new(&server).context("--server")?;
+pub(crate) async fn run(Files { server, login, command }: Files) -> anyhow::Result<()> {
+    let client = StorageClient::with_credentials(&server, &login.credentials()?)
+        .context("--server, --ca-file or --token")?;
     match command {
         Command::Put { files, name } => {
             if name.is_some() && files.len() > 1 {

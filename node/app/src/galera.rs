@@ -60,6 +60,8 @@ pub(crate) struct Galera {
     /// Further settings of MariaDB, as lines of the section [mysqld] of my.cnf
     #[arg(long, env = "QUARTET_SERVER_CONFIG", default_value = "")]
     pub(crate) server_config: String,
+    #[command(flatten)]
+    tls: crate::security::Tls,
 }
 
 #[derive(Debug, Args)]
@@ -129,6 +131,7 @@ pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
     let server_config = options.chain([galera.server_config]).collect();
     let options = quartet_galera::Options {
         ordinal: galera.id,
+        security: galera.tls.follow(None)?,
         address: galera.pod_ip,
         data: galera.data,
         settings: galera.settings,

@@ -10,6 +10,7 @@ mod postgres;
 mod process;
 mod queue;
 mod router;
+mod security;
 mod stdin;
 mod storage;
 mod sync;

@@ -9,6 +9,7 @@ use anyhow::Context;
 use clap::Args;
 use quartet_member::{AdminSettings, Settings};
 
+use crate::security::{Tls, Tokens};
 use crate::values::{duration, peers, port};
 
 /// Default port for other members.
@@ -39,11 +40,19 @@ pub(crate) struct Member {
     /// How long to wait for clients to disconnect on shutdown
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     drain_timeout: Duration,
+    #[command(flatten)]
+    tls: Tls,
 }
 
 impl Member {
-    pub(crate) fn settings(self, cluster: String, http: SocketAddr, groups: u16) -> anyhow::Result<Settings> {
-        let Self { id, peers, data, listen, admin, admin_token_file, drain_timeout } = self;
+    pub(crate) fn settings(
+        self,
+        cluster: String,
+        http: SocketAddr,
+        groups: u16,
+        tokens: Option<Tokens>,
+    ) -> anyhow::Result<Settings> {
+        let Self { id, peers, data, listen, admin, admin_token_file, drain_timeout, tls } = self;
         let own = peers
             .as_ref()
             .map(|peers| peers.get(&id).with_context(|| format!("--peers does not list member {id}")));
@@ -58,6 +67,7 @@ impl Member {
             listen: listen.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, own_port))),
             peers,
             admin,
+            security: tls.follow(tokens)?,
             groups,
             drain_timeout,
             quiet: QUIET,

@@ -10,6 +10,7 @@ use quartet_postgres::{AdminOptions, Options, Supervisor};
 use quartet_supervise::files;
 
 use crate::process::stops;
+use crate::security::Tls;
 use crate::values::{duration, port};
 
 #[derive(Debug, Args)]
@@ -53,6 +54,8 @@ pub(crate) struct Postgres {
     /// How long a primary waits on shutdown for another instance to take over
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     drain_timeout: Duration,
+    #[command(flatten)]
+    tls: Tls,
 }
 
 fn address(text: &str) -> Result<String, String> {
@@ -76,6 +79,7 @@ pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
         bin_dir: postgres.bin_dir,
         http: postgres.http,
         admin: Some(AdminOptions { listen: postgres.admin, token_file: postgres.admin_token_file }),
+        security: postgres.tls.follow(None)?,
         drain_timeout: postgres.drain_timeout,
     };
     let inputs = files::follow(move || sources.read())?;

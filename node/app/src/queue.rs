@@ -39,8 +39,9 @@ pub(crate) enum Command {
     Peek { queue: String },
 }
 
-pub(crate) async fn run(To { server, command }: To<Command>) -> anyhow::Result<()> {
-    let client = SyncClient::new(&server).context("--server")?;
+pub(crate) async fn run(To { server, login, command }: To<Command>) -> anyhow::Result<()> {
+    let client = SyncClient::with_credentials(&server, &login.credentials()?)
+        .context("--server, --ca-file or --token")?;
     match command {
         Command::Publish { queue, body, group, delay } => {
             let delay_ms = delay.map(millis);

@@ -10,6 +10,7 @@ use clap::Args;
 use quartet_router::inputs::Sources;
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
+use quartet_topology::client::TopologyClient;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -56,25 +57,30 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let inputs = files::follow(move || sources.read())?;
     let settings = mapped(inputs.clone(), |(settings, _)| settings.clone());
     let access = mapped(inputs, |(_, access)| access.clone());
+    let member = router.member.settings("topology".into(), router.http, 1, None)?;
     let options = quartet_router::Options {
         passwords: router.passwords,
         max_connections: router.max_connections,
         primary_within: PRIMARY_WITHIN,
+        security: member.security.clone(),
     };
-    let member = router.member.settings("topology".into(), router.http, 1)?;
     let drain = member.drain_timeout;
     let stops = stops()?;
     // Other routers are only clients of the topology.
     let votes = usize::from(member.ordinal) < settings.borrow().topology.len();
-    let view = quartet_topology::follow(access)?;
+    let view = quartet_topology::follow_with(TopologyClient::with_security(member.security.clone())?, access);
     let (shards, is_alone) = (settings.borrow().shards, settings.borrow().topology.len() == 1);
     let (proxy, late_stops) = (quartet_router::Router::new(options, settings, view), delayed(stops.clone()));
     let measured = proxy.clone();
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
     let (member, probes) = if votes {
-        (Some(quartet_topology::start_with(member, router.topology_token_file, metrics).await?), None)
+        (Some(quartet_topology::start_with(member, router.topology_token_file, metrics).await?), Vec::new())
     } else {
-        (None, Some(quartet_topology::serve_probes_with(router.http, metrics).await?))
+        let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
+        if let Some(admin) = &member.admin {
+            ports.push(admin.bind(&member.security).await?.serve_alone());
+        }
+        (None, ports)
     };
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -101,8 +107,8 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     while let Some(ended) = clients.join_next().await {
         ended??;
     }
-    if let Some(probes) = probes {
-        probes.stop(Duration::ZERO).await;
+    for port in probes {
+        port.stop(Duration::ZERO).await;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use quartet_supervise::files::{self, FileError};
 
 use crate::member::Member;
 use crate::process::stops;
+use crate::security::Tokens;
 use crate::values::{between, duration, size};
 
 /// Default port for file transfers between pods.
@@ -32,6 +33,8 @@ pub(crate) struct Storage {
     cluster: Cluster,
     #[command(flatten)]
     s3: S3Options,
+    #[command(flatten)]
+    tokens: Tokens,
 }
 
 #[derive(Debug, Args)]
@@ -80,10 +83,10 @@ struct Cluster {
 }
 
 pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
-    let Storage { member, http, blocks, cluster, s3 } = storage;
+    let Storage { member, http, blocks, cluster, s3, tokens } = storage;
     let id = member.id;
     ensure!(id < MEMBERS_MAX, "--id must be below {MEMBERS_MAX}");
-    let member = member.settings(cluster.name.clone(), http, 1)?;
+    let member = member.settings(cluster.name.clone(), http, 1, Some(tokens))?;
     let port = if member.admin.is_some() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
     let settings = Settings { s3: s3.settings()?, ..cluster.settings(member, blocks) };

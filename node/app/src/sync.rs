@@ -7,6 +7,7 @@ use clap::Args;
 
 use crate::member::Member;
 use crate::process::stops;
+use crate::security::Tokens;
 use crate::values::{between, millis, size};
 
 #[derive(Debug, Args)]
@@ -18,6 +19,8 @@ pub(crate) struct Sync {
     http: SocketAddr,
     #[command(flatten)]
     cluster: Cluster,
+    #[command(flatten)]
+    tokens: Tokens,
 }
 
 #[derive(Debug, Args)]
@@ -80,9 +83,10 @@ impl Cache {
     }
 }
 
-pub(crate) async fn run(Sync { member, http, cluster }: Sync) -> anyhow::Result<()> {
+pub(crate) async fn run(Sync { member, http, cluster, tokens }: Sync) -> anyhow::Result<()> {
     let id = member.id;
-    let settings = cluster.settings(|name, partitions| member.settings(name, http, partitions))?;
+    let settings =
+        cluster.settings(|name, partitions| member.settings(name, http, partitions, Some(tokens)))?;
     let listen = settings.member.listen;
     let stops = stops()?;
     let member = quartet_sync::start(settings).await?;

@@ -1,6 +1,7 @@
 //! Tests of the program as separate processes.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 
+mod certificates;
 mod cluster;
 mod dev;
 mod installed;
@@ -9,5 +10,6 @@ mod processes;
 mod queues;
 mod released;
 mod s3;
+mod security;
 mod shard;
 mod storage;

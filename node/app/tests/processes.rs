@@ -27,6 +27,8 @@ pub(crate) struct Cluster {
     /// `sync` or `storage`, with options.
     role: &'static [&'static str],
     peers: String,
+    /// Added to the environment of each start.
+    pub(crate) environment: Vec<(&'static str, PathBuf)>,
     pub(crate) http: Vec<u16>,
     /// Used by `storage`, with the settings in [`Self::s3_settings`].
     pub(crate) s3: Vec<u16>,
@@ -37,6 +39,13 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(role: &'static [&'static str]) -> Self {
+        Self::start_with(role, Vec::new()).await
+    }
+
+    pub(crate) async fn start_with(
+        role: &'static [&'static str],
+        environment: Vec<(&'static str, PathBuf)>,
+    ) -> Self {
         let ports = free_ports(2 * MEMBERS);
         let (http, listen) = ports.split_at(MEMBERS);
         let s3 = free_ports(if role[0] == "storage" { MEMBERS } else { 0 });
@@ -44,7 +53,8 @@ impl Cluster {
             listen.iter().enumerate().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
         let data = tempfile::tempdir().unwrap();
         let members = (0..MEMBERS).map(|_| None).collect();
-        let mut cluster = Self { data, role, peers: peers.join(","), http: http.to_vec(), s3, members };
+        let mut cluster =
+            Self { data, role, peers: peers.join(","), http: http.to_vec(), s3, members, environment };
         std::fs::write(cluster.s3_settings(), "{}").unwrap();
         (0..MEMBERS).for_each(|member| cluster.start_member(member));
         cluster.all_ready().await;
@@ -65,6 +75,7 @@ impl Cluster {
             .args(["--http", &format!("127.0.0.1:{}", self.http[member]), "--data"])
             .arg(data)
             .args(s3.into_iter().flatten())
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .spawn();
         self.members[member] = Some(Process(child.unwrap()));
@@ -89,6 +100,10 @@ impl Cluster {
 
     pub(crate) fn url(&self, member: usize) -> String {
         format!("http://127.0.0.1:{}", self.http[member])
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.http.iter().map(|port| format!("127.0.0.1:{port}")).collect()
     }
 
     pub(crate) async fn all_ready(&self) {

@@ -1,7 +1,7 @@
 //! Shared by all handlers: the resources, an HTTP client and errors.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Json;
@@ -9,16 +9,19 @@ use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use quartet_client::{ClientError, ErrorBody};
+use quartet_client::{ClientError, Credentials, ErrorBody};
 use quartet_serve::Refusal;
 use tokio::sync::watch;
 
-use crate::fleet::{Detail, Fleet, Kind, Resource};
+use crate::fleet::{Detail, Fleet, Kind, Members, Resource};
 use crate::galera::Samples;
 
 pub(crate) struct Api {
     pub(crate) fleet: watch::Receiver<Fleet>,
+    /// Without credentials.
     pub(crate) http: reqwest::Client,
+    /// The clients of the other clusters, by their URL.
+    secured: Mutex<HashMap<String, (Credentials, reqwest::Client)>>,
     pub(crate) write: bool,
     /// True if users can log out.
     pub(crate) has_login: bool,
@@ -28,10 +31,39 @@ pub(crate) struct Api {
 /// Timeout of members and servers. Slower ones are shown as unavailable.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1500);
 
+const CLIENTS_MAX: usize = 64;
+
 impl Api {
     pub(crate) fn new(fleet: watch::Receiver<Fleet>, write: bool, has_login: bool) -> Self {
-        let http = reqwest::Client::builder().connect_timeout(TIMEOUT).no_proxy().build();
-        Self { fleet, http: http.unwrap_or_default(), write, has_login, samples: Samples::default() }
+        let http = quartet_client::http().connect_timeout(TIMEOUT).build();
+        Self {
+            fleet,
+            http: http.unwrap_or_default(),
+            secured: Mutex::default(),
+            write,
+            has_login,
+            samples: Samples::default(),
+        }
+    }
+
+    /// A client with the CA and the token for these members.
+    pub(crate) fn http_of(
+        &self,
+        Members { clients, credentials, .. }: &Members,
+    ) -> Result<reqwest::Client, ClientError> {
+        if *credentials == Credentials::default() {
+            return Ok(self.http.clone());
+        }
+        let mut secured = self.secured.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, client)) = secured.get(clients).filter(|(known, _)| known == credentials) {
+            return Ok(client.clone());
+        }
+        if secured.len() >= CLIENTS_MAX {
+            secured.clear();
+        }
+        let client = credentials.client(clients)?;
+        secured.insert(clients.clone(), (credentials.clone(), client.clone()));
+        Ok(client)
     }
 
     pub(crate) fn find(&self, kind: Kind, namespace: &str, name: &str) -> Result<Resource, Failure> {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use quartet_client::Credentials;
 use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -90,6 +91,8 @@ pub struct Members {
     /// URL for clients: `http://demo.default.svc:8100`.
     pub clients: String,
     pub members: Vec<Member>,
+    #[serde(skip)]
+    pub credentials: Credentials,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -164,6 +167,8 @@ pub struct Database {
     pub user: String,
     pub password: String,
     pub name: String,
+    /// None: without TLS.
+    pub ca: Option<String>,
 }
 
 impl fmt::Debug for Database {
@@ -177,6 +182,7 @@ impl fmt::Debug for Database {
 pub struct S3Login {
     /// `HOST:PORT`
     pub address: String,
+    pub is_https: bool,
     pub access_key_id: String,
     pub secret_access_key: String,
 }

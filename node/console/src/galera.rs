@@ -11,7 +11,7 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use maud::{Markup, html};
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts, OptsBuilder};
+use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use serde::Serialize;
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
@@ -71,7 +71,7 @@ async fn seen(State(api): Shared, resource: Resource) -> Result<Json<PageData>, 
 }
 
 async fn connect(galera: &Galera) -> Result<Conn, Failure> {
-    let Some(Database { host, port, user, password, name }) = &galera.database else {
+    let Some(Database { host, port, user, password, name, ca }) = &galera.database else {
         return Err(Failure::Unavailable("The console has no user in this cluster yet.".into()));
     };
     let opts = OptsBuilder::default()
@@ -80,11 +80,16 @@ async fn connect(galera: &Galera) -> Result<Conn, Failure> {
         .user(Some(user))
         .pass(Some(password))
         .db_name(Some(name).filter(|name| !name.is_empty()))
+        .ssl_opts(ca.clone().map(trusting))
         .prefer_socket(Some(false));
     match tokio::time::timeout(2 * TIMEOUT, Conn::new(Opts::from(opts))).await {
         Ok(connected) => connected.map_err(failure),
         Err(_) => Err(Failure::Unavailable("No member accepts connections at the moment.".into())),
     }
+}
+
+fn trusting(ca: String) -> SslOpts {
+    SslOpts::default().with_root_certs(vec![ca.into_bytes().into()]).with_disable_built_in_roots(true)
 }
 
 /// Errors 1213 and 1020: a conflict with another transaction. 1205: a lock timeout.

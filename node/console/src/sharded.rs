@@ -128,16 +128,21 @@ async fn columns(client: &Client, sharded: &Sharded) -> Result<Columns, Failure>
 }
 
 async fn connect(sharded: &Sharded) -> Result<Client, Failure> {
-    let Some(Database { host, port, user, password, name }) = &sharded.database else {
+    let Some(Database { host, port, user, password, name, ca }) = &sharded.database else {
         return Err(Failure::Unavailable("The console has no user in this database yet.".into()));
     };
     let mut config = Config::new();
-    config.host(host).port(*port).user(user).password(password).dbname(name).connect_timeout(TIMEOUT);
+    config.user(user).password(password).dbname(name);
     config.application_name("quartet-console").options("-c statement_timeout=10s");
-    let connecting = tokio::time::timeout(2 * TIMEOUT, config.connect(NoTls));
-    let connected =
-        connecting.await.map_err(|_| Failure::Unavailable("The routers do not respond.".into()))?;
-    let (client, connection) = connected.map_err(|error| failure(&error))?;
+    let connecting = async {
+        let stream = quartet_security::connect_to_postgres(host, *port, ca.as_deref()).await;
+        let stream = stream
+            .map_err(|error| Failure::Unavailable(format!("Cannot connect to the routers: {error}")))?;
+        config.connect_raw(stream.io, NoTls).await.map_err(|error| failure(&error))
+    };
+    let connected = tokio::time::timeout(2 * TIMEOUT, connecting).await;
+    let (client, connection) =
+        connected.map_err(|_| Failure::Unavailable("The routers do not respond.".into()))??;
     tokio::spawn(connection);
     Ok(client)
 }

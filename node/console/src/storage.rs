@@ -61,8 +61,9 @@ async fn seen(
 
 /// The first member that is ready. Every member knows all files.
 async fn client(api: &Api, resource: Resource) -> Result<StorageClient, Failure> {
-    for member in detail!(resource, StorageCluster).members {
-        let client = StorageClient::with_http(api.http.clone(), &member.url)?;
+    let cluster = detail!(resource, StorageCluster);
+    for member in &cluster.members {
+        let client = StorageClient::with_http(api.http_of(&cluster)?, &member.url)?;
         let ready = tokio::time::timeout(crate::api::TIMEOUT, client.is_ready()).await;
         if matches!(ready, Ok(Ok(true))) {
             return Ok(client);
@@ -72,7 +73,7 @@ async fn client(api: &Api, resource: Resource) -> Result<StorageClient, Failure>
 }
 
 async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData, Failure> {
-    let login = resource.s3.clone();
+    let (login, http) = (resource.s3.clone(), api.http_of(&detail!(resource.clone(), StorageCluster))?);
     let client = client(api, resource).await?;
     let of_files = of_files(search);
     let files = client.list(of_files.q.trim(), of_files.after.as_deref(), FILES);
@@ -83,7 +84,7 @@ async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData
             lost => lost,
         }
     };
-    let s3 = async { Ok(buckets::load(&api.http, login.as_ref(), search).await) };
+    let s3 = async { Ok(buckets::load(&http, login.as_ref(), search).await) };
     let (nodes, replication_queue, files, lost_files, s3) =
         tokio::try_join!(client.nodes(), client.replication_queue(None), files, lost, s3)?;
     Ok(PageData { nodes: nodes.nodes, replication_queue, files, lost_files, s3 })

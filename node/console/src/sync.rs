@@ -77,10 +77,11 @@ async fn forward(
     let members = detail!(resource, SyncCluster);
     let path = forms::encoded_path(&method, &path)?;
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    let http = api.http_of(&members)?;
     // Tries the next member only if the request was not sent.
     for member in &members.members {
         let url = format!("{}/{path}{query}", member.url);
-        let request = api.http.request(method.clone(), url).timeout(forms::TIMEOUT);
+        let request = http.request(method.clone(), url).timeout(forms::TIMEOUT);
         match request.header(header::CONTENT_TYPE, "application/json").body(body.clone()).send().await {
             Ok(answer) => {
                 let status = answer.status();
@@ -103,8 +104,10 @@ async fn forward(
     ))
 }
 
-async fn load(api: &Api, Members { members, .. }: &Members) -> PageData {
-    let answers = join_all(members.iter().map(|member| ask(api, member))).await;
+async fn load(api: &Api, cluster: &Members) -> PageData {
+    // With invalid credentials, the page shows that no member answers.
+    let (http, members) = (&api.http_of(cluster).unwrap_or_else(|_| api.http.clone()), &cluster.members);
+    let answers = join_all(members.iter().map(|member| ask(http, member))).await;
     let ready = members.iter().zip(&answers).find_map(|(member, (status, _))| {
         let status = status.as_ref().ok().filter(|status| status.ready)?;
         Some((member, status))
@@ -118,7 +121,7 @@ async fn load(api: &Api, Members { members, .. }: &Members) -> PageData {
         led.filter(|partition| partition.leader == Some(ordinal)).map(|partition| partition.id).collect()
     };
     let contents = match ready {
-        Some((member, _)) => contents(api, member).await,
+        Some((member, _)) => contents(http, member).await,
         None => Err("No member is ready to serve.".into()),
     };
     let problem = contents.as_ref().err().cloned();
@@ -137,21 +140,24 @@ async fn load(api: &Api, Members { members, .. }: &Members) -> PageData {
     PageData { members: members.collect(), locks, queues, figures, problem }
 }
 
-async fn ask(api: &Api, member: &Member) -> (Result<Status, String>, String) {
+async fn ask(http: &reqwest::Client, member: &Member) -> (Result<Status, String>, String) {
     let status = async {
-        let client = SyncClient::with_http(api.http.clone(), &member.url).map_err(|error| chain(&error))?;
+        let client = SyncClient::with_http(http.clone(), &member.url).map_err(|error| chain(&error))?;
         client.timeout(TIMEOUT).status().await.map_err(|_| "does not answer".to_owned())
     };
     let metrics = async {
-        let answer = api.http.get(format!("{}/metrics", member.url)).timeout(TIMEOUT).send().await.ok()?;
+        let answer = http.get(format!("{}/metrics", member.url)).timeout(TIMEOUT).send().await.ok()?;
         answer.text().await.ok()
     };
     let (status, metrics) = tokio::join!(status, metrics);
     (status, metrics.unwrap_or_default())
 }
 
-async fn contents(api: &Api, member: &Member) -> Result<(Vec<LockStatus>, Vec<QueueStatus>), String> {
-    let client = SyncClient::with_http(api.http.clone(), &member.url).map_err(|error| chain(&error))?;
+async fn contents(
+    http: &reqwest::Client,
+    member: &Member,
+) -> Result<(Vec<LockStatus>, Vec<QueueStatus>), String> {
+    let client = SyncClient::with_http(http.clone(), &member.url).map_err(|error| chain(&error))?;
     let client = client.timeout(2 * TIMEOUT);
     let (locks, queues) = tokio::join!(client.locks(""), client.queues());
     let (Locks { mut locks }, Queues { mut queues }) =
@@ -313,7 +319,11 @@ mod tests {
             members: String::new(),
             version: String::new(),
             created_at: None,
-            detail: Detail::SyncCluster(Members { clients: String::new(), members }),
+            detail: Detail::SyncCluster(Members {
+                clients: String::new(),
+                members,
+                credentials: quartet_client::Credentials::default(),
+            }),
         };
         let (_, fleet) = tokio::sync::watch::channel(Fleet { resources: vec![resource], problem: None });
         let options =

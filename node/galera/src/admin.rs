@@ -101,7 +101,12 @@ mod tests {
             let (sender, published) = watch::channel(Arc::new(Published::example()));
             let (commands, received) = mpsc::channel(1);
             Self {
-                router: router(token.path().to_owned(), published, commands, Peers::new(0).unwrap()),
+                router: router(
+                    token.path().to_owned(),
+                    published,
+                    commands,
+                    Peers::new(0, quartet_security::Security::default()).unwrap(),
+                ),
                 token,
                 commands: received,
                 _published: sender,

@@ -32,6 +32,7 @@ mod run;
 pub mod schema;
 pub mod server;
 pub mod service;
+mod tls;
 pub mod volume;
 
 pub use options::Options;

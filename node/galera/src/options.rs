@@ -4,6 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quartet_security::Security;
+
 #[derive(Clone, Debug)]
 pub struct Options {
     pub ordinal: u16,
@@ -24,6 +26,7 @@ pub struct Options {
     /// For the operator.
     pub admin: SocketAddr,
     pub admin_token_file: PathBuf,
+    pub security: Security,
     /// After a stop request, clients are served for at most this time.
     pub drain_timeout: Duration,
     pub gcache_bytes: u64,

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quartet_client::galera::{CHECK_PORT, PeerReport, Settings};
+use quartet_security::{MemberHttp, Security};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -44,7 +45,7 @@ pub struct RemovedServer {
 #[derive(Clone, Debug)]
 pub struct Peers {
     ordinal: u16,
-    http: reqwest::Client,
+    http: MemberHttp,
     states: Arc<Mutex<BTreeMap<u16, PeerState>>>,
     tasks: Arc<Mutex<BTreeMap<u16, (String, AbortHandle)>>>,
     /// From the current settings. Reports of other clusters are ignored: their pods can get an address that a peer had.
@@ -52,14 +53,10 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(ordinal: u16) -> Result<Self, reqwest::Error> {
-        let http = reqwest::Client::builder()
-            .timeout(RESPONSE_TIMEOUT)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .no_proxy()
-            .pool_max_idle_per_host(1)
-            .redirect(reqwest::redirect::Policy::none())
-            .build()?;
+    pub fn new(ordinal: u16, security: Security) -> Result<Self, reqwest::Error> {
+        let http = MemberHttp::new(security, |http| {
+            http.timeout(RESPONSE_TIMEOUT).connect_timeout(CONNECT_TIMEOUT).pool_max_idle_per_host(1)
+        })?;
         let (states, tasks, cluster_name) = (Arc::default(), Arc::default(), Arc::default());
         Ok(Self { ordinal, http, states, tasks, cluster_name })
     }
@@ -192,8 +189,9 @@ impl Peers {
     }
 
     async fn request_report(&self, ordinal: u16, address: IpAddr) -> Option<PeerReport> {
-        let url = format!("http://{}/peer", SocketAddr::from((address, CHECK_PORT)));
-        let mut answer = self.http.get(url).send().await.ok()?.error_for_status().ok()?;
+        let target = format!("{}/peer", SocketAddr::from((address, CHECK_PORT)));
+        let mut answer =
+            self.http.request(reqwest::Method::GET, &target).send().await.ok()?.error_for_status().ok()?;
         let mut body = Vec::new();
         while let Some(chunk) = answer.chunk().await.ok()? {
             if body.len() + chunk.len() > REPORT_BYTES_MAX {
@@ -260,7 +258,7 @@ pub(crate) mod tests {
     #[test]
     fn an_address_from_the_operator_is_used_until_dns_returns_a_new_one() {
         let [old, new, newer] = [7, 8, 9].map(|n| IpAddr::from([10, 0, 0, n]));
-        let peers = Peers::new(0).unwrap();
+        let peers = Peers::new(0, Security::default()).unwrap();
         peers.states().insert(1, PeerState::default());
         let resolved = |address| peers.states().get_mut(&1).unwrap().resolved(address);
         let known = || peers.now()[0].address;
@@ -276,7 +274,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_server_that_could_not_be_evicted_is_listed_again() {
-        let peers = Peers::new(0).unwrap();
+        let peers = Peers::new(0, Security::default()).unwrap();
         let mut one = PeerState::default();
         one.reported(report(1, Some(10), true), Instant::now());
         one.reported(report(1, Some(10), false), Instant::now());
@@ -297,7 +295,7 @@ pub(crate) mod tests {
     /// A resource that was deleted without its children and created again has another cluster name.
     #[tokio::test]
     async fn reports_are_accepted_only_with_the_current_cluster_name() {
-        let peers = Peers::new(0).unwrap();
+        let peers = Peers::new(0, Security::default()).unwrap();
         let settings = |name: &str| {
             let text = r#"{"name":"shop","namespace":"default","clusterName":"NAME","members":[],"sst":"rsync",
                 "schema":"h","databases":[],"users":[],"proxy":{"balance":"roundrobin"}}"#;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quartet_serve::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
+use quartet_security::Port;
+use quartet_serve::access::OperatorPort;
+use quartet_serve::server::{Bounded, ListenError, Server};
 use quartet_supervise::files::FileError;
 use tokio::sync::{mpsc, watch};
 
@@ -15,7 +17,7 @@ use crate::proxies::Proxies;
 use crate::server::Children;
 use crate::server::installed::{Installed, Version, refusal};
 use crate::volume::{Volume, VolumeError};
-use crate::{admin, service};
+use crate::{admin, service, tls};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -38,9 +40,10 @@ pub(crate) const LAST_ANSWERS: Duration = Duration::from_millis(500);
 
 /// `stops` counts the stop requests. The first one stops the member gracefully, the second one immediately.
 pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<(), RunError> {
+    let security = options.security.clone();
     // Bind the ports first, so that a port that is in use fails before anything has changed.
-    let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?;
-    let operators = Bounded::bind(options.admin, OPERATORS_CONNECTIONS_MAX).await?;
+    let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?.with_tls(&security, Port::Members);
+    let operators = OperatorPort::bind(options.admin, options.admin_token_file.clone(), &security).await?;
     let inputs = inputs::follow(options.settings.clone(), options.passwords.clone())?;
     let volume = Volume::open(&options.data)?;
     let (identity, history) = (volume.identity()?, volume.history()?);
@@ -61,7 +64,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         );
         options.program = None;
     }
-    let peers = Peers::new(options.ordinal).map_err(RunError::Client)?;
+    let peers = Peers::new(options.ordinal, security.clone()).map_err(RunError::Client)?;
     peers.watch(&inputs.borrow().settings);
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
     let (options, proxies) = (Arc::new(options), Proxies::default());
@@ -79,16 +82,17 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         commands: commanded,
         stops,
     });
+    let (applied, revision) = watch::channel(String::new());
+    let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers);
     let serving = [
-        Server::start(
-            operators,
-            admin::router(options.admin_token_file.clone(), published.clone(), commands, peers),
-        ),
-        Server::start(http, service::router(published, proxies)),
+        operators.serve_with(admin, move || revision.borrow().clone()),
+        Server::start(http, service::router(published, proxies, security.clone())),
     ];
+    let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
     reaping.abort();
+    certificates.abort();
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;
     tracing::info!("stopped");
     Ok(())

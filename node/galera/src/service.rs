@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use quartet_client::galera::{MemberReport, PeerReport};
+use quartet_security::Security;
 use quartet_serve::{Refusal, metrics, routes};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -26,6 +27,7 @@ type Shared = State<Latest>;
 struct Known {
     published: Latest,
     proxies: Proxies,
+    security: Security,
 }
 
 impl FromRef<Known> for Latest {
@@ -39,7 +41,7 @@ const FRESH: Duration = Duration::from_secs(2);
 /// After this time without an update the manager counts as hanging, and the liveness probe fails.
 const ALIVE: Duration = Duration::from_secs(30);
 
-pub fn router(published: Latest, proxies: Proxies) -> Router {
+pub fn router(published: Latest, proxies: Proxies, security: Security) -> Router {
     let routes = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
@@ -48,7 +50,7 @@ pub fn router(published: Latest, proxies: Proxies) -> Router {
         .route("/peer", get(peer))
         .route("/status", get(status))
         .route("/metrics", get(metrics_text))
-        .with_state(Known { published, proxies });
+        .with_state(Known { published, proxies, security });
     routes::only(routes)
 }
 
@@ -155,8 +157,10 @@ async fn status(State(published): Shared) -> Json<MemberReport> {
     })
 }
 
-async fn metrics_text(State(published): Shared) -> Result<Response, Refusal> {
-    metrics::answer(&[&registry(&now(&published))])
+async fn metrics_text(State(known): State<Known>) -> Result<Response, Refusal> {
+    let mut registry = registry(&now(&known.published));
+    metrics::register_tls(&mut registry, &known.security);
+    metrics::answer(&[&registry])
 }
 
 #[cfg(test)]
@@ -173,7 +177,8 @@ mod tests {
     async fn ask(published: &Published, path: &str) -> (u16, String) {
         let (_sender, latest) = watch::channel(Arc::new(published.clone()));
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let response = router(latest, Proxies::default()).oneshot(request).await.unwrap();
+        let response =
+            router(latest, Proxies::default(), Security::default()).oneshot(request).await.unwrap();
         let status = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
         (status, String::from_utf8(body.to_vec()).unwrap())
@@ -239,7 +244,7 @@ mod tests {
         let (_sender, latest) = watch::channel(Arc::new(Published::example()));
         let proxies = Proxies::default();
         let from = SocketAddr::from(([0, 0, 0, 0, 0, 0xffff, 0x0a00, 1], 4242));
-        let router = router(latest, proxies.clone()).layer(MockConnectInfo(from));
+        let router = router(latest, proxies.clone(), Security::default()).layer(MockConnectInfo(from));
         let request = Request::post("/proxy/leaves").body(Body::empty()).unwrap();
         assert_eq!(router.oneshot(request).await.unwrap().status(), StatusCode::NO_CONTENT);
         assert_eq!(proxies.leaving(Instant::now()), [std::net::IpAddr::from([10, 0, 0, 1])]);

@@ -9,6 +9,7 @@ use quartet_client::storage::s3::S3Settings;
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
 use quartet_replica::engine::EngineSettings;
+use quartet_security::Port;
 use quartet_serve::server::{Bounded, ListenError};
 use tokio::sync::watch;
 
@@ -105,15 +106,20 @@ const S3_CONNECTIONS_MAX: usize = 8192;
 
 /// Starts a member. It accepts requests when this returns.
 pub async fn start(settings: Settings) -> Result<Running, RunError> {
-    let members_port = Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?;
+    let security = &settings.member.security;
+    let members_port =
+        Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?.with_tls(security, Port::Members);
     let s3_port = match &settings.s3 {
-        Some(s3) => Some(Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?),
+        Some(s3) => {
+            Some(Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?.with_tls(security, Port::Clients))
+        }
         None => None,
     };
     let store = BlockStore::open(&settings.member.data, settings.reserve_bytes).map_err(RunError::Blocks)?;
     let journal = Journal::open(store.clone()).map_err(RunError::Blocks)?;
     let view = Arc::new(View::new(settings.member.ordinal));
-    let peers = Peers::new(Arc::clone(&view), settings.health_timeout).map_err(RunError::Client)?;
+    let peers =
+        Peers::new(Arc::clone(&view), settings.health_timeout, security.clone()).map_err(RunError::Client)?;
     let shown = Arc::clone(&view);
     let machine = move |_: GroupId| Naming::new(naming::Limits::DEFAULT, Arc::clone(&shown));
     let member = quartet_member::Settings { groups: 1, ..settings.member.clone() };

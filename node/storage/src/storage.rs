@@ -11,6 +11,7 @@ use quartet_client::storage::admin::VOTERS_MAX;
 use quartet_client::storage::{NodeRole, NodeState, NodeStatus, node_name};
 use quartet_member::{Role, Shell};
 use quartet_replica::engine::Report;
+use quartet_serve::access::{Audience, guard};
 use quartet_serve::server::{Bounded, Server};
 use tokio::sync::watch;
 
@@ -163,7 +164,9 @@ impl Role for Storage {
     fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {
         let port = self.s3_port.lock().unwrap_or_else(PoisonError::into_inner).take();
         let settings = self.settings.s3.as_ref().map(|s3| s3.settings.clone());
-        port.zip(settings).map(|(port, settings)| (port, s3::router(self, settings))).into_iter().collect()
+        let security = self.settings.member.security.clone();
+        let router = |settings| guard(s3::router(self, settings), &security, Audience::S3);
+        port.zip(settings.map(router)).into_iter().collect()
     }
 
     fn admin_routes(self: Arc<Self>) -> Router {

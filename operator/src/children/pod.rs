@@ -21,7 +21,7 @@ use quartet_crds::{
 };
 
 use super::{Set, spread, user::User};
-use crate::{members::Members, names, plan::Child};
+use crate::{members::Members, names, plan::Child, security};
 
 /// Folder of `quartet-node` in containers with another image.
 pub const NODE: &str = "/node";
@@ -251,7 +251,7 @@ pub fn refresh_mounts_with(
             .all(|(key, value)| live.metadata.labels.as_ref().and_then(|it| it.get(key)) == Some(value))
     };
     let annotated = members.pods.iter().filter(has_labels).filter_map(|(ordinal, live)| {
-        let hash = (names::MOUNTED_HASH.to_owned(), mounted.to_owned());
+        let hash = (names::MOUNTED_HASH.to_owned(), with_certificates(mounted, members));
         let annotations = [hash].into_iter().chain(also(*ordinal)).collect();
         Some(Child::existing(
             changed_metadata(labels.clone(), annotations, live)?,
@@ -259,6 +259,11 @@ pub fn refresh_mounts_with(
         ))
     });
     annotated.collect()
+}
+
+/// The hash of mounted files, with the certificates and tokens that these members mount, too.
+pub fn with_certificates(mounted: &str, members: &Members) -> String {
+    format!("{mounted}{}", security::revision(members).unwrap_or_default())
 }
 
 /// Restores labels that somebody has removed from pods. The operator, the Services and the StatefulSet find pods by

@@ -3,14 +3,14 @@
 use std::fmt::Debug;
 
 use kube::{Api, Client, Resource, ResourceExt, api::ListParams, core::NamespaceResourceScope};
-use quartet_client::storage::s3;
+use quartet_client::{Credentials, storage::s3};
 use quartet_console::fleet::{
     Database, Detail, Galera, GaleraMember, Instance, Kind, Member, Members, Resource as Shown, S3Login,
     Shard, Sharded, Table,
 };
 use quartet_crds::{
-    galera_cluster::GaleraCluster, sharded_database::ShardedDatabase, storage_cluster::StorageCluster,
-    sync_cluster::SyncCluster,
+    common::Auth, galera_cluster::GaleraCluster, sharded_database::ShardedDatabase,
+    storage_cluster::StorageCluster, sync_cluster::SyncCluster,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -33,7 +33,7 @@ pub(super) async fn read(
         list::<GaleraCluster>(client, namespace),
         list::<ShardedDatabase>(client, namespace),
     )?;
-    let mut all: Vec<_> = sync.iter().map(of_sync).collect();
+    let mut all: Vec<_> = sync.iter().map(|sync| of_sync(sync, key)).collect();
     all.extend(storage.iter().map(|storage| of_storage(storage, key)));
     all.extend(galera.iter().map(|galera| of_galera(galera, key, write)));
     all.extend(sharded.iter().map(|sharded| of_sharded(sharded, key)));
@@ -74,38 +74,60 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
     }
 }
 
+/// `status.tls.ca`, which all kinds have. None without TLS.
+fn ca(obj: &impl Serialize) -> Option<String> {
+    serde_json::to_value(obj).ok()?.pointer("/status/tls/ca")?.as_str().map(str::to_owned)
+}
+
 /// Addresses of the client Service and of each member.
-fn members(obj: &impl ResourceExt, replicas: i32, port: u16) -> Members {
-    let (name, namespace) = (obj.name_any(), obj.namespace().unwrap_or_default());
-    let members = pods(&name, &namespace, replicas, port);
-    Members { clients: format!("http://{name}.{namespace}.svc:{port}"), members }
+fn members(obj: &(impl ResourceExt + Serialize), replicas: i32, port: u16, token: Option<String>) -> Members {
+    let (name, namespace, ca) = (obj.name_any(), obj.namespace().unwrap_or_default(), ca(obj));
+    let scheme = if ca.is_some() { "https" } else { "http" };
+    Members {
+        clients: format!("{scheme}://{name}.{namespace}.svc:{port}"),
+        members: pods(scheme, &name, &namespace, replicas, port),
+        credentials: Credentials { ca, token },
+    }
+}
+
+fn token(obj: &impl ResourceExt, kind: Kind, auth: Option<&Auth>, key: &Key) -> Option<String> {
+    auth.and_then(|_| key.password(kind.path(), &obj.namespace()?, &obj.name_any()))
 }
 
 /// Addresses of the pods of a StatefulSet.
-fn pods(set: &str, namespace: &str, replicas: i32, port: u16) -> Vec<Member> {
+fn pods(scheme: &str, set: &str, namespace: &str, replicas: i32, port: u16) -> Vec<Member> {
     let member = |ordinal| Member {
         name: names::member(set, ordinal),
-        url: format!("http://{}:{port}", names::host(set, namespace, ordinal)),
+        url: format!("{scheme}://{}:{port}", names::host(set, namespace, ordinal)),
     };
     (0..u16::try_from(replicas).unwrap_or(0)).map(member).collect()
 }
 
-fn of_sync(obj: &SyncCluster) -> Shown {
-    shown(obj, Detail::SyncCluster(members(obj, obj.spec.replicas, sync_cluster::CLIENT_PORT)))
+fn of_sync(obj: &SyncCluster, key: &Key) -> Shown {
+    let token = token(obj, Kind::Sync, obj.spec.auth.as_ref(), key);
+    shown(obj, Detail::SyncCluster(members(obj, obj.spec.replicas, sync_cluster::CLIENT_PORT, token)))
 }
 
 fn of_storage(obj: &StorageCluster, key: &Key) -> Shown {
     let (name, namespace) = (obj.name_any(), obj.namespace().unwrap_or_default());
     let s3 = key.password(Kind::Storage.path(), &namespace, &name).map(|secret_access_key| S3Login {
         address: format!("{name}.{namespace}.svc:{}", s3::PORT),
+        is_https: ca(obj).is_some(),
         access_key_id: USER.to_owned(),
         secret_access_key,
     });
-    let members = members(obj, obj.spec.replicas, storage_cluster::CLIENT_PORT);
+    let token = token(obj, Kind::Storage, obj.spec.auth.as_ref(), key);
+    let members = members(obj, obj.spec.replicas, storage_cluster::CLIENT_PORT, token);
     Shown { s3, ..shown(obj, Detail::StorageCluster(members)) }
 }
 
-fn database(obj: &impl ResourceExt, kind: Kind, port: u16, name: &str, key: &Key) -> Option<Database> {
+fn database(
+    obj: &(impl ResourceExt + Serialize),
+    kind: Kind,
+    port: u16,
+    name: &str,
+    key: &Key,
+) -> Option<Database> {
     let (resource, namespace) = (obj.name_any(), obj.namespace().unwrap_or_default());
     Some(Database {
         password: key.password(kind.path(), &namespace, &resource)?,
@@ -113,6 +135,7 @@ fn database(obj: &impl ResourceExt, kind: Kind, port: u16, name: &str, key: &Key
         port,
         user: USER.to_owned(),
         name: name.to_owned(),
+        ca: ca(obj),
     })
 }
 
@@ -162,7 +185,7 @@ fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
     let routers = format!("{}-{}", obj.name_any(), sharded_database::ROUTER);
     let namespace = obj.namespace().unwrap_or_default();
     let detail = Sharded {
-        routers: pods(&routers, &namespace, spec.router.replicas, sharded_database::TOPOLOGY_PORT),
+        routers: pods("http", &routers, &namespace, spec.router.replicas, sharded_database::TOPOLOGY_PORT),
         shards: status.map(|status| status.shards.iter().map(shard).collect()).unwrap_or_default(),
         table: spec.sharding.first().map(|it| Table { name: it.table.clone(), column: it.column.clone() }),
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),

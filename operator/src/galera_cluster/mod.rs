@@ -13,6 +13,7 @@ mod storage_users;
 pub mod user_secrets;
 pub mod validate;
 
+use quartet_console::fleet;
 use quartet_crds::galera_cluster::{GaleraCluster, GaleraClusterStatus};
 
 pub use call::{Call, Command};
@@ -20,10 +21,13 @@ pub use observe::LiveCluster;
 pub use validate::Valid;
 
 use crate::{
+    children::Parent,
     failure::Failure,
     kube::Context,
+    names,
     plan::{ObjectKind, Plan},
     reconcile::{Fault, Inputs, Kind, Verdict},
+    security::Secured,
 };
 
 /// Value of `app.kubernetes.io/name` on every child.
@@ -81,6 +85,18 @@ impl Kind for GaleraClusters {
 
     fn plan(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster, inputs: &Inputs) -> Plan<Call> {
         plan::next(obj, &storage_users::added(valid, &seen.storage_databases), seen, inputs)
+    }
+
+    fn secured<'a>(obj: &'a GaleraCluster, seen: &'a LiveCluster) -> Option<Secured<'a>> {
+        let (parent, spec) = (Parent::of(obj, LABEL), &obj.spec);
+        Some(Secured {
+            members: vec![&seen.members],
+            tls: &spec.common.tls,
+            auth: None,
+            console: fleet::Kind::Galera,
+            connection_secrets: spec.users.iter().map(|user| names::user(&parent.name, &user.name)).collect(),
+            parent,
+        })
     }
 
     async fn call(ctx: &Context, _: &GaleraCluster, seen: &LiveCluster, call: &Call) -> Result<(), Failure> {

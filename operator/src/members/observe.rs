@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
     net::{IpAddr, SocketAddr},
+    time::Duration,
 };
 
 use futures::{StreamExt, future, stream};
@@ -17,7 +18,7 @@ use k8s_openapi::{
     },
 };
 use kube::{Resource, ResourceExt};
-use quartet_client::admin::{self, AdminError, MemberClient};
+use quartet_client::admin::{self, AdminClient, AdminError, MemberClient};
 use serde::de::DeserializeOwned;
 
 use super::{Members, Observed, pods::is_ready, volumes::is_ours};
@@ -26,10 +27,13 @@ use crate::{
     failure::Failure,
     kube::{Context, apply, store},
     names,
+    security::Files,
 };
 
 /// Key of the token in the Secret.
 pub const TOKEN: &str = "token";
+/// Of each request to a member.
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of members of any kind, so that all are queried at once.
 const MAX_MEMBERS: u16 = 32;
 
@@ -189,7 +193,7 @@ async fn all_claims(
 
 /// Queries all members at once, each with the client's timeout. If a member's pod is ready, one failed request is
 /// retried, because a single lost response means nothing.
-async fn ask_all<R, F>(
+pub async fn ask_all<R, F>(
     ctx: &Context,
     members: &Members,
     report: impl Fn(MemberClient) -> F,
@@ -197,7 +201,7 @@ async fn ask_all<R, F>(
 where
     F: Future<Output = Result<R, AdminError>>,
 {
-    let Some(token) = members.secret.as_ref().and_then(token) else { return BTreeMap::new() };
+    let Ok((client, token)) = access(ctx, members) else { return BTreeMap::new() };
     let asked: Vec<_> = members
         .pods
         .iter()
@@ -207,7 +211,7 @@ where
     let (report, addresses) = (&report, &addresses);
     stream::iter(asked)
         .map(|(ordinal, address, again)| {
-            let member = ctx.members.member(address, token.clone()).telling(addresses);
+            let member = client.member(address, token.clone()).telling(addresses);
             async move { Some((ordinal, ask(|| report(member.clone()), again).await?)) }
         })
         .buffer_unordered(usize::from(MAX_MEMBERS))
@@ -230,8 +234,18 @@ where
 /// The client for the member's authenticated port.
 pub fn member_client(ctx: &Context, members: &Members, ordinal: u16) -> Result<MemberClient, &'static str> {
     let address = members.pods.get(&ordinal).and_then(address).ok_or("its pod has no address")?;
-    let token = members.secret.as_ref().and_then(token).ok_or("there is no token yet")?;
-    Ok(ctx.members.member(address, token))
+    let (client, token) = access(ctx, members)?;
+    Ok(client.member(address, token))
+}
+
+/// With TLS, the operator shows the members' own certificate.
+fn access(ctx: &Context, members: &Members) -> Result<(AdminClient, String), &'static str> {
+    let secret = members.secret.as_ref();
+    let (secret, token) = secret.zip(secret.and_then(token)).ok_or("there is no token yet")?;
+    let Some(tls) = Files::of(secret).tls() else { return Ok((ctx.members.clone(), token)) };
+    let (builder, scheme) = tls.map_err(|_| "the members' certificates are invalid")?.http();
+    let client = AdminClient::with(builder, scheme, TIMEOUT).map_err(|_| "cannot create the HTTP client")?;
+    Ok((client, token))
 }
 
 /// Address of the member's authenticated port. None before the pod has an IP, and after its processes have ended.

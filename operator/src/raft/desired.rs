@@ -12,7 +12,7 @@ use k8s_openapi::api::{
     networking::v1::{NetworkPolicy, NetworkPolicyEgressRule},
     policy::v1::PodDisruptionBudget,
 };
-use quartet_client::admin;
+use quartet_client::{admin, security::TOKENS};
 use quartet_crds::common::{CommonSpec, OuterService, Resources, StorageSpec};
 
 use super::quorum;
@@ -199,6 +199,8 @@ impl Desired {
             variable("QUARTET_LISTEN", listen(self.raft_port())),
             variable("QUARTET_ADMIN", listen(admin::PORT)),
             variable("QUARTET_ADMIN_TOKEN_FILE", format!("{ADMIN}/{TOKEN}")),
+            variable("QUARTET_TLS", ADMIN),
+            variable("QUARTET_TOKENS", format!("{ADMIN}/{TOKENS}")),
             variable("QUARTET_LOG_FORMAT", "json"),
             variable("QUARTET_DRAIN_TIMEOUT", "30s"),
         ]

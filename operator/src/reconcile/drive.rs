@@ -25,6 +25,7 @@ use crate::{
     },
     names,
     plan::{Grounds, ObjectKind, Plan},
+    security,
     spec::faults::fault,
     status::{describe, name_taken},
 };
@@ -126,12 +127,14 @@ pub async fn prepare<K: Kind>(
         }
     };
     let mut seen = K::observe(ctx, &obj).await?;
+    let mut secrets = secrets_of::<K>(ctx, &obj, &seen).await?;
+    faults.extend(K::secured(&obj, &seen).iter().flat_map(|secured| security::faults(secured, &secrets)));
     let mut decided = None;
     match K::validate(&obj, &seen, &inputs) {
         Err(found) => faults.extend(found),
         Ok(_) if !faults.is_empty() => {}
         Ok(valid) => {
-            let plan = plan::<K>(&obj, &valid, &seen, &inputs);
+            let plan = secured_plan::<K>(ctx, &obj, &valid, (&seen, &mut secrets), &inputs).await?;
             if !common::<K>(&obj).paused && !accepted::is_kept(&kept, spec_of(&live)) {
                 faults.extend(dry_run::children::<K>(ctx, &parent, &plan).await);
                 faults.extend(dry_run::priority_class(ctx, common::<K>(&obj)).await);
@@ -144,10 +147,11 @@ pub async fn prepare<K: Kind>(
     {
         let accepted = effective_spec::<K>(&obj, accepted);
         seen = K::observe(ctx, &accepted).await?;
-        decided = K::restore(&accepted, &inputs).map(|valid| {
-            let plan = plan::<K>(&accepted, &valid, &seen, &inputs);
-            (valid, plan)
-        });
+        secrets = secrets_of::<K>(ctx, &accepted, &seen).await?;
+        if let Some(valid) = K::restore(&accepted, &inputs) {
+            let plan = secured_plan::<K>(ctx, &accepted, &valid, (&seen, &mut secrets), &inputs).await?;
+            decided = Some((valid, plan));
+        }
     }
     let (valid, mut plan) = if let Some((valid, plan)) = decided {
         (Some(valid), plan)
@@ -159,6 +163,35 @@ pub async fn prepare<K: Kind>(
         plan.delete.extend(apply::find(ctx, &parent, &child).await?.obsolete());
     }
     Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, inputs }))
+}
+
+async fn secrets_of<K: Kind>(
+    ctx: &Context,
+    obj: &K::Resource,
+    seen: &K::Observed,
+) -> Result<security::Seen, Failure> {
+    match K::secured(obj, seen) {
+        Some(secured) => security::observe(ctx, &secured).await,
+        None => Ok(security::Seen::default()),
+    }
+}
+
+/// The kind's plan, with TLS and tokens.
+async fn secured_plan<K: Kind>(
+    ctx: &Context,
+    obj: &K::Resource,
+    valid: &K::Valid,
+    (seen, secrets): (&K::Observed, &mut security::Seen),
+    inputs: &Inputs,
+) -> Result<Plan<K::Call>, Failure> {
+    let mut plan = plan::<K>(obj, valid, seen, inputs);
+    if let Some(secured) = K::secured(obj, seen) {
+        if matches!(plan.reason, Reason::Settled | Reason::Hibernated) {
+            secrets.ask(ctx, &secured).await;
+        }
+        security::complete(&mut plan, &secured, secrets, inputs)?;
+    }
+    Ok(plan)
 }
 
 async fn execute<K: Kind>(ctx: &Context, situation: &mut Situation<K>) -> Outcome {

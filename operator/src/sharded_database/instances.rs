@@ -138,6 +138,7 @@ fn environment(set: &Set, number: u16) -> Vec<EnvVar> {
         variable("QUARTET_HTTP", listen(CHECK_PORT)),
         variable("QUARTET_ADMIN", listen(admin::PORT)),
         variable("QUARTET_ADMIN_TOKEN_FILE", format!("{ADMIN}/{TOKEN}")),
+        variable("QUARTET_TLS", ADMIN),
         variable("QUARTET_LOG_FORMAT", "json"),
         variable("QUARTET_DRAIN_TIMEOUT", "30s"),
     ]

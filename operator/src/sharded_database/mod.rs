@@ -14,6 +14,7 @@ pub mod status;
 pub mod switchover;
 pub mod validate;
 
+use quartet_console::fleet;
 use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseStatus};
 
 pub use call::Call;
@@ -24,8 +25,10 @@ use crate::{
     children::{Parent, Set},
     failure::Failure,
     kube::Context,
+    names,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
+    security::Secured,
 };
 
 pub type Plan = crate::plan::Plan<Call>;
@@ -78,6 +81,25 @@ impl Kind for ShardedDatabases {
 
     fn plan(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
         plan::next(obj, valid, seen, inputs)
+    }
+
+    fn secured<'a>(obj: &'a ShardedDatabase, seen: &'a Observed) -> Option<Secured<'a>> {
+        let (parent, spec) = (Parent::of(obj, LABEL), &obj.spec);
+        Some(Secured {
+            members: [&seen.routers.members]
+                .into_iter()
+                .chain(seen.shards.iter().map(|shard| &shard.members))
+                .collect(),
+            tls: &spec.common.tls,
+            auth: None,
+            console: fleet::Kind::Sharded,
+            connection_secrets: spec
+                .users
+                .iter()
+                .map(|user| names::database_user(&parent.name, &user.name))
+                .collect(),
+            parent,
+        })
     }
 
     async fn call(ctx: &Context, _: &ShardedDatabase, seen: &Observed, call: &Call) -> Result<(), Failure> {

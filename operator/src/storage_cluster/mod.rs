@@ -9,6 +9,7 @@ mod s3;
 mod status;
 mod validate;
 
+use quartet_console::fleet;
 use quartet_crds::storage_cluster::{StorageCluster, StorageClusterStatus};
 
 pub use call::Call;
@@ -16,11 +17,14 @@ pub use observe::Observed;
 pub use validate::Valid;
 
 use crate::{
+    children::Parent,
     failure::Failure,
     kube::Context,
+    names,
     plan::Plan,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
+    security::Secured,
 };
 
 /// Value of `app.kubernetes.io/name` on every child.
@@ -59,6 +63,23 @@ impl Kind for StorageClusters {
 
     fn plan(obj: &StorageCluster, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan<Call> {
         plan::next(obj, valid, seen, inputs)
+    }
+
+    fn secured<'a>(obj: &'a StorageCluster, seen: &'a Observed) -> Option<Secured<'a>> {
+        let (parent, spec) = (Parent::of(obj, LABEL), &obj.spec);
+        Some(Secured {
+            members: vec![&seen.cluster.members],
+            tls: &spec.common.tls,
+            auth: spec.auth.as_ref(),
+            console: fleet::Kind::Storage,
+            connection_secrets: spec
+                .s3
+                .keys
+                .iter()
+                .map(|key| names::s3_key(&parent.name, &key.name))
+                .collect(),
+            parent,
+        })
     }
 
     async fn call(ctx: &Context, _: &StorageCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

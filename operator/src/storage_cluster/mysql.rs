@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::networking::v1::NetworkPolicyEgressRule;
 use kube::ResourceExt;
-use quartet_client::storage::admin::StorageReport;
+use quartet_client::{security::CA, storage::admin::StorageReport};
 use quartet_crds::{
     conditions::{Observation, Reason, Status, Type},
     storage_cluster::StorageCluster,
@@ -13,6 +13,7 @@ use super::Observed;
 use crate::{
     children::network::{allow_to, tcp},
     names,
+    security::Files,
     spec::secrets::value,
 };
 
@@ -36,6 +37,8 @@ const LAGS: [(u64, &str); 7] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub(super) secret: String,
+    /// The Secret that may have `ca.crt`.
+    pub(super) ca_secret: String,
     key: String,
     /// None if the Secret has the whole URL. Otherwise it has the password of the user `key`.
     galera: Option<GaleraDatabase>,
@@ -52,13 +55,19 @@ impl Target {
     pub(super) fn of(obj: &StorageCluster) -> Option<Self> {
         let mysql = obj.spec.metadata.mysql.as_ref()?;
         if let Some(url) = &mysql.url_secret_ref {
-            return Some(Self { secret: url.name.clone(), key: url.key.clone(), galera: None });
+            return Some(Self {
+                secret: url.name.clone(),
+                ca_secret: url.name.clone(),
+                key: url.key.clone(),
+                galera: None,
+            });
         }
         let (cluster, database) = (mysql.galera_cluster_ref.as_ref()?.name.clone(), mysql.database.as_ref()?);
         let location =
             format!("{}.{}.svc:{PORT}/{}", names::writer(&cluster), obj.namespace()?, in_url(database));
         Some(Self {
             secret: names::passwords(&cluster),
+            ca_secret: names::ca(&cluster),
             key: names::storage_user(&obj.name_any()),
             galera: Some(GaleraDatabase { cluster, location }),
         })
@@ -83,6 +92,14 @@ impl Target {
                 Err((reason, message))
             }
         }
+    }
+
+    /// None if the copy needs no TLS.
+    pub(super) fn ca(&self, seen: &Observed) -> Option<String> {
+        let secret = seen.mysql_secrets.get(&self.ca_secret)?;
+        let is_meant =
+            self.galera.as_ref().is_none_or(|it| secret.labels().get(names::INSTANCE) == Some(&it.cluster));
+        Files::of(secret).get(CA).filter(|_| is_meant).map(str::to_owned)
     }
 
     /// The server can be anywhere, and a Service in front of it can have another port.

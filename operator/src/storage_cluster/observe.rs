@@ -30,12 +30,12 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     let parent = Parent::of(obj, LABEL);
     let (set, recorded) = (parent.set(None), obj.status.as_ref().map_or(0, |status| status.members.len()));
     let keys = obj.spec.s3.keys.iter().map(|key| names::s3_key(&parent.name, &key.name));
-    let of_mysql = mysql::Target::of(obj).map(|target| target.secret);
+    let of_mysql = mysql::Target::of(obj).into_iter().flat_map(|target| [target.secret, target.ca_secret]);
     // Boxed, because several concurrent requests are a large future.
     let all = Box::pin(future::try_join3(
         raft::observe(ctx, &set, obj.spec.replicas, recorded),
         observe::own_secrets(ctx, &parent, keys.chain([names::credentials(&parent.name)]).collect()),
-        observe::secrets(ctx, &parent.namespace, of_mysql.into_iter().collect(), None),
+        observe::secrets(ctx, &parent.namespace, of_mysql.collect(), None),
     ));
     let (cluster, own_secrets, mysql_secrets) = all.await?;
     let zones = zones(ctx, &cluster.members.pods).await;

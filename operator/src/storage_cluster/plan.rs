@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quartet_client::storage::admin::MYSQL_CA;
 use quartet_crds::{conditions::Reason, storage_cluster::StorageCluster};
 
 use super::{
@@ -67,9 +68,11 @@ fn secrets(valid: &Valid, seen: &Observed, fresh: &str, plan: &mut Plan<Call>) {
     // Plain data can always be serialized.
     let settings = serde_json::to_string(&settings).unwrap_or_default();
     let url = valid.mysql.as_ref().and_then(|mysql| mysql.url(seen).ok()).unwrap_or_default();
-    let mounted = hash([&settings, &url]);
+    let ca = valid.mysql.as_ref().and_then(|mysql| mysql.ca(seen));
+    let mounted = hash([&settings, &url].into_iter().chain(&ca));
     let mut data = BTreeMap::from([(S3_SETTINGS.to_owned(), text(&settings))]);
     data.extend((!url.is_empty()).then(|| (MYSQL_URL.to_owned(), text(&url))));
+    data.extend(ca.map(|ca| (MYSQL_CA.to_owned(), text(&ca))));
     plan.apply.extend(of_keys.into_iter().map(Child::new));
     plan.apply.push(Child::new(secret(&set.parent, names::credentials(&set.name), data, None)));
     plan.apply.extend(refresh_mounts(set, &seen.cluster.members, &mounted));

@@ -1,6 +1,7 @@
 //! Keys for S3: a Secret for the clients of each key, and the settings of the members.
 
 use k8s_openapi::api::core::v1::Secret;
+use quartet_client::security::Mode;
 use quartet_client::storage::s3::{PORT, REGION, S3Key, S3Settings};
 use quartet_input::text::line;
 
@@ -8,7 +9,7 @@ use super::{Observed, Valid, validate::S3_SETTINGS};
 use crate::{
     children::secrets::{generated, secret, text, value},
     console::access::USER,
-    names,
+    names, security,
     spec::secrets::kept,
 };
 
@@ -21,7 +22,10 @@ const ID_CHARS_MAX: usize = 128;
 /// The members' settings, and the Secret of each key. Values in live Secrets are kept. `fresh` is used for missing ones.
 pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, Vec<Secret>) {
     let parent = &valid.members.set.parent;
-    let in_use = in_use(valid, seen);
+    let (in_use, tls) = (in_use(valid, seen), &valid.members.common.tls);
+    // Until then, clients that do not know the CA keep working.
+    let is_https = tls.required && security::mode(&seen.cluster.members, tls) >= Mode::Connect;
+    let scheme = if is_https { "https" } else { "http" };
     let console = valid.console.clone().map(|secret_access_key| S3Key {
         access_key_id: USER.to_owned(),
         secret_access_key,
@@ -38,7 +42,7 @@ pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, 
         let id = id.unwrap_or_else(|| generated(fresh, &format!("ID of {name}"))[..ID_CHARS].to_uppercase());
         let before = || Some(in_use.iter().find(|key| key.access_key_id == id)?.secret_access_key.clone());
         let secret_key = read(SECRET_ACCESS_KEY).or_else(before).unwrap_or_else(|| generated(fresh, &name));
-        let endpoint = format!("http://{}.{}.svc:{PORT}", parent.name, parent.namespace);
+        let endpoint = format!("{scheme}://{}.{}.svc:{PORT}", parent.name, parent.namespace);
         let data = [
             (ACCESS_KEY_ID, id.as_str()),
             (SECRET_ACCESS_KEY, &secret_key),

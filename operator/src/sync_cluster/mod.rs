@@ -1,6 +1,7 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
+use quartet_console::fleet;
 use quartet_crds::{
     common::Resources,
     conditions,
@@ -9,7 +10,7 @@ use quartet_crds::{
 };
 
 use crate::{
-    children::Parent,
+    children::{Parent, pod::refresh_mounts},
     failure::Failure,
     kube::Context,
     raft::{
@@ -17,6 +18,7 @@ use crate::{
         status::{Member, Members, Membership, observations},
     },
     reconcile::{Fault, Inputs, Kind, Verdict},
+    security::{self, Secured},
     spec::faults::{odd_replicas, of_members, of_service, valid_or_faults},
 };
 
@@ -96,7 +98,23 @@ impl Kind for SyncClusters {
     }
 
     fn plan(obj: &SyncCluster, desired: &Desired, seen: &Observed, inputs: &Inputs) -> Plan {
-        raft::plan(&ClusterView::new(desired, recorded(obj), seen, inputs))
+        let mut plan = raft::plan(&ClusterView::new(desired, recorded(obj), seen, inputs));
+        if security::revision(&seen.members).is_some() {
+            plan.apply.extend(refresh_mounts(&desired.set, &seen.members, ""));
+        }
+        plan
+    }
+
+    fn secured<'a>(obj: &'a SyncCluster, seen: &'a Observed) -> Option<Secured<'a>> {
+        let (parent, spec) = (Parent::of(obj, LABEL), &obj.spec);
+        Some(Secured {
+            members: vec![&seen.members],
+            tls: &spec.common.tls,
+            auth: spec.auth.as_ref(),
+            console: fleet::Kind::Sync,
+            connection_secrets: Vec::new(),
+            parent,
+        })
     }
 
     async fn call(ctx: &Context, _: &SyncCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {
@@ -112,6 +130,7 @@ impl Kind for SyncClusters {
         let last: Vec<_> = before.members.into_iter().map(|last| (last.incarnation, last.version)).collect();
         let now = view.map(|view| Members::new(&view, &last, obj.spec.replicas)).unwrap_or_default();
         SyncClusterStatus {
+            tls: security::status(&seen.members),
             observed_generation: generation,
             conditions: conditions::update(
                 &before.conditions,

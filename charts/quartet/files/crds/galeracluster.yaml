@@ -1197,15 +1197,29 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: Encryption. Not available yet.
+                  required: false
+                description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
                     default: false
+                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
-                    x-kubernetes-validations:
-                    - message: 'tls.enabled: true is not available in this version, only false is allowed'
-                      rule: '!self'
+                  required:
+                    default: false
+                    description: If true, clients without TLS are refused.
+                    type: boolean
+                  secretName:
+                    description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                 type: object
+                x-kubernetes-validations:
+                - message: 'tls.required needs tls.enabled: true'
+                  rule: self.enabled || !self.required
+                - message: 'tls.secretName needs tls.enabled: true'
+                  rule: self.enabled || !has(self.secretName)
               users:
                 description: Users to create. Removing an entry drops the user.
                 items:
@@ -1294,6 +1308,8 @@ spec:
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
+            - message: 'sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed'
+              rule: '!self.tls.enabled || self.sst.lowerAscii() != ''rsync'''
             - message: 'storage.size must be at least 512Mi: MariaDB needs some of it for its own files'
               rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
             - message: 'users: database must be one of databases'
@@ -1606,6 +1622,25 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              tls:
+                description: Absent while TLS is off.
+                nullable: true
+                properties:
+                  ca:
+                    description: The CAs for clients, as in the Secret `NAME-ca`. Absent until all members accept TLS.
+                    nullable: true
+                    type: string
+                  expiresAt:
+                    description: When the certificate that clients see expires.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    description: '`enabled` or `required`; `accept` or `connect` while TLS is being turned on or off.'
+                    type: string
+                required:
+                - mode
+                type: object
               version:
                 description: Version of MariaDB. During an upgrade, the oldest one.
                 nullable: true

@@ -1251,15 +1251,29 @@ spec:
               tls:
                 default:
                   enabled: false
-                description: Encryption. Not available yet.
+                  required: false
+                description: Encryption, with certificates that the operator issues and renews.
                 properties:
                   enabled:
                     default: false
+                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
-                    x-kubernetes-validations:
-                    - message: 'tls.enabled: true is not available in this version, only false is allowed'
-                      rule: '!self'
+                  required:
+                    default: false
+                    description: If true, clients without TLS are refused.
+                    type: boolean
+                  secretName:
+                    description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                 type: object
+                x-kubernetes-validations:
+                - message: 'tls.required needs tls.enabled: true'
+                  rule: self.enabled || !self.required
+                - message: 'tls.secretName needs tls.enabled: true'
+                  rule: self.enabled || !has(self.secretName)
               users:
                 description: Users to create.
                 items:
@@ -1549,6 +1563,25 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              tls:
+                description: Absent while TLS is off.
+                nullable: true
+                properties:
+                  ca:
+                    description: The CAs for clients, as in the Secret `NAME-ca`. Absent until all members accept TLS.
+                    nullable: true
+                    type: string
+                  expiresAt:
+                    description: When the certificate that clients see expires.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    description: '`enabled` or `required`; `accept` or `connect` while TLS is being turned on or off.'
+                    type: string
+                required:
+                - mode
+                type: object
               topologyMembers:
                 default: 0
                 description: Number of routers that elect the primaries.

@@ -58,7 +58,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
 
 async fn node(paths: &Paths, progress: &Progress) -> Result<std::path::PathBuf> {
     progress
-        .step("quartet-node", async { Ok((rust::node(paths, rust::RELEASE).await?, "built".to_owned())) })
+        .step("quartet-node", async { Ok((rust::installed_node(paths).await?, "built".to_owned())) })
         .await
 }
 

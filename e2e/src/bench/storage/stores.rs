@@ -129,14 +129,7 @@ impl Store {
         let rules =
             json!({"locations": [{"locationPrefix": "/buckets/", "replication": "002", "fsync": true}]});
         let url = format!("http://{}/etc/seaweedfs/filer.conf", http[1]);
-        reqwest::Client::builder()
-            .no_proxy()
-            .build()?
-            .put(url)
-            .body(rules.to_string())
-            .send()
-            .await?
-            .error_for_status()?;
+        quartet_client::http().build()?.put(url).body(rules.to_string()).send().await?.error_for_status()?;
         Ok(store)
     }
 

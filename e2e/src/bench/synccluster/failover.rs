@@ -106,7 +106,7 @@ fn prober(is_etcd: bool, others: &[SocketAddr]) -> Result<Prober> {
     if !is_etcd {
         return Prober::start(&urls, PARTITIONS, PACE);
     }
-    let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
+    let http = quartet_client::http().timeout(Duration::from_secs(10)).build()?;
     Ok(Prober::with(1, PACE, move |_, turn| {
         let put = http.post(format!("{}/v3/kv/put", urls[turn % urls.len()]));
         let put = put.json(&json!({"key": "cHJvYmU=", "value": "cHJvYmU="}));
@@ -117,7 +117,7 @@ fn prober(is_etcd: bool, others: &[SocketAddr]) -> Result<Prober> {
 /// Returns the index of the main leader in `members` and its partitions. Fails if a partition has no leader among them.
 async fn leader(is_etcd: bool, members: &[SocketAddr]) -> Result<(usize, Vec<u16>)> {
     let mut led: Vec<Vec<u16>> = Vec::new();
-    let http = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(1)).build()?;
+    let http = quartet_client::http().timeout(Duration::from_secs(1)).build()?;
     for address in members {
         let url = format!("http://{address}");
         led.push(if is_etcd {

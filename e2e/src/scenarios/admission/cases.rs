@@ -14,7 +14,7 @@ pub(super) fn common() -> Cases {
     Cases {
         refused: vec![
             (json!({"storage": {"size": "1Mi"}}), "storage.size must be at least 64Mi"),
-            (json!({"tls": {"enabled": true}}), "tls.enabled: true is not available"),
+            (json!({"tls": {"required": true}}), "tls.required needs tls.enabled"),
             (peers(json!([{}])), "networkPolicy.clients.from: each peer needs an ipBlock"),
             (
                 peers(json!([{"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}])),
@@ -31,7 +31,7 @@ pub(super) fn common() -> Cases {
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
         ],
         accepted: vec![
-            json!({"tls": {"enabled": false}}),
+            json!({"tls": {"enabled": true, "required": true}}),
             json!({"networkPolicy": {"enabled": false}, "service": {"type": "loadbalancer"}}),
             json!({"securityContext": {"runAsUser": 1_000_680_000, "runAsGroup": 0}}),
             peers(json!([{"podSelector": {}}, block])),

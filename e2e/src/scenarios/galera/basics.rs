@@ -78,7 +78,7 @@ async fn servers(account: &Account) -> Result<BTreeSet<String>> {
 
 /// Members are in the status and in the metrics.
 async fn members_are_reported(cluster: &Cluster) -> Result<()> {
-    let http = reqwest::Client::builder().timeout(SOON).no_proxy().build()?;
+    let http = quartet_client::http().timeout(SOON).build()?;
     let status = cluster.status().await?;
     ensure!(status.member_summary.as_deref() == Some("3/3"), "{:?}", status.member_summary);
     ensure!(
@@ -109,7 +109,7 @@ async fn members_are_reported(cluster: &Cluster) -> Result<()> {
 async fn statistics(cluster: &Cluster) -> Result<()> {
     let secret = "shop-proxy-stats";
     let url = cluster.stage.service_url(secret, STATS_PORT).await?;
-    let http = reqwest::Client::builder().timeout(SOON).no_proxy().build()?;
+    let http = quartet_client::http().timeout(SOON).build()?;
     let anonymous = http.get(&url).send().await?.status();
     ensure!(anonymous == reqwest::StatusCode::UNAUTHORIZED, "without credentials: {anonymous}");
     let (user, password) =

@@ -15,9 +15,11 @@ use crate::stage::Stage;
 const HIBERNATION_DEADLINE: Duration = Duration::from_mins(4);
 const DELETION_DEADLINE: Duration = Duration::from_mins(3);
 
-/// Under load: one member, three members, one server killed, all pods killed, deletion.
+/// With TLS and under load: one member, three members, one server killed, all pods killed, deletion.
 pub(super) async fn whole(stage: Stage) -> Result<()> {
-    let cluster = Cluster::create(&stage, NAME, Cluster::spec(1)).await?;
+    let mut spec = Cluster::spec(1);
+    spec["tls"] = json!({"enabled": true});
+    let cluster = Cluster::create(&stage, NAME, spec).await?;
     let account = cluster.account().await?;
     bank::create_tables(&account).await?;
     let load = BankLoad::start(&account, Options::default()).await?;

@@ -4,6 +4,7 @@ mod all_kinds;
 mod earlier;
 mod settings;
 mod tables;
+mod tls;
 mod upgrade;
 mod user;
 mod writes;
@@ -20,6 +21,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "Service types and annotations, priority and network policies of all kinds can be set, changed and removed";
     "managed-zones" = zones::spread, on_kind, exclusive:
         "members are spread over hosts without zones, and over zones of different sizes";
+    "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):
+        "all kinds get TLS and a new CA under load; then a capture of transfers has no data, and plain clients are refused";
     "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120):
         "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write";
 };

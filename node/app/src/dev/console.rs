@@ -107,7 +107,7 @@ async fn keep_current(shown: &[Shown], fleet: &watch::Sender<Fleet>) {
 }
 
 pub(super) fn http() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().build().unwrap_or_default()
+    quartet_client::http().build().unwrap_or_default()
 }
 
 pub(super) async fn is_ready(http: &reqwest::Client, member: &Member) -> bool {
@@ -123,12 +123,18 @@ impl Shown {
     /// A cluster with HTTP members.
     pub(super) fn members(name: &str, members: Vec<Member>, detail: fn(Members) -> Detail) -> Self {
         let clients = members.first().map(|member| member.url.clone()).unwrap_or_default();
-        Self::new(name, members.len(), detail(Members { clients, members }), String::new())
+        Self::new(
+            name,
+            members.len(),
+            detail(Members { clients, members, credentials: quartet_client::Credentials::default() }),
+            String::new(),
+        )
     }
 
     /// A database. Its state comes from the topology.
     pub(super) fn database(spec: &Spec, address: SocketAddr, access: &Access) -> Self {
         let database = spec.first_login().map(|(user, password, database)| Database {
+            ca: None,
             host: address.ip().to_string(),
             port: address.port(),
             user,

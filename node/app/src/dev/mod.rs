@@ -148,7 +148,13 @@ impl Started {
         let member = |(name, http)| Member { name, url: format!("http://{}", local(http)) };
         let members: Vec<Member> = members.into_iter().map(member).collect();
         self.shown.push(Shown::members(name, members.clone(), detail));
-        let kind = detail(Members { clients: String::new(), members: Vec::new() }).kind().name();
+        let kind = detail(Members {
+            clients: String::new(),
+            members: Vec::new(),
+            credentials: quartet_client::Credentials::default(),
+        })
+        .kind()
+        .name();
         let ready = async move {
             let http = console::http();
             let all = members.iter().map(|member| async {
@@ -222,6 +228,7 @@ fn settings(
     peers: BTreeMap<u16, String>,
 ) -> anyhow::Result<quartet_member::Settings> {
     Ok(quartet_member::Settings {
+        security: quartet_security::Security::default(),
         cluster: cluster.to_owned(),
         ordinal,
         data: folder(data)?,

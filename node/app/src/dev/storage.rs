@@ -93,6 +93,7 @@ impl Storage {
 
 fn show_s3(started: &mut Started, address: SocketAddr) {
     let login = S3Login {
+        is_https: false,
         address: address.to_string(),
         access_key_id: S3_KEY.into(),
         secret_access_key: S3_SECRET.into(),

@@ -21,7 +21,7 @@ async fn start(role: &'static [&'static str]) -> Cluster {
     // The members started without keys.
     for port in &cluster.s3 {
         let url = format!("http://127.0.0.1:{port}/?AWSAccessKeyId=app&Expires=9999999999&Signature=a");
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let http = quartet_client::http().build().unwrap();
         let is_known = async || {
             http.get(&url).send().await.unwrap().text().await.unwrap().contains("SignatureDoesNotMatch")
         };

@@ -95,7 +95,7 @@ async fn the_tools_get_their_files_back_while_members_are_killed() {
             rounds.for_each(|round| round_trip(tool, port, &home, round));
         })
     });
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = quartet_client::http().build().unwrap();
     for member in 0..MEMBERS {
         // A member is killed, or started again, when this one has received more content.
         let receives = async |member: usize, url: String| {

@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
     pub(crate) shards: Vec<Vec<Instance>>,
     pub(crate) routers: Vec<Router>,
     access: Access,
-    client: TopologyClient,
+    pub(crate) client: TopologyClient,
     pub(crate) folder: TempDir,
 }
 
@@ -142,7 +142,13 @@ impl Cluster {
     /// Kills the leader of the topology, without a handover.
     pub(crate) async fn lose_leader(&mut self) {
         for router in &mut self.routers {
-            let answer = reqwest::get(format!("http://{}/raft/status", router.http)).await.unwrap();
+            let answer = quartet_client::http()
+                .build()
+                .unwrap()
+                .get(format!("http://{}/raft/status", router.http))
+                .send()
+                .await
+                .unwrap();
             if answer.json::<RaftStatus>().await.unwrap().groups[0].role == GroupRole::Leader {
                 router.kill();
                 return;

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use quartet_client::admin::AdminClient;
 use quartet_client::database::{Drain, InstanceClient, InstanceReport};
+use quartet_security::{Mode, State};
 use tokio_postgres::Client;
 
 use super::cluster::{connect, connect_as};
+use crate::certificates::Certificates;
 use crate::processes::{Process, free_ports, signal, until};
 
 pub(crate) struct Instance {
@@ -21,13 +23,25 @@ pub(crate) struct Instance {
     pub(crate) advertised: u16,
     http: u16,
     admin: u16,
+    /// Added to the environment at the next start.
+    pub(crate) environment: Vec<(String, String)>,
     process: Option<Process>,
 }
 
 impl Instance {
     pub(crate) fn new(folder: &Path, shard: usize, ordinal: usize) -> Self {
         let [port, http, admin] = free_ports(3)[..] else { panic!("no free ports") };
-        Self { folder: folder.to_owned(), shard, ordinal, port, advertised: port, http, admin, process: None }
+        Self {
+            folder: folder.to_owned(),
+            shard,
+            ordinal,
+            port,
+            advertised: port,
+            http,
+            admin,
+            environment: Vec::new(),
+            process: None,
+        }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
@@ -53,6 +67,7 @@ impl Instance {
             .env("QUARTET_SETTINGS", self.folder.join(format!("database-{}.json", self.shard)))
             .env("QUARTET_PASSWORDS", self.folder.join("passwords"))
             .env("QUARTET_ADMIN_TOKEN_FILE", self.folder.join("token"))
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
@@ -101,6 +116,15 @@ impl Instance {
     /// None if the manager does not answer.
     pub(crate) async fn report(&self) -> Option<InstanceReport> {
         self.admin().report().await.ok()
+    }
+
+    /// Whether PostgreSQL has these certificates.
+    pub(crate) async fn has(&self, tls: &Certificates) -> bool {
+        let file = |name: &str| std::fs::read_to_string(tls.file(name)).ok();
+        let (builder, scheme) = State::read(Mode::Off, |name| Ok(file(name))).unwrap().http();
+        let client = AdminClient::with(builder, scheme, Duration::from_secs(5)).unwrap();
+        let applied = client.member(SocketAddr::from(([127, 0, 0, 1], self.admin)), "token").security().await;
+        applied.ok().map(|applied| applied.revision) == file("revision")
     }
 
     /// Requests a switchover, as the operator does. False if the manager does not answer.

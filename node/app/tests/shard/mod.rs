@@ -13,6 +13,7 @@ mod parameters;
 mod router;
 mod sequences;
 mod space;
+mod tls;
 mod writer;
 
 use std::collections::BTreeSet;

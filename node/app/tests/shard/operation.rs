@@ -74,7 +74,13 @@ async fn a_router_accepts_clients_until_its_service_can_have_dropped_it() {
     open.batch_execute("BEGIN; INSERT INTO data VALUES (1)").await.unwrap();
     router.signal("TERM");
     let is_ready = async || {
-        reqwest::get(format!("http://{}/readyz", router.http)).await.is_ok_and(|it| it.status().is_success())
+        quartet_client::http()
+            .build()
+            .unwrap()
+            .get(format!("http://{}/readyz", router.http))
+            .send()
+            .await
+            .is_ok_and(|it| it.status().is_success())
     };
     until("the router is not ready", async || (!is_ready().await).then_some(())).await;
     assert!(connect(&[router.port]).await.is_some());

@@ -6,6 +6,7 @@
 //! | request | does |
 //! |---|---|
 //! | `GET /v1/member` | [`MemberReport`] |
+//! | `GET /v1/security` | [`Applied`]; all kinds have it |
 //! | `POST /v1/found` [`Found`] | an empty member creates the cluster, together with others |
 //! | `POST /v1/membership` [`ChangeMembership`] | changes the members of the groups that this member leads |
 //! | `POST /v1/drain` [`Drain`] | becomes not ready for a while, and moves all leaderships to other voters |
@@ -20,7 +21,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::storage::admin::StorageReport;
+use crate::{security::Applied, storage::admin::StorageReport};
 
 pub const PORT: u16 = 8199;
 
@@ -205,33 +206,41 @@ const REFUSAL_CHARS: usize = 500;
 #[derive(Clone, Debug)]
 pub struct AdminClient {
     http: reqwest::Client,
+    scheme: &'static str,
 }
 
 impl AdminClient {
     /// `timeout` applies to each complete request.
     pub fn new(timeout: Duration) -> Result<Self, AdminError> {
-        let http = reqwest::Client::builder()
+        Self::with(crate::http(), "http", timeout)
+    }
+
+    /// `scheme`: `https` if `builder` has the certificates of the members.
+    pub fn with(
+        builder: reqwest::ClientBuilder,
+        scheme: &'static str,
+        timeout: Duration,
+    ) -> Result<Self, AdminError> {
+        let http = builder
             .timeout(timeout)
             .connect_timeout(timeout)
-            // Pods are reached directly, without a proxy from the environment.
-            .no_proxy()
             .pool_idle_timeout(Duration::from_mins(1))
             .pool_max_idle_per_host(1)
             .redirect(reqwest::redirect::Policy::none())
             .build()
             .map_err(AdminError::Client)?;
-        Ok(Self { http })
+        Ok(Self { http, scheme })
     }
 
     pub fn member(&self, address: SocketAddr, token: impl Into<String>) -> MemberClient {
-        MemberClient { http: self.http.clone(), address, token: token.into(), members: None }
+        MemberClient { client: self.clone(), address, token: token.into(), members: None }
     }
 }
 
 /// Client for one member.
 #[derive(Clone)]
 pub struct MemberClient {
-    http: reqwest::Client,
+    client: AdminClient,
     address: SocketAddr,
     token: String,
     members: Option<String>,
@@ -249,6 +258,10 @@ impl MemberClient {
 
     pub async fn report(&self) -> Result<MemberReport, AdminError> {
         self.ask("/v1/member").await
+    }
+
+    pub async fn security(&self) -> Result<Applied, AdminError> {
+        self.ask("/v1/security").await
     }
 
     pub async fn found(&self, command: &Found) -> Result<CommandOutcome, AdminError> {
@@ -293,8 +306,9 @@ impl MemberClient {
     ) -> Result<Vec<u8>, AdminError> {
         let address = self.address;
         let unreachable = |source| AdminError::Unreachable { path, address, source };
+        let AdminClient { http, scheme } = &self.client;
         let mut request =
-            self.http.request(method, format!("http://{address}{path}")).bearer_auth(&self.token);
+            http.request(method, format!("{scheme}://{address}{path}")).bearer_auth(&self.token);
         if let Some(members) = &self.members {
             request = request.header(MEMBERS, members);
         }

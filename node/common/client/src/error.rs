@@ -37,6 +37,8 @@ impl ErrorBody {
 pub enum ClientError {
     #[error("{url:?} is not an address like 127.0.0.1:8101 or http://demo:8100")]
     Address { url: String },
+    #[error("{0}")]
+    Credentials(&'static str),
     #[error("cannot create the HTTP client")]
     Client(#[source] reqwest::Error),
     /// There was no connection, so the request was not applied.
@@ -87,7 +89,7 @@ impl ClientError {
             Self::Refused { body, .. } => body.error.retryable,
             Self::Unreachable { .. } | Self::NoAnswer { .. } => true,
             Self::Unreadable { status, .. } => *status >= 500,
-            Self::Address { .. } | Self::Client(_) => false,
+            Self::Address { .. } | Self::Credentials(_) | Self::Client(_) => false,
         }
     }
 
@@ -95,7 +97,7 @@ impl ClientError {
     pub fn is_certainly_not_applied(&self) -> bool {
         match self {
             Self::Refused { status, .. } => *status != 504,
-            Self::Address { .. } | Self::Client(_) | Self::Unreachable { .. } => true,
+            Self::Address { .. } | Self::Credentials(_) | Self::Client(_) | Self::Unreachable { .. } => true,
             Self::NoAnswer { .. } | Self::Unreadable { .. } => false,
         }
     }

@@ -13,6 +13,8 @@ use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::security::Mode;
+
 /// Port for probes, proxies and other managers.
 pub const CHECK_PORT: u16 = 8200;
 /// Ports for receiving a full copy (SST). Each start uses another one: the donor of a server that crashed continues to send for a
@@ -395,6 +397,25 @@ pub struct Proxy {
 pub enum Balance {
     Roundrobin,
     Leastconn,
+}
+
+/// Which connections of other members a server accepts. A change needs a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Plain,
+    /// Incremental transfers are still plain.
+    Both,
+    Encrypted,
+}
+
+impl Shape {
+    pub fn of(mode: Mode) -> Self {
+        match mode {
+            Mode::Off => Self::Plain,
+            Mode::Accept | Mode::Connect => Self::Both,
+            Mode::Enabled | Mode::Required => Self::Encrypted,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod parameters;
 mod placement;
 pub mod queue;
 mod request;
+pub mod security;
 pub mod sharding;
 pub mod status;
 pub mod storage;
@@ -21,5 +22,6 @@ mod sync;
 
 pub use error::{ClientError, ErrorBody, ErrorDetail};
 pub use placement::partition_of;
+pub use request::{Credentials, http};
 pub use storage::StorageClient;
 pub use sync::SyncClient;

@@ -1,16 +1,71 @@
 //! Shared by the clients: URLs and answers.
 
+use std::fmt;
 use std::time::Duration;
 
-use quartet_input::text::in_url;
-use reqwest::{Client, Response, Url};
+use quartet_input::text::{in_url, unmarked};
+use reqwest::header::{AUTHORIZATION, HeaderValue};
+use reqwest::{Client, ClientBuilder, Response, Url};
 use serde::de::DeserializeOwned;
 
 use crate::error::{ClientError, ErrorBody};
+use crate::security::{TOKEN_RULE, is_token};
 
-pub(crate) fn client() -> Result<Client, ClientError> {
-    let builder = Client::builder().connect_timeout(Duration::from_secs(2)).no_proxy();
-    builder.build().map_err(ClientError::Client)
+/// The start of every HTTP client. It ignores proxies in the environment, and trusts no CA yet.
+pub fn http() -> ClientBuilder {
+    cfg_select! {
+        feature = "tls" => builder().tls_certs_only([]),
+        _ => builder(),
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is what all others must call")]
+fn builder() -> ClientBuilder {
+    // Without a provider, reqwest panics. This fails only if there is one already.
+    #[cfg(feature = "tls")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    Client::builder().no_proxy()
+}
+
+/// What a client needs for a cluster with `tls` or `auth`.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// The CAs to trust, as in `ca.crt`. Default: those of the system. HTTPS needs the feature `tls`.
+    pub ca: Option<String>,
+    pub token: Option<String>,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    /// A client that sends the token with every request to `base`, a URL.
+    pub fn client(&self, base: &str) -> Result<Client, ClientError> {
+        let mut builder = match (&self.ca, self::base(base)?.scheme()) {
+            #[cfg(feature = "tls")]
+            (Some(ca), "https") => {
+                let all = reqwest::Certificate::from_pem_bundle(unmarked(ca).as_bytes()).unwrap_or_default();
+                if all.is_empty() {
+                    return Err(ClientError::Credentials("the CA is not a certificate in PEM format"));
+                }
+                builder().tls_certs_only(all)
+            }
+            (Some(_), _) => return Err(ClientError::Credentials("a CA needs a URL with https://")),
+            (None, "https") => builder(),
+            (None, _) => http(),
+        };
+        if let Some(token) = &self.token {
+            let token = Some(unmarked(token).trim()).filter(|token| is_token(token));
+            let value = token.and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
+            let mut value = value.ok_or(ClientError::Credentials(TOKEN_RULE))?;
+            value.set_sensitive(true);
+            builder = builder.default_headers([(AUTHORIZATION, value)].into_iter().collect());
+        }
+        builder.connect_timeout(Duration::from_secs(2)).build().map_err(ClientError::Client)
+    }
 }
 
 /// Parses a URL such as `http://demo:8100`, or an address such as `demo:8100`.

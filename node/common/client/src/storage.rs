@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::error::ClientError;
-use crate::request::{self, accepted, json};
+use crate::request::{self, Credentials, accepted, json};
 
 /// Maximum length of a file name.
 pub const NAME_BYTES_MAX: usize = 1024;
@@ -209,7 +209,11 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 impl StorageClient {
     /// `base` is a URL such as `http://files:8080`.
     pub fn new(base: &str) -> Result<Self, ClientError> {
-        Ok(Self { connects: CONNECTS_MAX, ..Self::with_http(request::client()?, base)? })
+        Self::with_credentials(base, &Credentials::default())
+    }
+
+    pub fn with_credentials(base: &str, credentials: &Credentials) -> Result<Self, ClientError> {
+        Ok(Self { connects: CONNECTS_MAX, ..Self::with_http(credentials.client(base)?, base)? })
     }
 
     /// Does not retry refused connections.

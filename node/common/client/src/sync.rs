@@ -12,7 +12,7 @@ use crate::lock::{Acquire, Grant, LockStatus, Locks, OwnerReleased, Release, Rel
 use crate::queue::{
     Consume, Consumed, Deleted, Peeked, Publish, Published, QueueStatus, Queues, Settle, Settled,
 };
-use crate::request::{self, accepted, json, unanswered};
+use crate::request::{self, Credentials, accepted, json, unanswered};
 use crate::status::{RaftStatus, Status};
 
 /// Client for one member or a Service. Cheap to clone; clones share connections.
@@ -27,7 +27,11 @@ pub struct SyncClient {
 impl SyncClient {
     /// `base` is a URL such as `http://demo:8100`.
     pub fn new(base: &str) -> Result<Self, ClientError> {
-        Self::with_http(request::client()?, base)
+        Self::with_credentials(base, &Credentials::default())
+    }
+
+    pub fn with_credentials(base: &str, credentials: &Credentials) -> Result<Self, ClientError> {
+        Self::with_http(credentials.client(base)?, base)
     }
 
     pub fn with_http(http: reqwest::Client, base: &str) -> Result<Self, ClientError> {

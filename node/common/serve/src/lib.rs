@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`server`] | a port with limits and graceful shutdown |
 //! | [`routes`] | errors for unknown paths and methods |
+//! | [`access`] | who may use a port: TLS, and the tokens of clients |
 //! | [`token`] | authentication of the operator |
 //! | [`body`] | request bodies: size limits and JSON |
 //! | [`Asked`] | query parameters |
@@ -12,6 +13,7 @@
 //!
 //! Contains no routes of a role and no state.
 
+pub mod access;
 pub mod body;
 pub mod metrics;
 mod query;

@@ -5,7 +5,11 @@ use std::fmt;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use quartet_input::text::in_url;
+use quartet_security::Security;
 
 use crate::Refusal;
 
@@ -25,4 +29,14 @@ fn text(registries: &[&Registry]) -> Result<String, fmt::Error> {
     }
     encode_eof(&mut text)?;
     Ok(text)
+}
+
+/// Adds nothing without TLS.
+pub fn register_tls(registry: &mut Registry, security: &Security) {
+    let state = security.now();
+    let Some(at) = state.expires() else { return };
+    let help = "When the first certificate of this member expires";
+    registry.register("tls_certificate_expiry_timestamp_seconds", help, ConstGauge::new(at.as_second()));
+    let labels = [("mode", state.mode.as_str().to_owned()), ("revision", in_url(&state.revision))];
+    registry.register("tls", "The mode and the revision of the files in effect", Info::new(labels));
 }

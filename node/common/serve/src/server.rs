@@ -12,7 +12,9 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use quartet_security::{Port, Security, Stream};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
+use tokio::io::AsyncRead;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -30,12 +32,20 @@ const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 pub struct Bounded {
     listener: TcpListener,
     places: Arc<Semaphore>,
+    tls: (Security, Port),
 }
 
 impl Bounded {
     pub async fn bind(address: SocketAddr, connections_max: usize) -> Result<Self, ListenError> {
         let listener = TcpListener::bind(address).await.map_err(|source| ListenError { address, source })?;
-        Ok(Self { listener, places: Arc::new(Semaphore::new(connections_max)) })
+        let places = Arc::new(Semaphore::new(connections_max));
+        Ok(Self { listener, places, tls: (Security::default(), Port::Clients) })
+    }
+
+    /// Accepts TLS, too. [`access::guard`](crate::access::guard) refuses requests.
+    #[must_use]
+    pub fn with_tls(self, security: &Security, port: Port) -> Self {
+        Self { tls: (security.clone(), port), ..self }
     }
 
     /// The port, also if it was chosen by the kernel.
@@ -82,7 +92,7 @@ impl Server {
 
 /// Runs until shutdown, and until all requests are answered. If dropped, it closes all connections.
 async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish: watch::Receiver<bool>) {
-    let Bounded { listener, places } = bounded;
+    let Bounded { listener, places, tls } = bounded;
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -97,7 +107,8 @@ async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish:
         };
         match accepted {
             Ok((stream, from, place)) => {
-                let connection = connection(stream, from, router.clone(), timeouts, finish.clone());
+                let connection =
+                    connection(stream, from, tls.clone(), router.clone(), timeouts, finish.clone());
                 connections.spawn(async move {
                     connection.await;
                     drop(place);
@@ -116,8 +127,9 @@ async fn serve(bounded: Bounded, router: Router, timeouts: Timeouts, mut finish:
 }
 
 async fn connection(
-    mut stream: TcpStream,
+    stream: TcpStream,
     from: SocketAddr,
+    (security, port): (Security, Port),
     router: Router,
     timeouts: Timeouts,
     mut finish: watch::Receiver<bool>,
@@ -125,9 +137,19 @@ async fn connection(
     if let Err(error) = prepare(&stream, timeouts) {
         tracing::debug!(%error, "cannot set up a connection");
     }
+    let accepted = tokio::select! {
+        biased;
+        accepted = tokio::time::timeout(timeouts.head, security.accept(stream, port)) => accepted,
+        () = finishes(&mut finish) => return,
+    };
+    let Stream { io: mut stream, peer } = match accepted.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => stream,
+        Err(error) => return tracing::debug!(%error, %from, "no handshake"),
+    };
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(ConnectInfo(from));
+        request.extensions_mut().insert(peer);
         router.call(request)
     });
     let ended = {
@@ -154,7 +176,7 @@ async fn connection(
 }
 
 /// A connection that is closed with unread data is reset. A client that still sends a refused body would lose the answer.
-async fn discard_input(stream: &mut TcpStream) -> io::Result<u64> {
+async fn discard_input(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
     tokio::io::copy(stream, &mut tokio::io::sink()).await
 }
 

@@ -28,7 +28,7 @@ async fn authenticate(
 }
 
 async fn check(file: &Path, authorization: Option<&HeaderValue>) -> Result<(), Refusal> {
-    let Some(given) = authorization.and_then(|value| value.as_bytes().strip_prefix(b"Bearer ")) else {
+    let Some(given) = bearer(authorization) else {
         let message = "an Authorization header with a bearer token is required";
         return Err(Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", message, false));
     };
@@ -40,7 +40,13 @@ async fn check(file: &Path, authorization: Option<&HeaderValue>) -> Result<(), R
     if token.is_empty() {
         return Err(forbidden("this member's token is empty"));
     }
-    if bool::from(token.ct_eq(given.trim_ascii())) { Ok(()) } else { Err(forbidden("the token is wrong")) }
+    if bool::from(token.ct_eq(given)) { Ok(()) } else { Err(forbidden("the token is wrong")) }
+}
+
+/// The token in a header `Authorization`.
+pub(crate) fn bearer(authorization: Option<&HeaderValue>) -> Option<&[u8]> {
+    let (scheme, token) = authorization?.as_bytes().split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
 }
 
 fn forbidden(why: &str) -> Refusal {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -37,32 +38,52 @@ pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
         .map_err(|source| FileError::Unreadable { path: path.to_owned(), source })
 }
 
+/// Reads files that were valid at first. Cheap to clone.
+#[derive(Clone)]
+pub struct LastValid<T, F> {
+    read: F,
+    /// With the error that was logged last.
+    last: Arc<Mutex<(T, String)>>,
+}
+
+impl<T: Clone, F: Fn() -> Result<T, FileError>> LastValid<T, F> {
+    pub fn new(read: F) -> Result<Self, FileError> {
+        Ok(Self { last: Arc::new(Mutex::new((read()?, String::new()))), read })
+    }
+
+    /// If reading fails, it returns the previous value, and logs the error once. Blocks.
+    pub fn read(&self) -> T {
+        let (new, mut last) = ((self.read)(), self.last.lock().unwrap_or_else(PoisonError::into_inner));
+        match new {
+            Ok(new) => *last = (new, String::new()),
+            Err(error) if last.1 != format!("{error:?}") => {
+                last.1 = format!("{error:?}");
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(error, "cannot read the settings; using the previous ones");
+            }
+            Err(_) => {}
+        }
+        last.0.clone()
+    }
+}
+
 /// Reads now, and then every second until the receiver is dropped. If reading fails, the previous value stays.
-pub fn follow<T: PartialEq + Send + Sync + 'static>(
+pub fn follow<T: Clone + PartialEq + Send + Sync + 'static>(
     read: impl Fn() -> Result<T, FileError> + Clone + Send + 'static,
 ) -> Result<watch::Receiver<T>, FileError> {
-    let (tell, known) = watch::channel(read()?);
+    let files = LastValid::new(read)?;
+    let (tell, known) = watch::channel(files.read());
     tokio::spawn(async move {
-        let mut failing = false;
         while !tell.is_closed() {
             tokio::time::sleep(INTERVAL).await;
             // A disk can hang.
-            let new = match tokio::task::spawn_blocking(read.clone()).await {
-                Ok(Ok(new)) => new,
-                Ok(Err(error)) => {
-                    if !failing {
-                        let error = &error as &dyn std::error::Error;
-                        tracing::warn!(error, "cannot read the settings; using the previous ones");
-                    }
-                    failing = true;
-                    continue;
-                }
-                Err(_) => continue,
-            };
-            failing = false;
+            let files = files.clone();
+            let Ok(new) = tokio::task::spawn_blocking(move || files.read()).await else { continue };
             tell.send_if_modified(|known| {
                 let changed = *known != new;
-                *known = new;
+                if changed {
+                    *known = new;
+                }
                 changed
             });
         }

@@ -13,6 +13,7 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 use quartet_replica::engine::Report;
 use quartet_replica::runtime::{Counted, FSYNC_BUCKETS_US, FsyncTimes};
+use quartet_security::Security;
 use quartet_serve::{Refusal, metrics};
 
 use crate::Role;
@@ -48,6 +49,7 @@ impl Metrics {
         role: &dyn Role,
         report: &Report,
         counted: &Counted,
+        security: &Security,
     ) -> Result<Response, Refusal> {
         let mut now = Registry::default();
         role.register(report, &mut now);
@@ -60,6 +62,7 @@ impl Metrics {
         register_size(&mut now, report);
         register_counters(&mut now, counted);
         register_process(&mut now);
+        metrics::register_tls(&mut now, security);
         metrics::answer(&[&now])
     }
 }

@@ -7,6 +7,7 @@ use axum::Router;
 use prometheus_client::registry::Registry;
 use quartet_client::admin::MemberReport;
 use quartet_replica::engine::Report;
+use quartet_security::Port;
 use quartet_serve::server::Bounded;
 
 use crate::Shell;
@@ -15,6 +16,11 @@ use crate::Shell;
 pub trait Role: Send + Sync + 'static {
     /// The role's own routes. `/status`, `/raft/status`, `/metrics`, `/healthz`, `/readyz` and `/openapi.json` exist already.
     fn routes(self: Arc<Self>) -> Router;
+
+    /// `Members` if some of these routes are only for members.
+    fn port(&self) -> Port {
+        Port::Clients
+    }
 
     /// Further ports for clients. They are measured, drained and stopped like the first one. Called once.
     fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {

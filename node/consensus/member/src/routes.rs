@@ -8,6 +8,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
+use quartet_security::Security;
+use quartet_serve::access::{Audience, guard};
 use quartet_serve::{Refusal, routes};
 
 use crate::metrics::Metrics;
@@ -17,21 +19,23 @@ pub(crate) struct Served {
     pub(crate) shell: Shell,
     pub(crate) role: Arc<dyn Role>,
     pub(crate) metrics: Metrics,
+    security: Security,
 }
 
 /// All routes of the port for clients.
 pub fn router(shell: Shell, role: Arc<dyn Role>) -> Router {
-    Served::new(shell, role).router()
+    Served::new(shell, role, Security::default()).router()
 }
 
 impl Served {
-    pub(crate) fn new(shell: Shell, role: Arc<dyn Role>) -> Arc<Self> {
-        Arc::new(Self { shell, role, metrics: Metrics::new() })
+    pub(crate) fn new(shell: Shell, role: Arc<dyn Role>, security: Security) -> Arc<Self> {
+        Arc::new(Self { shell, role, metrics: Metrics::new(), security })
     }
 
     pub(crate) fn router(self: &Arc<Self>) -> Router {
         let common = common().with_state(Arc::clone(self));
-        self.measured(routes::only(common.merge(Arc::clone(&self.role).routes())))
+        let all = self.measured(routes::only(common.merge(Arc::clone(&self.role).routes())));
+        guard(all, &self.security, Audience::Clients)
     }
 
     pub(crate) fn measured(self: &Arc<Self>, router: Router) -> Router {
@@ -69,5 +73,5 @@ async fn ready(State(served): State<Arc<Served>>) -> Result<&'static str, Refusa
 
 async fn metrics(State(served): State<Arc<Served>>) -> Result<Response, Refusal> {
     let (report, counted) = (served.shell.report().await, served.shell.counted());
-    served.metrics.answer(&*served.role, &report, &counted)
+    served.metrics.answer(&*served.role, &report, &counted, &served.security)
 }

@@ -10,7 +10,9 @@ use futures::future::join_all;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
 use quartet_replica::runtime::{self, RuntimeSettings};
 use quartet_replica::{GroupId, StateMachine};
-use quartet_serve::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
+use quartet_security::Security;
+use quartet_serve::access::OperatorPort;
+use quartet_serve::server::{Bounded, ListenError, Server};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -32,6 +34,7 @@ pub struct Settings {
     pub peers: Option<BTreeMap<u16, String>>,
     /// The operator's port.
     pub admin: Option<AdminSettings>,
+    pub security: Security,
     /// Number of Raft groups of a new cluster. An existing cluster keeps its number.
     pub groups: u16,
     /// Maximum time for a graceful shutdown.
@@ -45,6 +48,12 @@ pub struct Settings {
 pub struct AdminSettings {
     pub listen: SocketAddr,
     pub token_file: PathBuf,
+}
+
+impl AdminSettings {
+    pub async fn bind(&self, security: &Security) -> Result<OperatorPort, ListenError> {
+        OperatorPort::bind(self.listen, self.token_file.clone(), security).await
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -92,9 +101,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     // Ports first, so that a port in use fails before anything else is started.
     let http = Bounded::bind(settings.http, connections_max()).await?;
     let admin = match &settings.admin {
-        Some(AdminSettings { listen, token_file }) => {
-            Some((Bounded::bind(*listen, OPERATORS_CONNECTIONS_MAX).await?, token_file.clone()))
-        }
+        Some(admin) => Some(admin.bind(&settings.security).await?),
         None => None,
     };
     let replica = RuntimeSettings {
@@ -103,6 +110,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
         data: settings.data,
         listen: settings.listen,
         peers: settings.peers,
+        security: settings.security.clone(),
         engine,
         store: None,
     };
@@ -120,12 +128,13 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
         );
     }
     let work = tokio::spawn(Arc::clone(&role).work());
-    let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>);
-    let mut clients = vec![Server::start(http, served.router())];
+    let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
+    let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];
     let others = Arc::clone(&role).other_ports().into_iter();
     clients.extend(others.map(|(port, router)| Server::start(port, served.measured(router))));
-    let admin = admin.map(|(listener, token_file)| {
-        Server::start(listener, admin::router(token_file, settings.quiet, shell.clone(), role))
+    let admin = admin.map(|port| {
+        let router = admin::router(port.token_file.clone(), settings.quiet, shell.clone(), role);
+        port.serve(router)
     });
     let (drain_timeout, quiet) = (settings.drain_timeout, settings.quiet);
     Ok(Running { drain_timeout, quiet, shell, replica, clients, admin, work })

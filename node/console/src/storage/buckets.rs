@@ -129,9 +129,14 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::spawn(async { axum::serve(listener, routes).await });
-        let login = S3Login { address, access_key_id: "id".into(), secret_access_key: "secret".into() };
+        let login = S3Login {
+            address,
+            is_https: false,
+            access_key_id: "id".into(),
+            secret_access_key: "secret".into(),
+        };
         let search = Search { q: "<b> ".into(), after: None, bucket: Some(bucket.into()) };
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let http = quartet_client::http().build().unwrap();
         let listing = load(&http, Some(&login), &search).await.unwrap();
         server.abort();
         content(&listing, "/page", &search).into_string()

@@ -110,7 +110,8 @@ async fn get<T: DeserializeOwned>(
     let key = S3Key { access_key_id, secret_access_key, buckets: None, read_only: true };
     let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let headers = key.sign("GET", &login.address, &target, EMPTY, Timestamp::now());
-    let request = http.get(format!("http://{}{target}", login.address));
+    let scheme = if login.is_https { "https" } else { "http" };
+    let request = http.get(format!("{scheme}://{}{target}", login.address));
     let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     let answer = request.timeout(TIMEOUT).send().await.map_err(|error| failed(&error))?;
     let (status, text) = (answer.status(), answer.text().await.map_err(|error| failed(&error))?);

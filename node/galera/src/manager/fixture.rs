@@ -39,7 +39,7 @@ impl Fixture {
             children: Children::default(),
             installed: Installed { version: Ok("10.11.19".parse().unwrap()), refusal: None },
             inputs,
-            peers: Peers::new(2).unwrap(),
+            peers: Peers::new(2, quartet_security::Security::default()).unwrap(),
             proxies: Proxies::default(),
             identity,
             history,
@@ -89,6 +89,7 @@ impl Published {
 
     pub(super) fn example_options() -> Options {
         Options {
+            security: quartet_security::Security::default(),
             ordinal: 2,
             address: std::net::Ipv4Addr::LOCALHOST.into(),
             data: "/data".into(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use quartet_client::galera::Position;
+use quartet_security::Mode;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -18,6 +19,7 @@ use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
+use crate::tls;
 use crate::volume::{Identity, Volume, VolumeError};
 
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,7 @@ fn config<'a>(
     inputs: &'a Inputs,
     node_name: &'a str,
     group_name: &'a str,
+    tls: Mode,
 ) -> Config<'a> {
     Config {
         data: volume.data(),
@@ -51,6 +54,7 @@ fn config<'a>(
         gcache_bytes: options.gcache_bytes,
         buffer_pool_bytes: options.buffer_pool_bytes,
         snapshot_isolation: options.snapshot_isolation,
+        tls,
         more: &options.server_config,
     }
 }
@@ -71,11 +75,13 @@ fn write_config(
     group_name: &str,
 ) -> Result<(), VolumeError> {
     let name = server::server_name(&inputs.settings.name, options.ordinal);
-    let config = config(volume, options, inputs, &name, group_name);
+    let run = &options.run_dir;
+    let security = std::fs::create_dir_all(run).and_then(|()| tls::write(run, &options.security));
+    let security = security.map_err(|source| VolumeError::Write { path: run.join(tls::MEMBER), source })?;
+    let config = config(volume, options, inputs, &name, group_name, security.mode);
     let (path, files) = (options.run_dir.join(CONFIG), config.files());
     std::fs::create_dir_all(&files).map_err(|source| VolumeError::Write { path: files, source })?;
     std::fs::write(&path, config.render()).map_err(|source| VolumeError::Write { path, source })?;
-    let run = &options.run_dir;
     scripts::write(run).map_err(|source| VolumeError::Write { path: scripts::path(run), source })
 }
 
@@ -146,8 +152,7 @@ pub(super) async fn start(
         arguments.push(format!("--wsrep-sst-donor={}", donor_names(inputs, donors)));
     }
     let (server, ended) = Server::spawn(children, &options.run_dir, &arguments)?;
-    let name = server::server_name(&inputs.settings.name, options.ordinal);
-    let sql = Sql::new(&config(volume, options, inputs, &name, group_name).socket());
+    let sql = Sql::new(&options.run_dir.join(server::config::SOCKET));
     let poller = StatusPoller::start(&sql, server.process);
     Ok((Box::new(RunningServer::new(server, sql, &start, Some(group_name.to_owned()), poller)), ended))
 }

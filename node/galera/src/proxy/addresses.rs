@@ -109,7 +109,7 @@ mod tests {
             known: vec![up],
             port,
         };
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let http = quartet_client::http().build().unwrap();
         // Also if its new address is already known, but it is not up yet.
         for known in [vec![up], vec![up, moved], vec![up, old]] {
             assert_eq!(Search { known, ..search.clone() }.run(&http).await, [(1, moved)]);

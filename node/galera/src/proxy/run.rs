@@ -128,7 +128,7 @@ impl Proxy {
         let applied = render(&options, &inputs, &addresses, false);
         let files = Files { program: options.haproxy.clone(), dir: options.run_dir.clone() };
         let haproxy = Haproxy::start(files, &applied).await?;
-        let http = reqwest::Client::builder().no_proxy().build()?;
+        let http = quartet_client::http().build()?;
         let mut proxy = Self {
             options,
             inputs,

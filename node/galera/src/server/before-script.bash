@@ -1,5 +1,6 @@
 # Bash sources this file before each script that the server runs (BASH_ENV). The script runs afterwards, unless this
 # file exits.
+QUARTET_RUN=${BASH_ENV%/*}
 unset BASH_ENV
 case ${0##*/} in
   wsrep_sst_mariabackup) ;;
@@ -15,6 +16,24 @@ case ${0##*/} in
   *) return 0 ;;
 esac
 
+# Runs a command. While the manager asks for it, the addresses of socat in it get TLS, and both ends need the
+# certificate of a member. The sender loses its -u: it must read the session tickets, or closing would cut the transfer.
+encrypted() {
+  local word words=() run=$QUARTET_RUN
+  local tls="cert=$run/member.pem,cafile=$run/ca.crt,verify=1"
+  for word in "$@"; do
+    [ ! -e "$run/encrypt-transfers" ] || case $word in
+      -u) [[ " $*" != *" TCP:"* ]] || word=-t60 ;;
+      TCP:*) word="OPENSSL:${word#*:},$tls,commonname=localhost" ;;
+      TCP-LISTEN:*) word="OPENSSL-LISTEN:${word#*:},$tls" ;;
+    esac
+    words+=("$word")
+  done
+  command "${words[@]}"
+}
+# The joiner listens for the first time through it.
+timeout() { encrypted timeout "$@"; }
+
 # Before an SST the script sleeps for 10 s, until the joiner listens for the second time. Instead, socat retries for 10
 # s. The last option (IPPROTO_TCP, TCP_USER_TIMEOUT, ms) makes the donor give up after a minute, as above.
 sleep() { [ "$*" = 10 ] || command sleep "$@"; }
@@ -22,7 +41,7 @@ socat() {
   case ${*: -1} in
     TCP:*) set -- "$@,retry=50,interval=0.2,connect-timeout=1,setsockopt-int=6:18:60000" ;;
   esac
-  command socat "$@"
+  encrypted socat "$@"
 }
 
 # If the joiner needs only an IST, the donor sends it three small files, named as in MariaDB's script. That script takes
@@ -51,7 +70,7 @@ announce_ist() (
   echo "$gtid ${domain-0}" | tee "$INFO_FILE" >"$DONOR_INFO_FILE"
   echo 1 >"$IST_FILE"
   mbstream -c "${files[@]}" >all || return
-  command socat -u stdio "TCP:${address%%/*},connect-timeout=5" <all || return "$GONE"
+  encrypted socat -u stdio "TCP:${address%%/*},connect-timeout=5" <all || return "$GONE"
   printf 'continue\ndone %s\n' "$gtid"
 )
 announce_ist "$@"

@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quartet_client::galera::{Sst, TRANSFER_PORTS};
+use quartet_client::galera::{Shape, Sst, TRANSFER_PORTS};
+use quartet_security::Mode;
 
 use super::notified::COMMAND as NOTIFIED;
+use crate::tls;
 
 /// Everything that the configuration of a server depends on.
 #[derive(Clone, Debug)]
@@ -26,11 +28,11 @@ pub struct Config<'a> {
     pub gcache_bytes: u64,
     pub buffer_pool_bytes: u64,
     pub snapshot_isolation: bool,
+    pub tls: Mode,
     /// The user's lines of `[mysqld]`. They override the settings above.
     pub more: &'a str,
 }
 
-/// The ports of members do not use TLS. Only the cluster's own pods may reach them.
 pub const PORT: u16 = 3306;
 pub const GROUP_PORT: u16 = 4567;
 const IST_PORT: u16 = 4568;
@@ -84,7 +86,7 @@ impl Config<'_> {
             format!("evs.keepalive_period={ROUND}"),
             format!("gcache.size={gcache}"),
             "gcache.recover=yes".to_owned(),
-            format!("gmcast.listen_addr=tcp://{}:{GROUP_PORT}", any(self.address)),
+            self.group_port(),
             format!("ist.recv_addr={host}:{IST_PORT}"),
         ]
         .join(";");
@@ -138,10 +140,34 @@ impl Config<'_> {
                 writeln!(text, "wsrep_notify_cmd = \"{program} {NOTIFIED} --socket {}\"", socket.display());
         }
         text.push_str(self.more);
+        text.push_str(&self.client_port());
         text.push_str("\n[sst]\nstreamfmt = mbstream\ntransferfmt = socat\n");
         // Archiving the logs of earlier transfers would delay a joiner by a second.
         text.push_str("sst-log-archive = 0\n");
         text
+    }
+
+    /// Options of the provider.
+    fn group_port(&self) -> String {
+        let (any, run) = (any(self.address), self.run.display());
+        let files = format!(
+            "socket.ssl=YES;socket.ssl_ca={run}/{};socket.ssl_cert={run}/{own};socket.ssl_key={run}/{own}",
+            tls::CA,
+            own = tls::MEMBER
+        );
+        match Shape::of(self.tls) {
+            Shape::Plain => format!("gmcast.listen_addr=tcp://{any}:{GROUP_PORT}"),
+            Shape::Both => format!("gmcast.listen_addr=tcp://{any}:{GROUP_PORT};{files};socket.dynamic=YES"),
+            Shape::Encrypted => format!("gmcast.listen_addr=ssl://{any}:{GROUP_PORT};{files}"),
+        }
+    }
+
+    fn client_port(&self) -> String {
+        if self.tls == Mode::Off {
+            return String::new();
+        }
+        let (own, required) = (self.run.join(tls::PUBLIC), u8::from(self.tls == Mode::Required));
+        format!("\nssl_cert = {0}\nssl_key = {0}\nrequire_secure_transport = {required}\n", own.display())
     }
 }
 
@@ -197,6 +223,7 @@ mod tests {
 
     fn config(more: &str) -> Config<'_> {
         Config {
+            tls: Mode::Off,
             data: Path::new("/data/mysql"),
             run: Path::new("/run/mysqld"),
             program: Some(Path::new("/quartet/quartet-node")),

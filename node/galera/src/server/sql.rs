@@ -168,6 +168,24 @@ impl Sql {
         done
     }
 
+    /// Has MariaDB and Galera read their certificates again. Returns `wsrep_provider_options`.
+    pub async fn reload_tls(&self, required: bool) -> Result<String, SqlError> {
+        let mut connection = self.connect().await?;
+        let done = async {
+            let options: Option<(String, String)> =
+                connection.query_first("SHOW GLOBAL VARIABLES LIKE 'wsrep_provider_options'").await?;
+            let options = options.unwrap_or_default().1;
+            if options.contains("socket.ssl_cert") {
+                connection.query_drop("FLUSH LOCAL SSL").await?;
+                connection.query_drop(format!("SET GLOBAL require_secure_transport = {required}")).await?;
+            }
+            Ok(options)
+        };
+        let done = within(ROUND, done).await;
+        disconnect(connection).await;
+        done
+    }
+
     /// Names of up to 8 tables that do not use InnoDB. For a partitioned table, the engine of its partitions counts.
     pub async fn tables_not_replicated(&self) -> Result<Vec<String>, SqlError> {
         let mut connection = self.connect().await?;

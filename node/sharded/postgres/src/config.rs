@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use quartet_client::database::INTERNAL_USER;
+use quartet_security::Mode;
 use quartet_topology::message::Id;
 
 use crate::space::{Pressure, Sizes};
@@ -13,12 +14,21 @@ use crate::space::{Pressure, Sizes};
 pub const FILE: &str = "postgresql.conf";
 pub const ACCESS_FILE: &str = "pg_hba.conf";
 pub const PASSWORD_FILE: &str = "pgpass";
+/// Copies of the mounted files: PostgreSQL refuses a key that other users can read.
+pub const CERTIFICATE_FILE: &str = "member.pem";
+pub const CA_FILE: &str = "ca.crt";
 
 /// `pg_hba.conf`: the manager connects without a password over the Unix socket, which only PostgreSQL's own user and
-/// root can open. Connections over the network need a password.
-pub const ACCESS: &str = "local all quartet trust\n\
-                          host all all all scram-sha-256\n\
-                          host replication quartet all scram-sha-256\n";
+/// root can open. Connections over the network need a password, and with TLS also the certificate of a member.
+pub fn access(tls: Mode) -> String {
+    let (host, check) =
+        if tls >= Mode::Enabled { ("hostssl", " clientcert=verify-ca") } else { ("host", "") };
+    format!(
+        "local all quartet trust\n\
+         {host} all all all scram-sha-256{check}\n\
+         {host} replication quartet all scram-sha-256{check}\n"
+    )
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config<'a> {
@@ -37,6 +47,7 @@ pub struct Config<'a> {
     pub apply_delay_ms: u64,
     /// One of them must acknowledge each write.
     pub standbys: &'a [Id],
+    pub tls: Mode,
 }
 
 /// Limits that a standby needs at least as high as its primary, with their defaults.
@@ -74,6 +85,16 @@ impl Config<'_> {
         set("unix_socket_directories", &self.run_dir.display().to_string());
         set("unix_socket_permissions", "0700");
         set("hba_file", &self.run_dir.join(ACCESS_FILE).display().to_string());
+        if self.tls > Mode::Off {
+            set("ssl", "on");
+            for (name, file) in [
+                ("ssl_cert_file", CERTIFICATE_FILE),
+                ("ssl_key_file", CERTIFICATE_FILE),
+                ("ssl_ca_file", CA_FILE),
+            ] {
+                set(name, &self.run_dir.join(file).display().to_string());
+            }
+        }
         set("password_encryption", "scram-sha-256");
         set("logging_collector", "off");
         set("log_destination", "stderr");
@@ -119,8 +140,7 @@ impl Config<'_> {
         // Without a primary, a standby gets a host that does not exist. It then replays all its WAL and can report its
         // end.
         let (host, port) = self.upstream.and_then(address).unwrap_or(("/nonexistent", 1));
-        let password = self.run_dir.join(PASSWORD_FILE);
-        format!("{} application_name={}", connection(host, port, &password), self.own)
+        format!("{} application_name={}", connection(host, port, self.run_dir, self.tls), self.own)
     }
 }
 
@@ -130,13 +150,19 @@ pub fn lines(parameters: &BTreeMap<String, String>) -> String {
 }
 
 /// A `libpq` connection string with timeouts that detect a lost host within seconds.
-pub fn connection(host: &str, port: u16, password_file: &Path) -> String {
-    format!(
+pub fn connection(host: &str, port: u16, run_dir: &Path, tls: Mode) -> String {
+    let file = |name: &str| value(&run_dir.join(name).display().to_string());
+    let plain = format!(
         "host={} port={port} user={INTERNAL_USER} dbname=postgres passfile={} connect_timeout=3 keepalives_idle=3 \
          keepalives_interval=1 keepalives_count=3 tcp_user_timeout=6000",
         value(host),
-        value(&password_file.display().to_string())
-    )
+        file(PASSWORD_FILE)
+    );
+    if tls < Mode::Connect {
+        return plain;
+    }
+    let (own, ca) = (file(CERTIFICATE_FILE), file(CA_FILE));
+    format!("{plain} sslmode=verify-ca sslrootcert={ca} sslcert={own} sslkey={own}")
 }
 
 /// Splits `HOST:PORT`, and removes the brackets of an IPv6 address.
@@ -186,6 +212,7 @@ mod tests {
 
     fn text(parameters: &BTreeMap<String, String>, standbys: &[Id]) -> String {
         Config {
+            tls: Mode::Off,
             name: "store-shard-0-1",
             listen: "0.0.0.0:5432".parse().unwrap(),
             run_dir: Path::new("/run/it's"),

@@ -33,6 +33,7 @@ mod service;
 mod slots;
 pub mod space;
 mod sql;
+mod tls;
 mod tools;
 mod volume;
 mod wal;

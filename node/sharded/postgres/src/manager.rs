@@ -66,6 +66,8 @@ pub(crate) struct Parts {
     /// Until this time, the operator wants another instance to be the primary.
     pub(crate) drain_until: watch::Receiver<Option<Instant>>,
     pub(crate) report: watch::Sender<InstanceReport>,
+    /// The revision of the certificates that the server has.
+    pub(crate) applied: watch::Sender<String>,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the server and the volume")]
@@ -284,6 +286,7 @@ impl Manager {
         }
         let Options { shard, ordinal, .. } = &*self.parts.options;
         let name = format!("{}-shard-{shard}-{ordinal}", inputs.settings.name);
+        let security = self.parts.options.security.now();
         let text = Config {
             name: &name,
             listen: self.parts.options.listen,
@@ -301,19 +304,32 @@ impl Manager {
                 0
             },
             standbys: &self.standbys,
+            tls: security.mode,
         }
         .text();
         let password = config::password_file(inputs.internal_password());
-        let all = format!("{text}{password}");
+        let mut files = Vec::new();
+        if let Some(pem) = &security.pem {
+            files.extend([(config::CA_FILE, pem.ca.clone()), (config::CERTIFICATE_FILE, pem.member.clone())]);
+        }
+        files.extend([
+            (config::ACCESS_FILE, config::access(security.mode)),
+            (config::PASSWORD_FILE, password),
+            (config::FILE, text),
+        ]);
+        let all: String = files.iter().map(|(_, text)| text.as_str()).collect();
         if all != self.written {
-            self.write(config::ACCESS_FILE, config::ACCESS)?;
-            self.write(config::PASSWORD_FILE, &password)?;
-            self.write(config::FILE, &text)?;
+            for (name, text) in &files {
+                self.write(name, text)?;
+            }
             self.written = all;
             self.must_reload = self.server.is_some();
         }
         if self.must_reload {
             self.must_reload = self.server.as_ref().is_some_and(|server| !server.reload());
+        }
+        if !self.must_reload {
+            self.parts.applied.send_replace(security.revision.clone());
         }
         Ok(())
     }

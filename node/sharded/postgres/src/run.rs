@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
-use quartet_serve::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
+use quartet_security::Security;
+use quartet_serve::access::OperatorPort;
+use quartet_serve::server::{Bounded, ListenError, Server};
 use quartet_supervise::Children;
 use quartet_topology::client::{TopologyClient, TopologyError};
 use quartet_topology::message::Id;
@@ -19,10 +21,10 @@ use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
 use crate::reporter::{Facts, Reporter, Status};
 use crate::service::{self, ServiceState};
-use crate::slots;
 use crate::sql::{Local, socket};
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
+use crate::{slots, tls};
 
 /// Command line options of an instance.
 #[derive(Clone, Debug)]
@@ -44,6 +46,7 @@ pub struct Options {
     /// Listen address for probes and metrics.
     pub http: SocketAddr,
     pub admin: Option<AdminOptions>,
+    pub security: Security,
     /// How long a stopping instance waits for another one to take over.
     pub drain_timeout: Duration,
 }
@@ -105,7 +108,7 @@ pub async fn run(
     let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?;
     let admin = match &options.admin {
         Some(admin) => {
-            Some((Bounded::bind(admin.listen, OPERATORS_CONNECTIONS_MAX).await?, admin.token_file.clone()))
+            Some(OperatorPort::bind(admin.listen, admin.token_file.clone(), &options.security).await?)
         }
         None => None,
     };
@@ -128,7 +131,7 @@ pub async fn run(
         options: Arc::clone(&options),
         id: Id { ordinal: options.ordinal, incarnation: saved.incarnation },
         boot: saved.boots,
-        client: TopologyClient::new()?,
+        client: TopologyClient::with_security(options.security.clone())?,
         inputs: inputs.clone(),
         facts,
         status: status_sender,
@@ -137,8 +140,12 @@ pub async fn run(
     };
     let state = ServiceState { instance: report, drain: Arc::new(drain) };
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
-    serving
-        .extend(admin.map(|(listener, token)| Server::start(listener, service::admin(state.clone(), token))));
+    let (applied, revision) = watch::channel(String::new());
+    serving.extend(admin.map(|port| {
+        let router = service::admin(state, port.token_file.clone());
+        port.serve_with(router, move || revision.borrow().clone())
+    }));
+    let plain = tls::end_plain_sessions(local.clone(), options.security.clone());
     let slots = slots::keep(local.clone(), options.ordinal, inputs.clone(), status.clone());
     let manager = Manager::new(Parts {
         options,
@@ -153,11 +160,13 @@ pub async fn run(
         stops,
         drain_until,
         report: report_sender,
+        applied,
     });
     // Aborted when this function returns or is dropped.
     let mut reporting = JoinSet::new();
     reporting.spawn(reporter.run());
     reporting.spawn(slots);
+    reporting.spawn(plain);
     manager.run().await;
     drop(reporting);
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;

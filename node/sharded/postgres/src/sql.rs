@@ -1,11 +1,15 @@
 //! SQL connections of the manager as the internal superuser, mostly over the Unix socket.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quartet_client::database::INTERNAL_USER;
+use quartet_security::Security;
 use quartet_topology::message::{Id, Role};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, Config, NoTls, Row};
 
@@ -19,6 +23,8 @@ pub(crate) enum SqlError {
     Postgres(#[from] tokio_postgres::Error),
     #[error("locale {0:?} is unknown; use a language with an optional region, such as de or en-US, or C")]
     Locale(String),
+    #[error("{0}")]
+    Connect(#[from] io::Error),
     #[error("PostgreSQL does not respond")]
     Timeout,
 }
@@ -68,9 +74,7 @@ const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeout=0 -c loc
 
 impl Local {
     pub(crate) async fn connect(&self, database: &str) -> Result<Session, SqlError> {
-        let mut config = Config::new();
-        config.host_path(&self.run_dir).port(self.port);
-        connect(config, database).await
+        connect(Config::new(), database, UnixStream::connect(socket(&self.run_dir, self.port))).await
     }
 
     /// Connects unless the session is still open.
@@ -83,22 +87,27 @@ impl Local {
 }
 
 /// Connects to the server of another instance.
-pub(crate) async fn connect_to(address: &str, password: &str) -> Result<Session, SqlError> {
+pub(crate) async fn connect_to(
+    address: &str,
+    password: &str,
+    security: &Security,
+) -> Result<Session, SqlError> {
     let wrong = || SqlError::Address { address: address.to_owned() };
     let (host, port) = config::address(address).ok_or_else(wrong)?;
     let mut config = Config::new();
-    config.host(host).port(port).password(password);
-    connect(config, "postgres").await
+    config.password(password);
+    let stream = async { Ok(security.connect_postgres(TcpStream::connect((host, port)).await?).await?.io) };
+    connect(config, "postgres", stream).await
 }
 
-async fn connect(mut config: Config, database: &str) -> Result<Session, SqlError> {
-    config
-        .user(INTERNAL_USER)
-        .dbname(database)
-        .application_name("quartet")
-        .connect_timeout(CONNECT_TIMEOUT)
-        .options(OPTIONS);
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, config.connect(NoTls));
+async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    mut config: Config,
+    database: &str,
+    stream: impl Future<Output = io::Result<S>>,
+) -> Result<Session, SqlError> {
+    config.user(INTERNAL_USER).dbname(database).application_name("quartet").options(OPTIONS);
+    let connecting = async { Ok::<_, SqlError>(config.connect_raw(stream.await?, NoTls).await?) };
+    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
     let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
     let mut task = JoinSet::new();
     task.spawn(async move {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_client::sharding::Settings;
+use quartet_security::Security;
 use quartet_topology::view::View;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -37,6 +38,7 @@ pub struct Options {
     pub max_connections: usize,
     /// How long a statement waits for a primary, and for a free connection.
     pub primary_within: Duration,
+    pub security: Security,
 }
 
 /// Serves clients until it is stopped.
@@ -69,7 +71,7 @@ impl Router {
         settings: watch::Receiver<Arc<Settings>>,
         view: watch::Receiver<View>,
     ) -> Arc<Self> {
-        let topology = Topology { view, patience: options.primary_within };
+        let topology = Topology { view, patience: options.primary_within, security: options.security };
         let (shards, pool) = (settings.borrow().shards, Pool::default());
         pool.resize(None, settings.borrow().routers);
         Arc::new(Self {

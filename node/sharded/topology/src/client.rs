@@ -8,6 +8,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use prost::Message;
+use quartet_security::{MemberHttp, Security};
+use reqwest::Method;
 
 use crate::message::{Answer, Assignment, Outcome, Overview, Report};
 
@@ -36,7 +38,7 @@ pub enum TopologyError {
 /// Cheap to clone; clones share connections.
 #[derive(Clone, Debug)]
 pub struct TopologyClient {
-    http: reqwest::Client,
+    http: MemberHttp,
     /// Index of the member that responded last.
     first: Arc<AtomicUsize>,
 }
@@ -51,12 +53,11 @@ pub struct Access {
 
 impl TopologyClient {
     pub fn new() -> Result<Self, TopologyError> {
-        let http = reqwest::Client::builder()
-            .timeout(TIMEOUT)
-            .connect_timeout(TIMEOUT)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .build()
+        Self::with_security(Security::default())
+    }
+
+    pub fn with_security(security: Security) -> Result<Self, TopologyError> {
+        let http = MemberHttp::new(security, |http| http.timeout(TIMEOUT).connect_timeout(TIMEOUT))
             .map_err(TopologyError::Client)?;
         Ok(Self { http, first: Arc::default() })
     }
@@ -120,8 +121,11 @@ impl TopologyClient {
         body: Bytes,
     ) -> Result<Bytes, TopologyError> {
         let no_response = |source| TopologyError::NoAnswer { member: member.to_owned(), source };
-        let request =
-            self.http.post(format!("http://{member}/topology/{path}")).bearer_auth(token).body(body);
+        let request = self
+            .http
+            .request(Method::POST, &format!("{member}/topology/{path}"))
+            .bearer_auth(token)
+            .body(body);
         let answer = request.send().await.map_err(no_response)?;
         let status = answer.status();
         let body = answer.bytes().await.map_err(no_response)?;

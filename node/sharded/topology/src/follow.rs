@@ -14,7 +14,11 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls the topology until all receivers are dropped. The view is empty at first.
 pub fn follow(access: watch::Receiver<Access>) -> Result<watch::Receiver<View>, TopologyError> {
-    let client = TopologyClient::new()?;
+    Ok(follow_with(TopologyClient::new()?, access))
+}
+
+/// Like [`follow`], with this client.
+pub fn follow_with(client: TopologyClient, access: watch::Receiver<Access>) -> watch::Receiver<View> {
     let (sender, view) = watch::channel(View::default());
     tokio::spawn(async move {
         let mut failing = false;
@@ -36,5 +40,5 @@ pub fn follow(access: watch::Receiver<Access>) -> Result<watch::Receiver<View>, 
             tokio::time::sleep(pause).await;
         }
     });
-    Ok(view)
+    view
 }

@@ -29,7 +29,7 @@ mod standbys;
 mod tests;
 pub mod view;
 
-pub use follow::follow;
+pub use follow::{follow, follow_with};
 pub use metrics::MoreMetrics;
 pub use probes::{serve_probes, serve_probes_with};
 pub use service::{start, start_with};

@@ -41,7 +41,13 @@ mod tests {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let server = serve_probes(free).await.unwrap();
         for (path, status) in [("healthz", 200), ("readyz", 200), ("metrics", 200), ("topology", 404)] {
-            let answer = reqwest::get(format!("http://{free}/{path}")).await.unwrap();
+            let answer = quartet_client::http()
+                .build()
+                .unwrap()
+                .get(format!("http://{free}/{path}"))
+                .send()
+                .await
+                .unwrap();
             assert_eq!(answer.status().as_u16(), status, "{path}");
         }
         server.stop(std::time::Duration::ZERO).await;

@@ -20,6 +20,8 @@ use prost::Message;
 use quartet_client::database::{Instance, Lsn, Role as InstanceRole, Shard, Topology as TopologyBody};
 use quartet_member::{Role, Settings, Shell, StartError, refusal};
 use quartet_replica::GroupId;
+use quartet_security::{Port, Security};
+use quartet_serve::access::{Audience, guard};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, token};
 use serde::Deserialize;
@@ -43,6 +45,7 @@ const ELECTION_TICKS: u32 = 12;
 struct Service {
     shell: Shell,
     token_file: PathBuf,
+    security: Security,
     /// For metrics. Empty if this member is not the leader.
     overview: Mutex<Overview>,
     more_metrics: MoreMetrics,
@@ -64,7 +67,9 @@ pub async fn start_with(
     let settings = Settings { groups: 1, ..settings };
     let tune =
         |engine: &mut quartet_replica::engine::EngineSettings| engine.raft.election_ticks = ELECTION_TICKS;
-    let role = |shell| Arc::new(Service { shell, token_file, overview: Mutex::default(), more_metrics });
+    let security = settings.security.clone();
+    let role =
+        |shell| Arc::new(Service { shell, token_file, security, overview: Mutex::default(), more_metrics });
     quartet_member::start_tuned(settings, tune, |_| Topology::default(), role).await
 }
 
@@ -76,8 +81,13 @@ impl Role for Service {
             .route("/topology/overview", post(overview))
             .route("/topology/accept-loss", post(accept_loss))
             .with_state(Arc::clone(&self));
-        let inside = token::required(inside, self.token_file.clone());
+        let inside =
+            guard(token::required(inside, self.token_file.clone()), &self.security, Audience::Members);
         inside.merge(Router::new().route("/topology", get(describe)).with_state(self))
+    }
+
+    fn port(&self) -> Port {
+        Port::Members
     }
 
     /// A shutdown does not wait for reports, because they never end.

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use futures::stream;
 use quartet_client::ErrorBody;
 use quartet_client::storage::Recovered;
+use quartet_security::{MemberHttp, Security};
 use reqwest::{Method, RequestBuilder, Response};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -23,7 +24,7 @@ use crate::naming::{KnownNode, View};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time without data while a block is read. Allows for a busy disk.
-const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Part of an upload. If the channel closes before `End`, the upload was canceled.
 #[derive(Clone, Debug)]
@@ -60,7 +61,7 @@ impl PeerError {
 }
 
 pub(crate) struct Peers {
-    http: reqwest::Client,
+    http: MemberHttp,
     view: Arc<View>,
     pub(crate) health: Health,
     health_timeout: Duration,
@@ -68,8 +69,12 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(view: Arc<View>, health_timeout: Duration) -> Result<Self, reqwest::Error> {
-        let http = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().build()?;
+    pub(crate) fn new(
+        view: Arc<View>,
+        health_timeout: Duration,
+        security: Security,
+    ) -> Result<Self, reqwest::Error> {
+        let http = MemberHttp::new(security, |http| http.connect_timeout(CONNECT_TIMEOUT))?;
         Ok(Self { http, view, health: Health::default(), health_timeout, batches: Batches::default() })
     }
 
@@ -98,8 +103,7 @@ impl Peers {
 
     /// Writes a small block on `node`, in one request with others.
     pub(crate) async fn put_small(&self, node: &KnownNode, block: SmallBlock) -> Result<(), PeerError> {
-        let request = || self.request(Method::POST, node, "blocks").timeout(STALL_TIMEOUT);
-        self.batches.write(node, block, request).await
+        self.batches.write(&self.http, node, block).await
     }
 
     /// Reads a block, starting with chunk `first`.
@@ -177,9 +181,12 @@ impl Peers {
     }
 
     fn request(&self, method: Method, node: &KnownNode, path: &str) -> RequestBuilder {
-        let url = format!("http://{}/{path}", node.address);
-        self.http.request(method, url).header(MEMBER, node.incarnation.to_string())
+        request(&self.http, method, node, path)
     }
+}
+
+pub(super) fn request(http: &MemberHttp, method: Method, node: &KnownNode, path: &str) -> RequestBuilder {
+    http.request(method, &format!("{}/{path}", node.address)).header(MEMBER, node.incarnation.to_string())
 }
 
 /// A block that another member sends.

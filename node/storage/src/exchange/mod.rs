@@ -10,7 +10,7 @@
 //! | `GET /ping?from=N` | returns the free space and the copies in progress; N is the requesting member |
 //! | `POST /recover` | checks that the copies of this member exist, and fetches all missing ones |
 //!
-//! Every client that can reach the port is trusted, as with the Raft port. Each request names the incarnation that it
+//! Without TLS, everybody who can reach the port is trusted, as on the Raft port. Each request names the incarnation that it
 //! is meant for, because the address may belong to another member by now.
 
 mod batches;

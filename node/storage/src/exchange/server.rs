@@ -12,6 +12,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use quartet_client::storage::Recovered;
+use quartet_serve::access::{Audience, guard};
 use quartet_serve::{Refusal, routes};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -24,6 +25,7 @@ use crate::names::now_ms;
 use crate::storage::Storage;
 
 pub(crate) fn router(storage: Arc<Storage>) -> Router {
+    let security = storage.settings.member.security.clone();
     let router = Router::new()
         .route("/blocks", post(write_batch).layer(DefaultBodyLimit::max(BATCH_BYTES_MAX)))
         .route("/blocks/{key}", put(write).get(read).delete(remove))
@@ -32,7 +34,7 @@ pub(crate) fn router(storage: Arc<Storage>) -> Router {
         .route("/recover", post(recover))
         .route_layer(middleware::from_fn_with_state(Arc::clone(&storage), check_incarnation))
         .with_state(storage);
-    routes::only(router)
+    guard(routes::only(router), &security, Audience::Members)
 }
 
 async fn check_incarnation(

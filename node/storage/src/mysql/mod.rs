@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use mysql_async::{Conn, Opts, OptsBuilder};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
+use quartet_client::storage::admin::MYSQL_CA;
 use quartet_client::storage::admin::MysqlReport;
 use quartet_client::storage::{NodeState, NodeStatus};
 use tables::{Position, Step};
@@ -33,7 +34,7 @@ const NODES_INTERVAL: Duration = Duration::from_secs(10);
 enum CopyError {
     #[error("cannot read the URL from {0}")]
     NoUrl(String),
-    #[error("the URL must be mysql://USER:PASSWORD@HOST:PORT/DATABASE, without TLS")]
+    #[error("the URL must be mysql://USER:PASSWORD@HOST:PORT/DATABASE")]
     Url,
     #[error("the database already has a table `{0}` that Quartet did not create; use an empty database")]
     Occupied(String),
@@ -105,11 +106,18 @@ pub(crate) async fn keep_copying(storage: &Storage) {
 
 /// Also ends when the URL changes.
 async fn copy_while_leading(storage: &Storage, url_file: &Path, cluster: Uuid) -> Result<(), CopyError> {
-    let url = read_url(url_file).await?;
-    let mut connection =
-        timeout(TIMEOUT, connect(&url, cluster)).await.map_err(|_| CopyError::TimedOut)??;
+    let read = async || {
+        Ok::<_, CopyError>((
+            read_url(url_file).await?,
+            tokio::fs::read(url_file.with_file_name(MYSQL_CA)).await.ok(),
+        ))
+    };
+    let login = read().await?;
+    let mut connection = timeout(TIMEOUT, connect(&login.0, login.1.clone(), cluster))
+        .await
+        .map_err(|_| CopyError::TimedOut)??;
     let mut nodes_written = None;
-    while storage.shell.leads(GROUP) && read_url(url_file).await? == url {
+    while storage.shell.leads(GROUP) && read().await? == login {
         let began = Instant::now();
         let round = timeout(TIMEOUT, copy_next(storage, &mut connection, &mut nodes_written));
         let is_current = round.await.map_err(|_| CopyError::TimedOut)??;
@@ -132,12 +140,18 @@ async fn read_url(file: &Path) -> Result<String, CopyError> {
     url.map(str::to_owned).ok_or_else(|| CopyError::NoUrl(file.display().to_string()))
 }
 
-async fn connect(url: &str, cluster: Uuid) -> Result<Conn, CopyError> {
-    // The error of the parser may contain the password. The client is built without TLS, and would panic.
-    let options = Opts::from_url(url).ok().filter(|it| it.ssl_opts().is_none()).ok_or(CopyError::Url)?;
+/// Uses TLS if there is a CA, or if the URL has `require_ssl=true`.
+async fn connect(url: &str, ca: Option<Vec<u8>>, cluster: Uuid) -> Result<Conn, CopyError> {
+    // The error of the parser may contain the password.
+    let options = Opts::from_url(url).map_err(|_| CopyError::Url)?;
     let database = options.db_name().ok_or(CopyError::Url)?.to_owned();
-    let mut connection =
-        Conn::new(OptsBuilder::from_opts(options).db_name(None::<String>).prefer_socket(false)).await?;
+    let mut tls = options.ssl_opts().cloned();
+    if let Some(ca) = ca {
+        tls =
+            Some(tls.unwrap_or_default().with_root_certs(vec![ca.into()]).with_disable_built_in_roots(true));
+    }
+    let options = OptsBuilder::from_opts(options).db_name(None::<String>).prefer_socket(false);
+    let mut connection = Conn::new(options.ssl_opts(tls)).await?;
     tables::prepare(&mut connection, &database, cluster).await?;
     Ok(connection)
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const LONG: usize = 600_000;
 
 fn http() -> Client {
-    Client::builder().no_proxy().build().unwrap()
+    quartet_client::http().build().unwrap()
 }
 
 async fn form(url: &str, parts: &str) -> Response {
@@ -132,7 +132,7 @@ async fn a_client_may_write_the_copies_itself_and_register_the_file() {
 async fn a_file_keeps_its_content_type_and_no_browser_runs_it() {
     let cluster = Cluster::stopped(1).started().await;
     cluster.settled(1).await;
-    let http = Client::builder().no_proxy().build().unwrap();
+    let http = quartet_client::http().build().unwrap();
     let upload =
         http.post(format!("{}/files?filename=a.html", cluster.url(0))).header("content-type", "text/html");
     let stored: StoredFile = upload.body("<script>").send().await.unwrap().json().await.unwrap();
@@ -150,7 +150,7 @@ async fn no_route_without_a_signature_accepts_the_key_of_an_objects_block() {
     let key = quartet_storage::naming::object_block_key(uuid::Uuid::new_v4());
     // As if an upload of an object had written it.
     std::fs::copy(cluster.block(0, cluster.put(0, "a", b"").await.file_key), cluster.block(0, key)).unwrap();
-    let (http, url) = (Client::builder().no_proxy().build().unwrap(), cluster.url(0));
+    let (http, url) = (quartet_client::http().build().unwrap(), cluster.url(0));
     let register = serde_json::json!({"file_key": key, "original_filename": "a", "size_bytes": 0, "locations": ["node-1"],
         "checksum_sha256": "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"});
     for request in

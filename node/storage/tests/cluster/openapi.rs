@@ -1,13 +1,13 @@
 //! Checks responses against `/openapi.json`.
 
 use quartet_member::openapi::Document;
-use reqwest::{Client, Method};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::common::Cluster;
 
 async fn ask(url: &str, method: &str, path: &str, body: String) -> (u16, Value) {
-    let http = Client::builder().no_proxy().build().unwrap();
+    let http = quartet_client::http().build().unwrap();
     let method: Method = method.parse().unwrap();
     let answer = http.request(method, format!("{url}{path}")).body(body).send().await.unwrap();
     let status = answer.status().as_u16();

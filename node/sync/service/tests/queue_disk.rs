@@ -58,6 +58,7 @@ async fn an_old_message_does_not_keep_later_settled_messages_on_disk() {
     let folder = tempfile::tempdir().unwrap();
     let listen = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let settings = RuntimeSettings {
+        security: quartet_security::Security::default(),
         name: "test".to_owned(),
         ordinal: 0,
         data: folder.path().to_owned(),

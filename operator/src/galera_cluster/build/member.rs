@@ -4,7 +4,10 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec},
 };
-use quartet_client::{admin, galera::CHECK_PORT};
+use quartet_client::{
+    admin,
+    galera::{CHECK_PORT, Shape},
+};
 
 use super::{
     super::{CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, validate::Valid},
@@ -16,7 +19,7 @@ use crate::{
         stateful_set::Template,
     },
     members::observe::TOKEN,
-    names,
+    names, security,
 };
 
 const DATA: &str = "/data";
@@ -28,10 +31,11 @@ const GRACE_SECONDS: i64 = 120;
 pub fn stateful_set(valid: &Valid, replicas: u16, seen: &LiveCluster) -> StatefulSet {
     let (set, live) = (valid.parent.set(Some(MEMBER)), seen.members.stateful_set.as_ref());
     let (storage, policy) = (&valid.spec.storage, valid.spec.common.deletion_policy);
-    Template { set: &set, pod: template(valid), storage, policy }.stateful_set(replicas, live)
+    let shape = Shape::of(security::mode(&seen.members, &valid.spec.common.tls));
+    Template { set: &set, pod: template(valid, shape), storage, policy }.stateful_set(replicas, live)
 }
 
-fn template(valid: &Valid) -> PodTemplateSpec {
+fn template(valid: &Valid, shape: Shape) -> PodTemplateSpec {
     let parent = &valid.parent;
     let (mut main, user) = (member(valid), user(valid));
     let spec = PodSpec {
@@ -47,7 +51,11 @@ fn template(valid: &Valid) -> PodTemplateSpec {
         ]),
         ..pod::spec(user, &parent.selector(Some(MEMBER)), &valid.spec.common, GRACE_SECONDS)
     };
-    pod::template(&valid.spec.common, parent.labels(Some(MEMBER)), settings::restart_hash(valid), spec)
+    let restarts = match shape {
+        Shape::Plain => settings::restart_hash(valid),
+        shape => format!("{}-{shape:?}", settings::restart_hash(valid)),
+    };
+    pod::template(&valid.spec.common, parent.labels(Some(MEMBER)), restarts, spec)
 }
 
 fn member(valid: &Valid) -> Container {
@@ -97,6 +105,7 @@ fn environment(valid: &Valid) -> Vec<EnvVar> {
         variable("QUARTET_HTTP", listen(CHECK_PORT)),
         variable("QUARTET_ADMIN", listen(admin::PORT)),
         variable("QUARTET_ADMIN_TOKEN_FILE", format!("{ADMIN}/{TOKEN}")),
+        variable("QUARTET_TLS", ADMIN),
         variable("QUARTET_LOG_FORMAT", "json"),
         variable("QUARTET_DRAIN_TIMEOUT", "30s"),
     ];

@@ -35,7 +35,8 @@ pub fn pod_annotations(
     stats: &Secret,
 ) -> Vec<Pod> {
     let hash = |secret: &Secret| hash([settings, &serde_json::to_string(&secret.data).unwrap_or_default()]);
-    let members = seen.members.pods.values().map(|pod| (super::MEMBER, hash(passwords), pod));
+    let of_members = pod::with_certificates(&hash(passwords), &seen.members);
+    let members = seen.members.pods.values().map(|pod| (super::MEMBER, of_members.clone(), pod));
     let proxies = seen.proxy_pods.iter().map(|pod| (super::PROXY, hash(stats), pod));
     members
         .chain(proxies)

@@ -150,6 +150,10 @@ impl Kind for ToyKind {
         plan
     }
 
+    fn secured<'a>(_: &'a Self::Resource, _: &'a Self::Observed) -> Option<crate::security::Secured<'a>> {
+        None
+    }
+
     async fn call(ctx: &Context, obj: &Toy, _: &Observed, call: &Resize) -> Result<(), Failure> {
         let path = format!("/member/apis/quartet.dev/v1alpha1/namespaces/default/toys/{}", obj.name_any());
         let request = http::Request::post(path).body(serde_json::to_vec(call).unwrap()).unwrap();

@@ -86,6 +86,7 @@ impl Database {
         std::fs::copy(data.join("token"), passwords.join(INTERNAL_USER))
             .context("cannot write a password")?;
         let options = quartet_router::Options {
+            security: quartet_security::Security::default(),
             passwords,
             max_connections: CONNECTIONS_MAX,
             primary_within: PRIMARY_WITHIN,
@@ -118,6 +119,7 @@ impl Database {
         let listen = super::address(ports, 2 + 2 * number)?;
         let own = folder(data.join(format!("shard-{shard}-{ordinal}")))?;
         Ok(quartet_postgres::Options {
+            security: quartet_security::Security::default(),
             shard: shard.into(),
             ordinal: ordinal.into(),
             address: listen.to_string(),

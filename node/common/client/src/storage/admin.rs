@@ -75,3 +75,6 @@ impl MemberClient {
         self.tell("/v1/storage/arrange", command).await
     }
 }
+
+/// A file beside that with the URL of MySQL: the CAs of the server.
+pub const MYSQL_CA: &str = "mysql-ca.crt";

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quartet_raft::MemberId;
-use tokio::net::tcp::OwnedWriteHalf;
+use quartet_security::{Security, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
@@ -25,6 +25,7 @@ pub(super) struct Founding {
     pub(super) groups: u16,
     pub(super) data: PathBuf,
     pub(super) identity: watch::Receiver<Identity>,
+    pub(super) security: Security,
     pub(super) inputs: mpsc::Sender<Input>,
 }
 
@@ -56,7 +57,7 @@ struct Answer {
     id: MemberId,
     cluster: Option<u128>,
     address: String,
-    connection: Option<(Incoming, OwnedWriteHalf)>,
+    connection: Option<(Incoming, WriteHalf)>,
 }
 
 impl Founding {
@@ -121,7 +122,7 @@ impl Founding {
         if ordinal == self.ordinal {
             return Ok(Answer { id: own.id, cluster: own.cluster, address, connection: None });
         }
-        let (hello, incoming, out) = match identify(&address, &own, self.groups).await {
+        let (hello, incoming, out) = match identify(&address, &self.security, &own, self.groups).await {
             Ok(answer) => answer,
             Err(error) => return Err(FoundingError::Unreachable { ordinal, address, error }),
         };
@@ -166,7 +167,7 @@ async fn send_plan(
     id: MemberId,
     address: &str,
     incoming: &mut Incoming,
-    out: &mut OwnedWriteHalf,
+    out: &mut WriteHalf,
     plan: &FoundingPlan,
 ) -> Result<(), FoundingError> {
     let unreachable =

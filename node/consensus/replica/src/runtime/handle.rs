@@ -153,7 +153,7 @@ mod tests {
     async fn a_request_to_a_hanging_member_times_out() {
         let (inputs, _unread) = mpsc::channel(1);
         let (_, identity) = watch::channel(Identity::unknown(0));
-        let peers = Peers::new(inputs.clone(), identity.clone(), 1, 1);
+        let peers = Peers::new(inputs.clone(), identity.clone(), 1, 1, quartet_security::Security::default());
         let handle = Handle {
             inputs,
             next_request: Arc::default(),

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use quartet_raft::MemberId;
+use quartet_security::Security;
 use rustix::fs::{FlockOperation, flock};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -53,6 +54,7 @@ pub struct RuntimeSettings {
     pub listen: SocketAddr,
     /// The addresses of all members, including this one. The members create the cluster without an operator.
     pub peers: Option<BTreeMap<u16, String>>,
+    pub security: Security,
     pub engine: EngineSettings,
     /// None: defaults for the size of the volume.
     pub store: Option<StoreSettings>,
@@ -109,7 +111,7 @@ fn launch<S: StateMachine, D: Disk>(
     let (stop, ended) = (CancellationToken::new(), CancellationToken::new());
     let counters = Arc::new(Counters::default());
     let EngineSettings { groups, requests_max, .. } = settings.engine;
-    let peers = Peers::new(inputs.clone(), identity.clone(), groups, requests_max);
+    let peers = Peers::new(inputs.clone(), identity.clone(), groups, requests_max, settings.security.clone());
     let queue = Arc::new(writer::Queue::default());
     let writer = writer::spawn(store, lock, Arc::clone(&queue), synced, Arc::clone(&counters))
         .map_err(StartError::Thread)?;
@@ -133,6 +135,7 @@ fn launch<S: StateMachine, D: Disk>(
         inputs: inputs.clone(),
         identity: identity.clone(),
         groups: settings.engine.groups,
+        security: settings.security.clone(),
         founds_itself: settings.peers.is_some(),
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(serve.run(listener)));
@@ -142,6 +145,7 @@ fn launch<S: StateMachine, D: Disk>(
             peers: listed.clone(),
             groups: settings.engine.groups,
             data: settings.data.clone(),
+            security: settings.security.clone(),
             identity: identity.clone(),
             inputs: inputs.clone(),
         };

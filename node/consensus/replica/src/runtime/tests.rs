@@ -72,6 +72,7 @@ fn cluster_settings(members: u16, data: &Path) -> Vec<RuntimeSettings> {
     let engine =
         EngineSettings { groups: GROUPS, tick: Duration::from_millis(20), ..EngineSettings::default() };
     let each = (0..members).zip(addresses).map(|(ordinal, listen)| RuntimeSettings {
+        security: Security::default(),
         name: "test".to_owned(),
         ordinal,
         data: data.join(ordinal.to_string()),
@@ -301,13 +302,13 @@ async fn a_damaged_member_reports_the_damage_and_is_empty_after_a_reset() {
     let other = new_identity(9);
     let address = member.settings.listen.to_string();
     assert!(
-        transport::identify(&address, &other, GROUPS).await.is_err(),
+        transport::identify(&address, &Security::default(), &other, GROUPS).await.is_err(),
         "it must not look like an empty member"
     );
     assert_eq!(member.append(0, "no").await, Err(Failure::Unavailable));
     assert!(member.handle.reset(old.incarnation).await.is_err(), "its incarnation is unknown");
     member.handle.reset(0).await.unwrap();
-    assert!(transport::identify(&address, &other, GROUPS).await.is_ok());
+    assert!(transport::identify(&address, &Security::default(), &other, GROUPS).await.is_ok());
     let report = member.handle.report().await;
     assert_eq!((report.damage, report.cluster), (None, None));
     assert_ne!(report.id, old);

@@ -173,14 +173,16 @@ impl Manager {
 
     fn source(&self, address: &str) -> String {
         let (host, port) = config::address(address).unwrap_or((address, 0));
-        config::connection(host, port, &self.parts.options.run_dir.join(config::PASSWORD_FILE))
+        config::connection(host, port, &self.parts.options.run_dir, self.parts.options.security.mode())
     }
 
     /// Checks that the primary responds, before local data is changed. Returns the size of its databases in bytes.
     async fn check_primary(&self, address: &str) -> Result<u64, StepError> {
         let password = self.parts.inputs.borrow().internal_password().to_owned();
         let unreachable = |why| StepError::Unreachable { address: address.to_owned(), why };
-        let session = connect_to(address, &password).await.map_err(|error| unreachable(error.text()))?;
+        let session = connect_to(address, &password, &self.parts.options.security)
+            .await
+            .map_err(|error| unreachable(error.text()))?;
         let size = "SELECT sum(pg_database_size(oid))::int8, pg_is_in_recovery() FROM pg_database";
         let row = session.query_one(size, &[]).await.map_err(crate::sql::SqlError::from)?;
         let (size, standby): (i64, bool) = (row.get(0), row.get(1));

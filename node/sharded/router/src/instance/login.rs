@@ -63,12 +63,14 @@ impl Instance {
     ) -> Result<Self, QueryError> {
         let stream = TcpStream::connect(&target.address).await?;
         keep_alive(&stream)?;
-        let (reader, writer) = stream.into_split();
+        let stream = topology.security.connect_postgres(stream).await?;
+        let (peer, (reader, writer)) = (stream.peer, stream.split());
         let mut instance = Self {
             target: target.clone(),
             topology: topology.clone(),
             frames: Frames::new(reader),
             writer,
+            peer,
             process: (0, 0),
             parameters: Vec::new(),
             notices: Vec::new(),

@@ -15,9 +15,9 @@ use bytes::{Bytes, BytesMut};
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
 pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
+use quartet_security::{Mode, Peer, ReadHalf, WriteHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{sleep, timeout};
 
 use crate::sessions::Interrupts;
@@ -33,8 +33,9 @@ const NOTICES_LIMIT: usize = 1000;
 pub(crate) struct Instance {
     pub(crate) target: Target,
     pub(crate) topology: Topology,
-    frames: Frames<OwnedReadHalf, Backend>,
-    writer: OwnedWriteHalf,
+    frames: Frames<ReadHalf, Backend>,
+    writer: WriteHalf,
+    peer: Peer,
     /// The ID and the secret of the server process.
     pub(crate) process: (u32, u32),
     /// Settings that PostgreSQL has reported.
@@ -83,7 +84,7 @@ impl Instance {
         }
         tokio::select! {
             biased;
-            written = self.writer.write_all(bytes) => written?,
+            written = write_flushed(&mut self.writer, bytes) => written?,
             lost = self.topology.until_lost(&self.target, WATCH_INTERVAL) => return Err(lost),
         }
         self.broken = false;
@@ -202,6 +203,16 @@ impl Instance {
         !self.broken && self.frames.is_open()
     }
 
+    /// Whether it is from before TLS was turned on. The instance will close it.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.peer == Peer::Plain && self.topology.security.mode() >= Mode::Connect
+    }
+
+    /// Whether an unused connection can be used again.
+    pub(crate) fn is_reusable(&mut self) -> bool {
+        self.is_open() && !self.is_outdated()
+    }
+
     /// Whether another session can use it. A request to cancel may still be on its way.
     pub(crate) fn can_be_shared(&self) -> bool {
         !self.broken && !self.is_busy() && self.canceled.is_none()
@@ -277,6 +288,11 @@ pub(crate) async fn value_on_each(
 
 pub(crate) async fn on_each(instances: &mut [&mut Instance], sql: &str) -> Result<(), QueryError> {
     value_on_each(instances, sql).await.map(drop)
+}
+
+pub(crate) async fn write_flushed(writer: &mut WriteHalf, bytes: &[u8]) -> io::Result<()> {
+    writer.write_all(bytes).await?;
+    writer.flush().await
 }
 
 fn last_value(mut rows: Vec<Vec<String>>) -> String {

@@ -2,25 +2,27 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::time::Duration;
 
 use bytes::BytesMut;
+use quartet_security::{Peer, ReadHalf, Stream, WriteHalf};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::filter::Filter;
-use crate::instance::{QueryError, keep_alive};
+use crate::instance::{QueryError, write_flushed};
 use crate::wire::{Backend, Frame, Frames, Frontend, SqlError, SqlState, put_complete, put_text};
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;
 const KEPT_BYTES: usize = 8 << 10;
+const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) struct Client {
-    pub(super) frames: Frames<OwnedReadHalf, Frontend>,
+    pub(super) frames: Frames<ReadHalf, Frontend>,
     /// Messages that were read ahead.
     pub(super) pending: VecDeque<Frame<Frontend>>,
-    writer: OwnedWriteHalf,
+    writer: WriteHalf,
+    pub(super) peer: Peer,
     pub(super) out: BytesMut,
     /// Number of flushes. Output that was flushed cannot be withdrawn.
     flushed: u64,
@@ -40,20 +42,20 @@ pub(super) struct Mark {
 }
 
 impl Client {
-    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
-        keep_alive(&stream)?;
-        let (reader, writer) = stream.into_split();
+    pub(super) fn new(stream: Stream) -> Self {
+        let (peer, (reader, writer)) = (stream.peer, stream.split());
         let (frames, out) = (Frames::new(reader), BytesMut::new());
-        Ok(Self {
+        Self {
             frames,
             pending: VecDeque::new(),
             filter: None,
             writer,
+            peer,
             out,
             flushed: 0,
             in_parts: false,
             reported: HashMap::new(),
-        })
+        }
     }
 
     /// The next message, where the connection must not end.
@@ -84,7 +86,7 @@ impl Client {
         if let Some((filter, start)) = &mut self.filter {
             filter.apply(&mut self.out, std::mem::take(start));
         }
-        self.writer.write_all(&self.out).await.map_err(QueryError::Client)?;
+        write_flushed(&mut self.writer, &self.out).await.map_err(QueryError::Client)?;
         self.out.clear();
         self.flushed += 1;
         Ok(())
@@ -114,6 +116,14 @@ impl Client {
     pub(super) async fn close(mut self) -> io::Result<()> {
         self.writer.write_all(&self.out).await?;
         self.writer.shutdown().await
+    }
+
+    /// TLS has a last message after Terminate. Closing before it is read would reset the connection, which ends
+    /// `kubectl port-forward`.
+    pub(super) async fn linger(mut self) {
+        if self.peer != Peer::Plain {
+            let _ = tokio::time::timeout(LINGER, self.frames.next()).await;
+        }
     }
 
     pub(super) fn forward(&mut self, frames: &[Frame]) {

@@ -103,16 +103,19 @@ pub(crate) async fn serve(
 ) {
     let ended = match Box::pin(startup::start_session(router, stream, direct, slot.is_some())).await {
         Ok(Some(session)) => Box::pin(session.run(stops)).await,
-        Ok(None) => Ok(()),
+        Ok(None) => Ok(None),
         Err(error) => Err(error),
     };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "client disconnected");
+    match ended {
+        Ok(Some(client)) => Box::pin(client.linger()).await,
+        Ok(None) => {}
+        Err(error) => tracing::debug!(%error, "client disconnected"),
     }
 }
 
 impl Session {
-    async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<()> {
+    /// Returns the client if it has ended the session itself.
+    async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<Option<Client>> {
         let (pool, _client) = (self.router.pool.clone(), Counted::new(&self.router.metrics.clients));
         let mut stop = std::pin::pin!(stopped(&mut stops));
         let last = loop {
@@ -120,11 +123,14 @@ impl Session {
                 break error;
             }
             let (home, can_give_way, grace) = (self.home(), self.rest(), self.grace());
+            let is_outdated = can_give_way && self.connections.all().any(|it| it.is_outdated());
             let wanted = async {
                 if let Some(until) = grace {
                     tokio::time::sleep_until(until.into()).await;
                 }
-                pool.until_wanted().await;
+                if !is_outdated {
+                    pool.until_wanted().await;
+                }
             };
             let frame = tokio::select! {
                 biased;
@@ -152,7 +158,7 @@ impl Session {
                     if can_give_way {
                         Box::pin(self.give_way()).await;
                     }
-                    return Ok(());
+                    return Ok(Some(self.client));
                 }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     break SqlError::fatal(SqlState::PROTOCOL_VIOLATION, error.to_string());
@@ -187,7 +193,7 @@ impl Session {
             }
         };
         last.write(&mut self.client.out);
-        self.client.close().await
+        self.client.close().await.map(|()| None)
     }
 
     /// The shard that has the unsharded tables, the sequences and the advisory locks.

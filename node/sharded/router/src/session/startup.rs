@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
+use quartet_security::Port;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -13,7 +14,7 @@ use super::connections::{Access, Connections};
 use super::sharing::Residue;
 use super::state::{APPLICATION_NAME, State};
 use super::{Client, Session};
-use crate::instance::{Credentials, QueryError};
+use crate::instance::{Credentials, QueryError, keep_alive};
 use crate::metrics::Reach;
 use crate::server::Router;
 use crate::shards::RETRY_INTERVAL;
@@ -35,8 +36,10 @@ pub(super) async fn start_session(
     direct: Option<u16>,
     has_slot: bool,
 ) -> io::Result<Option<Session>> {
-    let mut client = Client::new(stream)?;
+    keep_alive(&stream)?;
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let accepted = timeout(LOGIN_TIMEOUT, router.shards.topology.security.accept_postgres(stream));
+    let mut client = Client::new(accepted.await.map_err(late)??);
     let mut credentials =
         match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(late)? {
             Ok(Some(credentials)) => credentials,
@@ -114,6 +117,10 @@ impl Client {
     async fn log_in(&mut self, router: &Router, has_slot: bool) -> Result<Option<Credentials>, QueryError> {
         let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
         let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
+        if !router.shards.topology.security.admits(self.peer, Port::Clients) {
+            let why = "this database requires TLS; use sslmode=verify-full or sslmode=require";
+            return refused(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why);
+        }
         if !has_slot {
             return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         }
@@ -144,6 +151,7 @@ impl Client {
             };
             let mut body = Reader::new(body);
             match body.u32()? {
+                // It has arrived in pieces, or inside of TLS.
                 TLS | GSS => {
                     self.out.put_u8(NO_ENCRYPTION);
                     self.flush().await?;

@@ -118,7 +118,7 @@ impl Shards {
         };
         let pop = || self.idle().get_mut(&(database.to_owned(), target.shard))?.pop();
         while let Some((_, mut instance)) = pop() {
-            if instance.target == *target && instance.is_open() {
+            if instance.target == *target && instance.is_reusable() {
                 return Ok(admin(instance));
             }
         }

@@ -174,7 +174,7 @@ impl Pool {
             let same = idle.iter().rposition(|(_, it)| fits(it) && it.is_clean && it.settings == *settings);
             let at = same.or_else(|| idle.iter().rposition(|(_, it)| fits(it) && hides_nothing(it)))?;
             let (_, mut pooled) = idle.remove(at);
-            if pooled.instance.is_open() {
+            if pooled.instance.is_reusable() {
                 return Some(pooled);
             }
         }
@@ -299,7 +299,7 @@ pub(crate) async fn maintain(router: Arc<Router>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         router.pool.resize(None, router.settings.borrow().routers);
         router.pool.instances().retain(|_, pool| {
-            pool.idle.retain_mut(|(since, it)| since.elapsed() < IDLE_MAX && it.instance.is_open());
+            pool.idle.retain_mut(|(since, it)| since.elapsed() < IDLE_MAX && it.instance.is_reusable());
             pool.shrink_to(router.pool.share.load(SeqCst));
             pool.count() > 0
         });

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use quartet_security::Security;
 use quartet_topology::view::{Shard, View};
 use tokio::sync::watch;
 
@@ -28,6 +29,7 @@ pub(crate) struct Topology {
     pub(crate) view: watch::Receiver<View>,
     /// How long a statement waits for a primary.
     pub(crate) patience: Duration,
+    pub(crate) security: Security,
 }
 
 impl Topology {

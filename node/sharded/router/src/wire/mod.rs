@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub(crate) use error::{SqlError, code_of, field_of, with_position};
+use futures::FutureExt;
 pub(crate) use messages::{
     Backend, Field, Frontend, NO_ENCRYPTION, Subject, TransactionStatus, authentication,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::task::coop::unconstrained;
 pub(crate) use tokio_postgres::error::SqlState;
 pub(crate) use tokio_postgres::types::Type;
 
@@ -110,17 +111,15 @@ impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
             (self.buffer, self.read_ahead) = (BytesMut::new(), READ_MIN);
         }
     }
-}
 
-impl<T> Frames<OwnedReadHalf, T> {
     /// Returns false if the connection was closed. Received data is buffered.
     pub(crate) fn is_open(&mut self) -> bool {
         loop {
             self.buffer.reserve(READ_MIN);
-            match self.stream.try_read_buf(&mut self.buffer) {
-                Ok(0) => return false,
-                Ok(_) => {}
-                Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
+            match unconstrained(self.stream.read_buf(&mut self.buffer)).now_or_never() {
+                Some(Ok(0) | Err(_)) => return false,
+                Some(Ok(_)) => {}
+                None => return true,
             }
         }
     }

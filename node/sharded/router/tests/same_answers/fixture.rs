@@ -228,6 +228,7 @@ impl Cluster {
         }
         let view = watch::Sender::new(view(&shards, Duration::from_mins(10)));
         let options = Options {
+            security: quartet_security::Security::default(),
             passwords: passwords.path().to_owned(),
             max_connections: 20,
             primary_within: Duration::from_secs(5),

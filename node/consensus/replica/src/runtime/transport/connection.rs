@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quartet_raft::MemberId;
+use quartet_security::{ReadHalf, Stream, WriteHalf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -20,7 +19,7 @@ use crate::wire::{Frame, Hello, Malformed, PeerMessage, VERSION};
 /// A ping is sent after this long without other messages. A member that receives nothing for `SILENCE_MAX` closes the
 /// connection.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Messages are combined into writes of up to about this size.
 const WRITE_BYTES: usize = 256 << 10;
 const READ_BYTES: usize = 64 << 10;
@@ -61,14 +60,13 @@ pub(super) fn hello(own: &Identity, groups: u16, to: Option<MemberId>, bulk: boo
 
 /// The receiving side, with a buffer of received bytes.
 pub(in crate::runtime) struct Incoming {
-    half: OwnedReadHalf,
+    half: ReadHalf,
     received: BytesMut,
 }
 
-pub(in crate::runtime) fn split(stream: TcpStream) -> io::Result<(Incoming, OwnedWriteHalf)> {
-    stream.set_nodelay(true)?;
-    let (half, out) = stream.into_split();
-    Ok((Incoming { half, received: BytesMut::with_capacity(READ_BYTES) }, out))
+pub(in crate::runtime) fn split(stream: Stream) -> (Incoming, WriteHalf) {
+    let (half, out) = stream.split();
+    (Incoming { half, received: BytesMut::with_capacity(READ_BYTES) }, out)
 }
 
 impl Incoming {
@@ -95,10 +93,7 @@ impl Incoming {
     }
 }
 
-pub(in crate::runtime) async fn write_frame(
-    out: &mut OwnedWriteHalf,
-    frame: &Frame,
-) -> Result<(), PeerError> {
+pub(in crate::runtime) async fn write_frame(out: &mut WriteHalf, frame: &Frame) -> Result<(), PeerError> {
     let mut buffer = BytesMut::new();
     frame.encode(&mut buffer)?;
     write_bytes(out, &buffer).await
@@ -108,7 +103,7 @@ pub(in crate::runtime) async fn write_frame(
 pub(super) async fn exchange(
     peer: MemberId,
     incoming: &mut Incoming,
-    out: &mut OwnedWriteHalf,
+    out: &mut WriteHalf,
     messages: &mut mpsc::Receiver<PeerMessage>,
     inputs: &mpsc::Sender<Input>,
     role: &OnceLock<Hears>,
@@ -147,7 +142,7 @@ async fn receive(
 
 async fn transmit(
     peer: MemberId,
-    out: &mut OwnedWriteHalf,
+    out: &mut WriteHalf,
     messages: &mut mpsc::Receiver<PeerMessage>,
 ) -> PeerError {
     let mut buffer = BytesMut::new();
@@ -178,8 +173,12 @@ fn encode(peer: MemberId, frame: Frame, buffer: &mut BytesMut) {
     }
 }
 
-async fn write_bytes(out: &mut OwnedWriteHalf, bytes: &[u8]) -> Result<(), PeerError> {
-    match timeout(SILENCE_MAX, out.write_all(bytes)).await {
+async fn write_bytes(out: &mut WriteHalf, bytes: &[u8]) -> Result<(), PeerError> {
+    let write = async {
+        out.write_all(bytes).await?;
+        out.flush().await
+    };
+    match timeout(SILENCE_MAX, write).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(PeerError::TimedOut),

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quartet_raft::MemberId;
+use quartet_security::{Security, WriteHalf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +30,7 @@ pub(super) struct Link {
     pub(super) peer: MemberId,
     pub(super) bulk: bool,
     pub(super) groups: u16,
+    pub(super) security: Security,
     pub(super) address: watch::Receiver<String>,
     pub(super) identity: watch::Receiver<Identity>,
     pub(super) messages: mpsc::Receiver<PeerMessage>,
@@ -101,14 +102,14 @@ impl Link {
         }
     }
 
-    async fn connect(&self) -> Result<(u16, Incoming, OwnedWriteHalf), PeerError> {
+    async fn connect(&self) -> Result<(u16, Incoming, WriteHalf), PeerError> {
         let own = self.identity.borrow().clone();
         if own.cluster.is_none() {
             return Err(PeerError::Refused("this member has not stored its cluster ID yet".to_owned()));
         }
         let hello = connection::hello(&own, self.groups, Some(self.peer), self.bulk);
         let address = self.address.borrow().clone();
-        let (theirs, incoming, out) = handshake(&address, hello).await?;
+        let (theirs, incoming, out) = handshake(&address, &self.security, hello).await?;
         if theirs.from != self.peer {
             return Err(PeerError::Refused(format!("member {} answered", theirs.from)));
         }
@@ -118,12 +119,7 @@ impl Link {
         Ok((theirs.version, incoming, out))
     }
 
-    async fn exchange(
-        &mut self,
-        version: u16,
-        incoming: &mut Incoming,
-        out: &mut OwnedWriteHalf,
-    ) -> PeerError {
+    async fn exchange(&mut self, version: u16, incoming: &mut Incoming, out: &mut WriteHalf) -> PeerError {
         self.version.store(version, Ordering::Release);
         let (messages, inputs) = (&mut self.messages, &self.inputs);
         let error = connection::exchange(self.peer, incoming, out, messages, inputs, &self.role).await;
@@ -140,17 +136,26 @@ impl Link {
 /// Asks for the identity of the member at this address.
 pub(in crate::runtime) async fn identify(
     address: &str,
+    security: &Security,
     own: &Identity,
     groups: u16,
-) -> Result<(Hello, Incoming, OwnedWriteHalf), PeerError> {
-    handshake(address, connection::hello(own, groups, None, false)).await
+) -> Result<(Hello, Incoming, WriteHalf), PeerError> {
+    handshake(address, security, connection::hello(own, groups, None, false)).await
 }
 
 /// Resolves the address each time, because the IP addresses of pods change.
-async fn handshake(address: &str, hello: Hello) -> Result<(Hello, Incoming, OwnedWriteHalf), PeerError> {
-    let stream =
-        timeout(CONNECT_MAX, TcpStream::connect(address)).await.map_err(|_| PeerError::TimedOut)??;
-    let (mut incoming, mut out) = connection::split(stream)?;
+async fn handshake(
+    address: &str,
+    security: &Security,
+    hello: Hello,
+) -> Result<(Hello, Incoming, WriteHalf), PeerError> {
+    let connect = async {
+        let tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        security.connect(tcp).await
+    };
+    let stream = timeout(CONNECT_MAX, connect).await.map_err(|_| PeerError::TimedOut)??;
+    let (mut incoming, mut out) = connection::split(stream);
     connection::write_frame(&mut out, &Frame::Hello(hello)).await?;
     let theirs = incoming.hello().await?;
     Ok((theirs, incoming, out))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::tcp::OwnedWriteHalf;
+use quartet_security::{Port, Security, Stream, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -25,6 +25,7 @@ pub(in crate::runtime) struct Listener {
     pub(in crate::runtime) inputs: mpsc::Sender<Input>,
     pub(in crate::runtime) identity: watch::Receiver<Identity>,
     pub(in crate::runtime) groups: u16,
+    pub(in crate::runtime) security: Security,
     /// The members create the cluster themselves, without an operator.
     pub(in crate::runtime) founds_itself: bool,
 }
@@ -53,17 +54,33 @@ impl Listener {
         }
     }
 
-    async fn serve(&self, stream: TcpStream) -> PeerError {
+    async fn serve(&self, tcp: TcpStream) -> PeerError {
+        let accept = async {
+            tcp.set_nodelay(true)?;
+            self.security.accept(tcp, Port::Members).await
+        };
+        let stream = match tokio::time::timeout(connection::SILENCE_MAX, accept).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => return error.into(),
+            Err(_) => return PeerError::TimedOut,
+        };
+        if !self.security.admits(stream.peer, Port::Members) {
+            return no_certificate();
+        }
+        let refused = self.security.clone().refuses(stream.peer, Port::Members);
         match self.handshake(stream).await {
-            Ok((hello, incoming, out)) if hello.to.is_none() => self.answer_founder(incoming, out).await,
-            Ok((hello, incoming, out)) => self.exchange(&hello, incoming, out).await,
+            Ok((hello, incoming, out)) if hello.to.is_none() => tokio::select! {
+                error = self.answer_founder(incoming, out) => error,
+                () = refused => no_certificate(),
+            },
+            Ok((hello, incoming, out)) => self.exchange(&hello, incoming, out, refused).await,
             Err(error) => error,
         }
     }
 
     /// Exchanges identities. The other member receives this member's identity even if it is refused.
-    async fn handshake(&self, stream: TcpStream) -> Result<(Hello, Incoming, OwnedWriteHalf), PeerError> {
-        let (mut incoming, mut out) = connection::split(stream)?;
+    async fn handshake(&self, stream: Stream) -> Result<(Hello, Incoming, WriteHalf), PeerError> {
+        let (mut incoming, mut out) = connection::split(stream);
         let theirs = incoming.hello().await?;
         let own = self.identity.borrow().clone();
         if own.is_unknown() {
@@ -88,7 +105,13 @@ impl Listener {
         Ok((theirs, incoming, out))
     }
 
-    async fn exchange(&self, hello: &Hello, mut incoming: Incoming, mut out: OwnedWriteHalf) -> PeerError {
+    async fn exchange(
+        &self,
+        hello: &Hello,
+        mut incoming: Incoming,
+        mut out: WriteHalf,
+        refused: impl Future<Output = ()>,
+    ) -> PeerError {
         let peer = hello.from;
         let (accepted, mut messages) = self.peers.add_accepted(peer, hello.bulk, hello.version);
         // A reset closes only the connections that are registered at that time.
@@ -96,8 +119,10 @@ impl Listener {
             return PeerError::Refused("this member was reset".to_owned());
         }
         let role = self.peers.role();
-        let error =
-            connection::exchange(peer, &mut incoming, &mut out, &mut messages, &self.inputs, role).await;
+        let error = tokio::select! {
+            error = connection::exchange(peer, &mut incoming, &mut out, &mut messages, &self.inputs, role) => error,
+            () = refused => no_certificate(),
+        };
         drop(accepted);
         // Replies to forwarded requests may be lost.
         let disconnected = Input::Event(Event::Disconnected { peer });
@@ -108,7 +133,7 @@ impl Listener {
     }
 
     /// Answers a member that asked for the identity and may create a cluster.
-    async fn answer_founder(&self, mut incoming: Incoming, mut out: OwnedWriteHalf) -> PeerError {
+    async fn answer_founder(&self, mut incoming: Incoming, mut out: WriteHalf) -> PeerError {
         loop {
             let result = match incoming.frame().await {
                 Ok(Frame::Ping) => continue,
@@ -126,4 +151,8 @@ impl Listener {
             }
         }
     }
+}
+
+fn no_certificate() -> PeerError {
+    PeerError::Refused("the other end has not shown the certificate of a member".to_owned())
 }

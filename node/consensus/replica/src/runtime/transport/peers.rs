@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_raft::MemberId;
+use quartet_security::Security;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
@@ -29,6 +30,7 @@ struct Shared {
     inputs: mpsc::Sender<Input>,
     identity: watch::Receiver<Identity>,
     groups: u16,
+    security: Security,
     /// Maximum number of queued messages per connection.
     messages_max: usize,
     /// The runtime for new connections, which are opened from the driver's thread.
@@ -81,10 +83,11 @@ impl Peers {
         identity: watch::Receiver<Identity>,
         groups: u16,
         requests_max: usize,
+        security: Security,
     ) -> Self {
         let (runtime, messages_max) = (Handle::current(), 2 * requests_max + RAFT_MESSAGES_MAX);
         let (role, table) = (Arc::default(), Mutex::default());
-        Self(Arc::new(Shared { inputs, identity, groups, messages_max, runtime, role, table }))
+        Self(Arc::new(Shared { inputs, identity, groups, security, messages_max, runtime, role, table }))
     }
 
     /// Never waits. Returns false if the message was dropped, because there is no connection or its queue is full.
@@ -197,6 +200,7 @@ impl Peers {
             peer,
             bulk,
             groups: self.0.groups,
+            security: self.0.security.clone(),
             address: address.clone(),
             identity: self.0.identity.clone(),
             messages,
@@ -247,7 +251,7 @@ mod tests {
     async fn role_messages_are_sent_only_to_members_that_support_them() {
         let (inputs, _) = mpsc::channel(1);
         let (_, identity) = watch::channel(Identity::unknown(0));
-        let peers = Peers::new(inputs, identity, 1, 1);
+        let peers = Peers::new(inputs, identity, 1, 1, Security::default());
         let [older, newer] = [1, 2].map(|ordinal| MemberId { ordinal, incarnation: 1 });
         let (_older, mut nothing) = peers.add_accepted(older, false, ROLE_MESSAGE_VERSION - 1);
         let (_newer, mut messages) = peers.add_accepted(newer, false, ROLE_MESSAGE_VERSION);
@@ -263,7 +267,7 @@ mod tests {
         const REQUESTS_MAX: usize = 5000;
         let (inputs, _) = mpsc::channel(1);
         let (_, identity) = watch::channel(Identity::unknown(0));
-        let peers = Peers::new(inputs, identity, 1, REQUESTS_MAX);
+        let peers = Peers::new(inputs, identity, 1, REQUESTS_MAX, Security::default());
         let peer = MemberId { ordinal: 1, incarnation: 1 };
         let (_accepted, mut messages) = peers.add_accepted(peer, false, 1);
         let answer = |id| PeerMessage::ForwardReply { id, result: Ok(Bytes::new()) };

@@ -1,0 +1,80 @@
+//! `spec.tls` of all kinds, and `spec.auth` of those with an HTTP interface.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Encryption, with certificates that the operator issues and renews.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(test, x_kube(cel))]
+#[x_kube(
+    validation = Rule::new("self.enabled || !self.required").message("tls.required needs tls.enabled: true"),
+    validation = Rule::new("self.enabled || !has(self.secretName)").message("tls.secretName needs tls.enabled: true"),
+)]
+pub struct Tls {
+    /// If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
+    #[serde(default)]
+    pub enabled: bool,
+    /// If true, clients without TLS are refused.
+    #[serde(default)]
+    pub required: bool,
+    /// A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: Option<String>,
+}
+
+/// Absent while TLS is off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TlsStatus {
+    /// `enabled` or `required`; `accept` or `connect` while TLS is being turned on or off.
+    pub mode: String,
+    /// The CAs for clients, as in the Secret `NAME-ca`. Absent until all members accept TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// When the certificate that clients see expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
+}
+
+/// HTTP clients need the header `Authorization: Bearer TOKEN`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+pub struct Auth {
+    /// Removing an entry revokes the token and deletes its generated Secret.
+    #[schemars(length(min = 1, max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
+    pub tokens: Vec<AuthToken>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuthToken {
+    /// Lower-case letters, digits and `-`. Part of the name of the Secret.
+    #[schemars(length(min = 1, max = 63))]
+    #[x_kube(validation = Rule::new("self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
+        .message("auth.tokens: name must be lower-case letters, digits and '-', beginning and ending with a letter or digit"))]
+    pub name: String,
+    /// If true, the token allows only GET and HEAD.
+    #[serde(default)]
+    pub read_only: bool,
+    /// Your own token. Default: it is generated, as `token` in the Secret `NAME-token-TOKEN`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<TokenRef>,
+}
+
+/// A key of a Secret in the same namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenRef {
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    #[serde(default = "default_key")]
+    #[schemars(length(min = 1, max = 253))]
+    pub key: String,
+}
+
+fn default_key() -> String {
+    "token".to_owned()
+}

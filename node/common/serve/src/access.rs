@@ -1,0 +1,120 @@
+//! Who may use a port. Every request is checked, so that a change also applies to open connections.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use quartet_client::security::Applied;
+use quartet_security::{Peer, Port, Security};
+
+use crate::server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server};
+use crate::{Refusal, token};
+
+/// Kubelets and Prometheus have neither the CA nor a token of each resource.
+pub const OPEN: [&str; 4] = ["/healthz", "/readyz", "/health", "/metrics"];
+
+const PLAIN: &str = "this cluster requires TLS; use https://";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// They need a token if there are tokens, except for [`OPEN`].
+    Clients,
+    /// They sign their requests, and expect errors in XML.
+    S3,
+    Members,
+}
+
+/// Applies to all requests of this router, also for unknown paths.
+pub fn guard(router: Router, security: &Security, audience: Audience) -> Router {
+    router.layer(middleware::from_fn_with_state((security.clone(), audience), check))
+}
+
+async fn check(
+    State((security, audience)): State<(Security, Audience)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match refusal(&security, audience, &request) {
+        Some(refusal) => refusal,
+        None => next.run(request).await,
+    }
+}
+
+fn refusal(security: &Security, audience: Audience, request: &Request) -> Option<Response> {
+    let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
+    let forbidden = |code, why| Refusal::new(StatusCode::FORBIDDEN, code, why, false).into_response();
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    match audience {
+        Audience::Members => (!security.admits(peer, Port::Members))
+            .then(|| forbidden("tls_required", "this needs TLS with the certificate of a member")),
+        Audience::S3 => (!security.admits(peer, Port::Clients)).then(|| {
+            let body = format!("<Error><Code>AccessDenied</Code><Message>{PLAIN}</Message></Error>");
+            // A client that waits for "100 Continue" has not sent its body.
+            let headers = [(header::CONTENT_TYPE, "application/xml"), (header::CONNECTION, "close")];
+            (StatusCode::FORBIDDEN, headers, body).into_response()
+        }),
+        Audience::Clients if reads && OPEN.contains(&request.uri().path()) => None,
+        Audience::Clients if !security.admits(peer, Port::Clients) => Some(forbidden("tls_required", PLAIN)),
+        Audience::Clients => {
+            let state = Some(security.now()).filter(|state| state.needs_token())?;
+            match token::bearer(request.headers().get(header::AUTHORIZATION)).map(|given| state.token(given))
+            {
+                None => Some(unauthorized("the header \"Authorization: Bearer TOKEN\" is required")),
+                Some(None) => Some(unauthorized("the token is wrong")),
+                Some(Some(token)) => (token.read_only && !reads)
+                    .then(|| forbidden("read_only", "this token is read-only: it allows GET and HEAD")),
+            }
+        }
+    }
+}
+
+fn unauthorized(why: &str) -> Response {
+    let mut response = Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", why, false).into_response();
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    response
+}
+
+/// The operator's port of every role.
+pub struct OperatorPort {
+    listener: Bounded,
+    pub token_file: PathBuf,
+    security: Security,
+}
+
+impl OperatorPort {
+    pub async fn bind(
+        address: SocketAddr,
+        token_file: PathBuf,
+        security: &Security,
+    ) -> Result<Self, ListenError> {
+        let listener = Bounded::bind(address, OPERATORS_CONNECTIONS_MAX).await?;
+        Ok(Self { listener, token_file, security: security.clone() })
+    }
+
+    /// For a role that needs no time to apply new certificates. `router` checks the token itself.
+    pub fn serve(self, router: Router) -> Server {
+        let security = self.security.clone();
+        self.serve_with(router, move || security.now().revision.clone())
+    }
+
+    /// For a process that accepts no commands.
+    pub fn serve_alone(self) -> Server {
+        self.serve(Router::new())
+    }
+
+    /// `applied` returns the revision of the certificates that are in effect.
+    pub fn serve_with(self, router: Router, applied: impl Fn() -> String + Send + Sync + 'static) -> Server {
+        let Self { listener, token_file, security } = self;
+        let applied = Arc::new(applied);
+        let answer = move || std::future::ready(Json(Applied { revision: applied() }));
+        let own = token::required(Router::new().route("/v1/security", get(answer)), token_file);
+        let all = guard(router.merge(own), &security, Audience::Members);
+        Server::start(listener.with_tls(&security, Port::Members), all)
+    }
+}
