@@ -21,8 +21,7 @@ pub(super) struct Loaded {
 impl Loaded {
     /// `retry_deadline` is that of the load's clients.
     pub(super) async fn create(stage: &Stage, retry_deadline: Duration) -> Result<Self> {
-        let cluster =
-            Cluster::create(stage, "locks", json!({"replicas": 3, "tls": {"enabled": true}})).await?;
+        let cluster = Cluster::create(stage, "locks", json!({"replicas": 3})).await?;
         let held_locks = HeldLocks::acquire(&cluster, Duration::from_mins(15)).await?;
         let load = LockLoad::start(&cluster.url().await?, retry_deadline)?;
         load.wait_served(SOON).await?;

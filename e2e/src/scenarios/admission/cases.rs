@@ -15,6 +15,7 @@ pub(super) fn common() -> Cases {
         refused: vec![
             (json!({"storage": {"size": "1Mi"}}), "storage.size must be at least 64Mi"),
             (json!({"tls": {"required": true}}), "tls.required needs tls.enabled"),
+            (json!({"tls": {"secretName": "mine"}}), "tls.secretName needs tls.enabled"),
             (peers(json!([{}])), "networkPolicy.clients.from: each peer needs an ipBlock"),
             (
                 peers(json!([{"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}])),
@@ -83,6 +84,7 @@ pub(super) fn sync_cluster() -> Cases {
     let mut refused = vec![
         (json!({"queue": {"maxBytes": "1Ki"}}), "queue.maxBytes must be at least 1Mi"),
         (json!({"lock": {"defaultTtl": "soon"}}), NO_DURATION),
+        (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
         (json!({"cache": {"maxBytes": "1Ki"}}), "cache.maxBytes must be at least 1Mi"),
     ];
     for partitions in [-8, 0, 65] {
@@ -133,6 +135,7 @@ pub(super) fn storage_cluster() -> Cases {
             (json!({"s3": {"uploadExpiry": "1s"}}), "s3.uploadExpiry must be at least 2s"),
             (json!({"s3": {"buckets": [{"name": "Backups"}]}}), "s3.buckets: name must be"),
             (key(json!({"name": "my_app"})), "s3.keys: name must be"),
+            (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
             (key(json!({"name": "app", "buckets": []})), "buckets must not be empty"),
             (key(json!({"name": "app", "buckets": ["*"]})), "each of buckets must be"),
             (mysql(json!({})), "either galeraClusterRef or urlSecretRef"),
@@ -180,6 +183,7 @@ pub(super) fn galera_cluster() -> Cases {
             (json!({"proxy": {"balance": "random"}}), "one of roundrobin, leastconn"),
             (json!({"service": {"type": "Open"}}), "one of ClusterIP, NodePort, LoadBalancer"),
             (json!({"sst": "copy"}), "one of mariabackup, rsync"),
+            (json!({"sst": "rsync", "tls": {"enabled": true}}), "sst: rsync cannot be encrypted"),
             (json!({"proxy": {"replicas": 0}}), "proxy.replicas must be between 1 and 8"),
             (json!({"proxy": {"stats": {"port": 0}}}), "proxy.stats.port must be between 1 and 65535"),
             (json!({"proxy": {"queueTimeout": "9s"}}), "proxy.queueTimeout must be between 10s and 10m"),

@@ -212,6 +212,11 @@ async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
     let size: i64 =
         primary.query_one("SELECT sum(size)::int8 FROM pg_ls_waldir()", &[]).await.unwrap().get(0);
     assert!(size < 224 << 20, "{size}");
+    // It waits in vain for the WAL that is gone.
+    small.cluster.shards[0][2].start();
+    until("it is copied again", async || (copies(&small) == 2).then_some(())).await;
+    small.cluster.streaming().await;
+    small.cluster.shards[0][2].kill();
     let file = small.cluster.folder.path().join("database-0.json");
     let settings = std::fs::read_to_string(&file).unwrap().replace(r#""instances":3"#, r#""instances":2"#);
     std::fs::write(file, settings).unwrap();
