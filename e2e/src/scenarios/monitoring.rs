@@ -20,8 +20,8 @@ const SOON: Duration = Duration::from_mins(2);
 const PORTS: [&str; 2] = ["http", "checks"];
 /// Operators of PromQL.
 const WORDS: [&str; 4] = ["and", "or", "unless", "bool"];
-/// The group of alerts for several kinds, and a kind that exports its metrics.
-const SHARED: (&str, &str) = ("quartet-members", "synccluster");
+/// The group of alerts for several kinds, and a kind that exports its metrics. Its scenario must use TLS.
+const SHARED: (&str, &str) = ("quartet-members", "storagecluster");
 
 /// Exported only with `metadata.mysql`. The scenario `files-mysql` checks it.
 pub(super) const MYSQL_LAG: &str = "storage_mysql_lag_seconds";
