@@ -95,6 +95,52 @@ spec:
                 required:
                 - tokens
                 type: object
+              backup:
+                description: Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
+                nullable: true
+                properties:
+                  keep:
+                    default: 7
+                    description: Number of backups to keep, 1 to 200.
+                    format: int32
+                    maximum: 200.0
+                    minimum: 1.0
+                    type: integer
+                  s3:
+                    description: A place in an S3 bucket.
+                    properties:
+                      bucket:
+                        description: The bucket must exist.
+                        maxLength: 63
+                        minLength: 3
+                        type: string
+                      prefix:
+                        description: A folder in the bucket. Several resources can share it.
+                        maxLength: 256
+                        type: string
+                      secretRef:
+                        description: 'A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.'
+                        properties:
+                          name:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - bucket
+                    - secretRef
+                    type: object
+                  schedule:
+                    default: 0 3 * * *
+                    description: Five fields as in cron, in UTC.
+                    maxLength: 256
+                    minLength: 1
+                    type: string
+                required:
+                - s3
+                type: object
               copies:
                 description: |-
                   Copies of each file, at most one per member. Default: 3, or `replicas` if that is less. An upload is acknowledged
@@ -432,6 +478,50 @@ spec:
                         pattern: ^([0-9]{1,12}(\.[0-9]{1,3})?|\.[0-9]{1,3})(m| ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB]))$
                         x-kubernetes-int-or-string: true
                     type: object
+                type: object
+              restore:
+                description: Creates the resource from a backup. Can be set only when the resource is created.
+                nullable: true
+                properties:
+                  backup:
+                    default: latest
+                    description: '`latest`, a name from `status.backups`, or such a name without its time for the latest backup of that cluster.'
+                    maxLength: 128
+                    minLength: 1
+                    type: string
+                  s3:
+                    description: A place in an S3 bucket.
+                    properties:
+                      bucket:
+                        description: The bucket must exist.
+                        maxLength: 63
+                        minLength: 3
+                        type: string
+                      prefix:
+                        description: A folder in the bucket. Several resources can share it.
+                        maxLength: 256
+                        type: string
+                      secretRef:
+                        description: 'A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.'
+                        properties:
+                          name:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - bucket
+                    - secretRef
+                    type: object
+                  time:
+                    description: 'ShardedDatabase only: restores the last point at or before this time (RFC 3339).'
+                    format: date-time
+                    nullable: true
+                    type: string
+                required:
+                - s3
                 type: object
               s3:
                 default:
@@ -1263,6 +1353,8 @@ spec:
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
+            - message: restore can be set only when the resource is created; create a new resource
+              rule: '!has(self.restore) || has(oldSelf.restore)'
             - message: 'copies must not exceed replicas: each copy of a file is on another member'
               rule: '!has(self.copies) || self.copies <= self.replicas'
           status:
@@ -1311,6 +1403,31 @@ spec:
             description: State of the cluster. It does not change while the cluster is idle.
             nullable: true
             properties:
+              backups:
+                description: The backups that can be restored, newest first.
+                items:
+                  properties:
+                    bytes:
+                      description: What this backup added to the bucket.
+                      format: int64
+                      type: integer
+                    completedAt:
+                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      format: date-time
+                      type: string
+                    name:
+                      type: string
+                    startedAt:
+                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      format: date-time
+                      type: string
+                  required:
+                  - bytes
+                  - completedAt
+                  - name
+                  - startedAt
+                  type: object
+                type: array
               clusterId:
                 description: ID of the cluster. While it is set, no other cluster is created in its place.
                 nullable: true
@@ -1351,6 +1468,42 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lastBackupAttempt:
+                description: The backup that was started last.
+                nullable: true
+                properties:
+                  endedAt:
+                    description: Absent while it runs.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  error:
+                    description: Why the last of them failed.
+                    nullable: true
+                    type: string
+                  failures:
+                    default: 0
+                    description: Failed attempts since the last complete backup.
+                    format: int32
+                    type: integer
+                  member:
+                    description: Ordinal of the member that takes it.
+                    format: int32
+                    type: integer
+                  name:
+                    type: string
+                  request:
+                    description: The value that the annotation `quartet.dev/backup` had.
+                    nullable: true
+                    type: string
+                  revision:
+                    description: Identifies the settings that it used.
+                    type: string
+                required:
+                - member
+                - name
+                - revision
+                type: object
               leader:
                 description: 'Member that leads the naming service: `files-1`.'
                 nullable: true
@@ -1489,6 +1642,40 @@ spec:
                 description: Number of pods.
                 format: int32
                 type: integer
+              restorableUntil:
+                description: 'ShardedDatabase: the latest time that can be restored.'
+                format: date-time
+                nullable: true
+                type: string
+              restore:
+                description: Recorded before any volume is created.
+                nullable: true
+                properties:
+                  backup:
+                    description: The backup that was chosen. It does not change afterwards.
+                    nullable: true
+                    type: string
+                  chosenAt:
+                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  completedAt:
+                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  point:
+                    description: 'ShardedDatabase: the restore point that was chosen.'
+                    nullable: true
+                    type: string
+                  startedAt:
+                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    format: date-time
+                    type: string
+                required:
+                - startedAt
+                type: object
               selector:
                 description: Label selector of the pods, for the scale subresource.
                 nullable: true

@@ -34,6 +34,7 @@ words! {
         Available: "Clients can use the resource.",
         Degraded: "Something needs attention. Clients may still be served.",
         Ready: "The current spec is in effect, and every member reports that it is healthy.",
+        BackedUp: "With `backup`: the last backup succeeded and is not too old. Ready does not depend on it.",
         LeaderElected: "Every Raft group has a leader. Not in GaleraCluster.",
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
         FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
@@ -161,6 +162,16 @@ words! {
         MysqlCurrent: "StorageCluster: the copy in MySQL is less than 10 s behind.",
         MysqlBehind: "StorageCluster: the copy in MySQL is not current. It catches up by itself."
             => "If this lasts, the message contains the last error. Check MySQL, the URL and NetworkPolicies.",
+        BackupCurrent: "The last scheduled backup is in the bucket.",
+        BackupPending: "There is no backup yet. The first one starts when the cluster serves."
+            => "If this lasts, check that the resource is Ready, and that its image supports `backup`.",
+        BackupFailed: "The last backup failed, the bucket cannot be read, or WAL is not archived. The operator tries again."
+            => "See [When a backup fails](backups.md#when-a-backup-fails).",
+        BackupTooOld: "A scheduled backup is overdue."
+            => "Check that the resource is Ready, and neither paused nor hibernated.",
+        Restoring: "The cluster is being created from a backup.",
+        RestoreFailed: "The backup cannot be found, read or used. The members try again, and serve no clients."
+            => "See [When a restore fails](backups.md#when-a-restore-fails).",
         MemberBlocked: "A member's data is damaged, and the member does not take part."
             => "See [A member's data is damaged](operations.md#a-members-data-is-damaged).",
         MemberEmpty: "A member lost its data and cannot rejoin until a majority of the other members is available."

@@ -57,6 +57,7 @@ pub const CONDITIONS: [Type; 7] = [
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
+    validation = common::restore_only_at_creation(),
 )]
 pub struct SyncClusterSpec {
     /// Number of members: 1, 3, 5 or 7.
@@ -269,6 +270,8 @@ pub struct SyncClusterStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
+    #[serde(flatten)]
+    pub backup: common::BackupStatus,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -6,6 +6,7 @@
 
 pub mod admin;
 pub mod args;
+pub mod backup;
 pub mod children;
 pub mod console;
 pub mod controller;

@@ -10,6 +10,8 @@ use prometheus_client::{
 
 /// Names and values of labels.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
+/// Prometheus sets `namespace` to that of the operator.
+type OfResource = Family<[(&'static str, String); 3], Gauge>;
 
 pub struct Metrics {
     registry: Mutex<Registry>,
@@ -17,6 +19,8 @@ pub struct Metrics {
     reconciliations: Family<Labels<2>, Counter>,
     actions: Family<Labels<2>, Counter>,
     watch_errors: Counter,
+    backed_up: OfResource,
+    last_backup: OfResource,
     leader: Gauge,
     resident: Gauge,
 }
@@ -31,6 +35,8 @@ impl Default for Metrics {
             reconciliations: Family::default(),
             actions: Family::default(),
             watch_errors: Counter::default(),
+            backed_up: Family::default(),
+            last_backup: Family::default(),
             leader: Gauge::default(),
             resident: Gauge::default(),
         };
@@ -42,6 +48,13 @@ impl Default for Metrics {
         let help = "Changes made: record, apply, delete, call, status";
         registry.register("quartet_actions", help, metrics.actions.clone());
         registry.register("quartet_watch_errors", "Interrupted watches", metrics.watch_errors.clone());
+        registry.register(
+            "quartet_backed_up",
+            "1 if the condition BackedUp is True",
+            metrics.backed_up.clone(),
+        );
+        let help = "Start of the last complete backup, or 0";
+        registry.register("quartet_last_backup_timestamp_seconds", help, metrics.last_backup.clone());
         registry.register("quartet_leader", "1 on the active replica", metrics.leader.clone());
         registry.register("process_resident_memory_bytes", "Resident memory", metrics.resident.clone());
         metrics.registry = Mutex::new(registry);
@@ -57,6 +70,19 @@ impl Metrics {
 
     pub fn count_action(&self, kind: &'static str, action: &'static str) {
         self.actions.get_or_create(&[("kind", kind), ("action", action)]).inc();
+    }
+
+    /// `state`: the condition BackedUp, and the time of the last backup. None for a resource without backups.
+    pub fn set_backed_up(&self, kind: &str, namespace: &str, name: &str, state: Option<(bool, i64)>) {
+        let labels = [("kind", kind), ("resource_namespace", namespace), ("resource", name)];
+        let labels = labels.map(|(label, value)| (label, value.to_owned()));
+        if let Some((holds, last)) = state {
+            self.backed_up.get_or_create(&labels).set(holds.into());
+            self.last_backup.get_or_create(&labels).set(last);
+        } else {
+            self.backed_up.remove(&labels);
+            self.last_backup.remove(&labels);
+        }
     }
 
     pub fn watch_failed(&self) {

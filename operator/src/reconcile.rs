@@ -23,11 +23,13 @@ use uuid::Uuid;
 use crate::{
     failure::Failure,
     kube::Context,
+    members::Members,
     plan::{Guard, ObjectKind, Plan},
     security::Secured,
     spec::faults,
 };
 
+mod backups;
 mod drive;
 mod dry_run;
 #[cfg(test)]
@@ -56,6 +58,8 @@ pub trait Kind: Send + Sync + 'static {
 
     /// Value of `app.kubernetes.io/name` on all children, and name of the kind in metrics, for example `synccluster`.
     const LABEL: &'static str;
+    /// Whether `spec.restore.time` is allowed.
+    const RESTORES_TO_TIME: bool = false;
 
     /// Reads live objects and queries members. A member that does not respond is an observation, not an error.
     fn observe(
@@ -95,6 +99,14 @@ pub trait Kind: Send + Sync + 'static {
 
     /// What TLS and tokens depend on. None for a kind without members.
     fn secured<'a>(obj: &'a Self::Resource, seen: &'a Self::Observed) -> Option<Secured<'a>>;
+
+    /// The members that serve `/v1/backups`, and the one that can take a backup now. None for a kind without backups.
+    fn backup_members<'a>(
+        _obj: &'a Self::Resource,
+        _seen: &'a Self::Observed,
+    ) -> Option<(&'a Members, Option<u16>)> {
+        None
+    }
 
     /// Sends one command. If the member rejects it, the error has the class Conflict.
     fn call(

@@ -16,6 +16,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Most reconciliations of {{ $labels.kind }} resources fail
+  - name: quartet-backups
+    rules:
+      - alert: QuartetNotBackedUp
+        expr: max by (kind, resource_namespace, resource) (quartet_backed_up) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: the last backup failed or is too old"
   - name: quartet-members
     rules:
       - alert: QuartetNoLeader

@@ -1,5 +1,6 @@
 //! Fields and rules of all kinds.
 
+mod backup;
 mod network;
 mod security;
 
@@ -11,6 +12,10 @@ use kube::{KubeSchema, core::Rule};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use backup::restore_only_at_creation;
+pub use backup::{
+    Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Restore, RestoreStatus, StoredBackup,
+};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 
@@ -89,6 +94,10 @@ pub struct CommonSpec {
     pub network_policy: NetworkPolicy,
     #[serde(default)]
     pub tls: Tls,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
 }
 
 /// A key of a Secret in the same namespace.

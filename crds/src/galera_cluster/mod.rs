@@ -48,6 +48,7 @@ pub use status::{
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
+    validation = common::restore_only_at_creation(),
     validation = Rule::new("!self.tls.enabled || self.sst.lowerAscii() != 'rsync'")
         .message("sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed"),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")

@@ -78,6 +78,8 @@ pub struct GaleraClusterStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
+    #[serde(flatten)]
+    pub backup: common::BackupStatus,
 }
 
 /// A member that a manual recovery continued without.

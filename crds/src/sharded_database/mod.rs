@@ -44,6 +44,7 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
+    validation = common::restore_only_at_creation(),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
         .message("storage.size must be at least 512Mi: PostgreSQL needs some of it for its own files"),
     validation = Rule::new(

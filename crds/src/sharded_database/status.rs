@@ -61,6 +61,8 @@ pub struct ShardedDatabaseStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<crate::common::TlsStatus>,
+    #[serde(flatten)]
+    pub backup: crate::common::BackupStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

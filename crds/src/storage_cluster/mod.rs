@@ -63,6 +63,7 @@ pub const CONDITIONS: [Type; 8] = [
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
+    validation = common::restore_only_at_creation(),
     validation = Rule::new("!has(self.copies) || self.copies <= self.replicas")
         .message("copies must not exceed replicas: each copy of a file is on another member"),
 )]
@@ -247,6 +248,8 @@ pub struct StorageClusterStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
+    #[serde(flatten)]
+    pub backup: common::BackupStatus,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

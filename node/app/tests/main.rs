@@ -1,6 +1,8 @@
 //! Tests of the program as separate processes.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 
+#[allow(dead_code)]
+mod bucket;
 mod certificates;
 mod cluster;
 mod dev;

@@ -261,9 +261,12 @@ pub fn refresh_mounts_with(
     annotated.collect()
 }
 
-/// The hash of mounted files, with the certificates and tokens that these members mount, too.
+/// The hash of mounted files, with the certificates, tokens and buckets that these members mount, too.
 pub fn with_certificates(mounted: &str, members: &Members) -> String {
-    format!("{mounted}{}", security::revision(members).unwrap_or_default())
+    [Some(mounted.to_owned()), security::revision(members), crate::backup::revision(members)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Restores labels that somebody has removed from pods. The operator, the Services and the StatefulSet find pods by

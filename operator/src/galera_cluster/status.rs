@@ -65,6 +65,7 @@ pub fn status(
     let generation = obj.metadata.generation;
     let mut after = GaleraClusterStatus {
         tls: crate::security::status(&seen.members),
+        backup: before.backup.clone(),
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
         replicas: i32::try_from(seen.members.pods.len()).unwrap_or(i32::MAX),

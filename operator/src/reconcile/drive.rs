@@ -13,8 +13,11 @@ use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Fault, Inputs, Kind, Outcome, Verdict, common, dry_run, effective_spec, guard, plan, status_of};
+use super::{
+    Fault, Inputs, Kind, Outcome, Verdict, backups, common, dry_run, effective_spec, guard, plan, status_of,
+};
 use crate::{
+    backup::{self, Decision},
     children::Parent,
     failure::{Class, Failure},
     kube::{
@@ -55,6 +58,7 @@ pub struct Situation<K: Kind> {
     faults: Vec<Fault>,
     valid: Option<K::Valid>,
     pub plan: Plan<K::Call>,
+    backups: Option<Decision>,
     inputs: Inputs,
 }
 
@@ -62,7 +66,10 @@ pub struct Situation<K: Kind> {
 pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> Result<Done, Failure> {
     let mut situation = match Box::pin(prepare::<K>(ctx, namespace, name)).await {
         Ok(Some(situation)) => situation,
-        Ok(None) => return Ok(Done::default()),
+        Ok(None) => {
+            ctx.metrics.set_backed_up(K::LABEL, namespace, name, None);
+            return Ok(Done::default());
+        }
         Err(failure) => {
             if failure.class == Class::Blocked {
                 // Return the original error even if it cannot be reported.
@@ -71,8 +78,8 @@ pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> R
             return Err(failure);
         }
     };
-    let outcome = execute(ctx, &mut situation).await;
-    report(ctx, situation, outcome).await
+    let outcome = Box::pin(execute(ctx, &mut situation)).await;
+    Box::pin(report(ctx, situation, outcome)).await
 }
 
 /// The operator is not allowed to read what it needs, so the reported state may be stale.
@@ -128,18 +135,19 @@ pub async fn prepare<K: Kind>(
     };
     let mut seen = K::observe(ctx, &obj).await?;
     let mut secrets = secrets_of::<K>(ctx, &obj, &seen).await?;
-    faults.extend(K::secured(&obj, &seen).iter().flat_map(|secured| security::faults(secured, &secrets)));
+    faults.extend(K::secured(&obj, &seen).iter().flat_map(|secured| security::faults(secured, &secrets.0)));
+    faults.extend(backups::view::<K>(&obj, &seen).iter().flat_map(|view| backup::faults(view, &secrets.1)));
     let mut decided = None;
     match K::validate(&obj, &seen, &inputs) {
         Err(found) => faults.extend(found),
         Ok(_) if !faults.is_empty() => {}
         Ok(valid) => {
-            let plan = secured_plan::<K>(ctx, &obj, &valid, (&seen, &mut secrets), &inputs).await?;
+            let (plan, backups) = whole_plan::<K>(ctx, &obj, &valid, (&seen, &mut secrets), &inputs).await?;
             if !common::<K>(&obj).paused && !accepted::is_kept(&kept, spec_of(&live)) {
                 faults.extend(dry_run::children::<K>(ctx, &parent, &plan).await);
                 faults.extend(dry_run::priority_class(ctx, common::<K>(&obj)).await);
             }
-            decided = faults.is_empty().then_some((valid, plan));
+            decided = faults.is_empty().then_some((valid, plan, backups));
         }
     }
     if decided.is_none()
@@ -149,41 +157,46 @@ pub async fn prepare<K: Kind>(
         seen = K::observe(ctx, &accepted).await?;
         secrets = secrets_of::<K>(ctx, &accepted, &seen).await?;
         if let Some(valid) = K::restore(&accepted, &inputs) {
-            let plan = secured_plan::<K>(ctx, &accepted, &valid, (&seen, &mut secrets), &inputs).await?;
-            decided = Some((valid, plan));
+            let (plan, backups) =
+                whole_plan::<K>(ctx, &accepted, &valid, (&seen, &mut secrets), &inputs).await?;
+            decided = Some((valid, plan, backups));
         }
     }
-    let (valid, mut plan) = if let Some((valid, plan)) = decided {
-        (Some(valid), plan)
+    let (valid, mut plan, backups) = if let Some((valid, plan, backups)) = decided {
+        (Some(valid), plan, backups)
     } else {
         let reason = faults.first().map_or(Reason::SpecInvalid, |fault| fault.reason);
-        (None, Plan::idle(reason, describe(&faults)))
+        (None, Plan::idle(reason, describe(&faults)), None)
     };
     for child in std::mem::take(&mut plan.unwanted) {
         plan.delete.extend(apply::find(ctx, &parent, &child).await?.obsolete());
     }
-    Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, inputs }))
+    Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, backups, inputs }))
 }
 
 async fn secrets_of<K: Kind>(
     ctx: &Context,
     obj: &K::Resource,
     seen: &K::Observed,
-) -> Result<security::Seen, Failure> {
-    match K::secured(obj, seen) {
-        Some(secured) => security::observe(ctx, &secured).await,
-        None => Ok(security::Seen::default()),
+) -> Result<(security::Seen, backup::Seen), Failure> {
+    let mut secrets = <(security::Seen, backup::Seen)>::default();
+    if let Some(secured) = K::secured(obj, seen) {
+        secrets.0 = security::observe(ctx, &secured).await?;
     }
+    if let Some(view) = backups::view::<K>(obj, seen) {
+        secrets.1 = backup::observe(ctx, &view).await?;
+    }
+    Ok(secrets)
 }
 
-/// The kind's plan, with TLS and tokens.
-async fn secured_plan<K: Kind>(
+/// The kind's plan, with TLS, tokens and backups.
+async fn whole_plan<K: Kind>(
     ctx: &Context,
     obj: &K::Resource,
     valid: &K::Valid,
-    (seen, secrets): (&K::Observed, &mut security::Seen),
+    (seen, (secrets, buckets)): (&K::Observed, &mut (security::Seen, backup::Seen)),
     inputs: &Inputs,
-) -> Result<Plan<K::Call>, Failure> {
+) -> Result<(Plan<K::Call>, Option<Decision>), Failure> {
     let mut plan = plan::<K>(obj, valid, seen, inputs);
     if let Some(secured) = K::secured(obj, seen) {
         if matches!(plan.reason, Reason::Settled | Reason::Hibernated) {
@@ -191,7 +204,10 @@ async fn secured_plan<K: Kind>(
         }
         security::complete(&mut plan, &secured, secrets, inputs)?;
     }
-    Ok(plan)
+    let Some(view) = backups::view::<K>(obj, seen) else { return Ok((plan, None)) };
+    buckets.ask(ctx, &view, &plan).await;
+    let decision = backup::complete(&mut plan, &view, buckets, inputs.now);
+    Ok((plan, Some(decision)))
 }
 
 async fn execute<K: Kind>(ctx: &Context, situation: &mut Situation<K>) -> Outcome {
@@ -228,6 +244,11 @@ async fn try_execute<K: Kind>(
     let kept = if refused { Ok(()) } else { keep(ctx, situation, outcome).await };
     let steps = take_steps(ctx, situation, children.is_ok()).await;
     outcome.steps_failed = steps.is_err();
+    if let Some(start) = situation.backups.as_ref().and_then(|backups| backups.start.as_ref())
+        && let Some((members, _)) = K::backup_members(&situation.obj, &situation.seen)
+    {
+        backup::start(ctx, members, start).await;
+    }
     children.and(kept).and(steps)
 }
 
@@ -323,10 +344,15 @@ async fn report<K: Kind>(
         inputs: &situation.inputs,
     };
     let next = K::status(&situation.obj, &situation.seen, &verdict);
-    let next = serde_json::to_value(next).map_err(|error| {
+    let mut next = serde_json::to_value(next).map_err(|error| {
         Failure::caused(Class::Invalid, format!("serialize the status of a {}", K::LABEL), error)
     })?;
-    let written = match status::merge_patch(&status_of::<K>(&situation.obj), &next) {
+    let before = status_of::<K>(&situation.obj);
+    if let Some(decision) = &situation.backups {
+        decision.report(&before, &mut next, situation.live.metadata.generation, situation.inputs.now);
+        backups::publish::<K>(ctx, &situation.obj, decision).await;
+    }
+    let written = match status::merge_patch(&before, &next) {
         Some(patch) => write_status(ctx, &mut situation, patch).await,
         None => Ok(()),
     };

@@ -163,7 +163,8 @@ fn publish_ca<Call>(plan: &mut Plan<Call>, secured: &Secured<'_>, files: &Files)
     }
 }
 
-fn planned<'a, Call>(plan: &'a mut Plan<Call>, name: &str) -> Option<&'a mut Secret> {
+/// The Secret of this name among the children.
+pub fn planned<'a, Call>(plan: &'a mut Plan<Call>, name: &str) -> Option<&'a mut Secret> {
     plan.apply.iter_mut().find_map(|child| match &mut child.object {
         Object::Secret(secret) if secret.metadata.name.as_deref() == Some(name) => Some(&mut **secret),
         _ => None,

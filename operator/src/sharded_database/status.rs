@@ -42,6 +42,7 @@ pub fn status(
     let instances = seen.shards.iter().map(|shard| shard.members.pods.len()).sum::<usize>();
     let mut after = ShardedDatabaseStatus {
         tls: crate::security::status(&seen.routers.members),
+        backup: before.backup.clone(),
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
         replicas: i32::try_from(seen.routers.members.pods.len() + instances).unwrap_or(i32::MAX),

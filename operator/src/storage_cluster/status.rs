@@ -45,6 +45,7 @@ pub(super) fn status(
     let generation = obj.metadata.generation;
     StorageClusterStatus {
         tls: crate::security::status(&seen.cluster.members),
+        backup: before.backup.clone(),
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(verdict.inputs.now)),
         replicas: i32::try_from(seen.cluster.members.pods.len()).unwrap_or(i32::MAX),

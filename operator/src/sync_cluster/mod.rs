@@ -10,7 +10,10 @@ use quartet_crds::{
 };
 
 use crate::{
-    children::{Parent, pod::refresh_mounts},
+    children::{
+        Parent,
+        pod::{refresh_mounts, with_certificates},
+    },
     failure::Failure,
     kube::Context,
     raft::{
@@ -99,7 +102,7 @@ impl Kind for SyncClusters {
 
     fn plan(obj: &SyncCluster, desired: &Desired, seen: &Observed, inputs: &Inputs) -> Plan {
         let mut plan = raft::plan(&ClusterView::new(desired, recorded(obj), seen, inputs));
-        if security::revision(&seen.members).is_some() {
+        if !with_certificates("", &seen.members).is_empty() {
             plan.apply.extend(refresh_mounts(&desired.set, &seen.members, ""));
         }
         plan
@@ -131,6 +134,7 @@ impl Kind for SyncClusters {
         let now = view.map(|view| Members::new(&view, &last, obj.spec.replicas)).unwrap_or_default();
         SyncClusterStatus {
             tls: security::status(&seen.members),
+            backup: before.backup.clone(),
             observed_generation: generation,
             conditions: conditions::update(
                 &before.conditions,

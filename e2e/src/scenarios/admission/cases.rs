@@ -43,6 +43,10 @@ pub(super) fn common() -> Cases {
             (json!({"storage": {"size": "1000Mi"}}), "storage.size may not shrink"),
             (json!({"storage": {"storageClassName": "standard"}}), IMMUTABLE_CLASS),
             (json!({"securityContext": {"runAsUser": 5000}}), "securityContext is immutable"),
+            (
+                json!({"restore": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}}}),
+                "restore can be set only when the resource is created",
+            ),
             (json!({"hibernated": true}), "hibernated cannot change while paused"),
         ],
         accepted_changes: vec![

@@ -1,1 +1,84 @@
-//! Backups.
+//! Backups in an S3 bucket, for all kinds.
+//!
+//! ```text
+//! PREFIX/CLUSTER/BACKUP/started          written first, deleted first
+//! PREFIX/CLUSTER/BACKUP/PART/00000000…   each part in pieces of 8 MiB
+//! PREFIX/CLUSTER/BACKUP/manifest.json    written last
+//! PREFIX/CLUSTER/…                       what a kind shares between its backups
+//! ```
+//!
+//! A backup is complete if all of its objects exist. Only members use the bucket; the operator tells them when.
+//!
+//! | | |
+//! |---|---|
+//! | [`Backups`] | the settings of a member, its routes for the operator, and its restore |
+//! | [`Source`] | what a kind contributes |
+//! | [`Writer`], [`Reader`] | one backup |
+//! | [`Folder`] | plain objects |
+//! | [`catalog`] | lists, chooses and removes backups |
+//!
+//! Knows no kind, and nothing about Kubernetes.
+
+mod agent;
+pub mod catalog;
+mod folder;
+mod parts;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use async_trait::async_trait;
+pub use folder::{Folder, public_cas};
+pub use parts::{Manifest, Reader, Writer};
+pub use quartet_client::backup::{Archive, Bucket, Chosen, Restore, Target};
+use serde_json::Value;
+pub use settings::Backups;
+
+/// The data of one kind.
+#[async_trait]
+pub trait Source: Send + Sync + 'static {
+    /// Writes the parts, and returns [`Manifest::details`]. It is dropped when the backup's settings are removed.
+    async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error>;
+
+    /// Refuses a backup that does not fit this cluster. Returns [`Chosen::point`].
+    async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error>;
+
+    /// Removes what the `kept` backups, newest first, do not need from the cluster's folder. Called after a complete
+    /// backup, unless a newer one has started.
+    async fn prune(&self, _cluster: &Folder, _kept: &[Manifest]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Must not wait.
+    fn archive(&self) -> Archive {
+        Archive::default()
+    }
+}
+
+/// Its text is shown to users.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("{0} is missing")]
+    Missing(String),
+    #[error("{0} is damaged: its checksum is wrong")]
+    Damaged(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    pub fn new(message: impl Into<String>) -> Self {
+        Self::Failed(message.into())
+    }
+
+    /// `what`, followed by the error and its sources.
+    pub fn caused(what: impl std::fmt::Display, error: &(dyn std::error::Error + 'static)) -> Self {
+        let mut message = what.to_string();
+        for cause in std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string) {
+            if !message.contains(&cause) {
+                message = format!("{message}: {cause}");
+            }
+        }
+        Self::Failed(message)
+    }
+}

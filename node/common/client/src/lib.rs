@@ -4,6 +4,7 @@
 //! Kubernetes.
 
 pub mod admin;
+pub mod backup;
 pub mod cache;
 pub mod database;
 mod error;

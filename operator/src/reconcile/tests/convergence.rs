@@ -108,9 +108,9 @@ async fn a_plan_can_be_printed_without_executing_it() {
         let situation = prepare::<ToyKind>(&context(&api), "default", "demo").await.unwrap().unwrap();
         situation.describe(&context(&api)).await.unwrap()
     };
-    assert!(!shown().await.contains("ConfigMap"), "unchanged children are left out");
+    assert!(!Box::pin(shown()).await.contains("ConfigMap"), "unchanged children are left out");
     api.edit(CHILD, |child| child["data"]["size"] = json!("8"));
-    assert!(shown().await.contains("ConfigMap/demo: differs in data.size"));
+    assert!(Box::pin(shown()).await.contains("ConfigMap/demo: differs in data.size"));
 }
 
 #[tokio::test]

@@ -1,0 +1,138 @@
+//! `spec.backup` and `spec.restore` of all kinds, and their status.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::core::Rule;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Rule of the spec.
+pub(crate) fn restore_only_at_creation() -> Rule {
+    Rule::new("!has(self.restore) || has(oldSelf.restore)")
+        .message("restore can be set only when the resource is created; create a new resource")
+}
+
+/// Scheduled backups. The annotation `quartet.dev/backup` with a new value starts one now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backup {
+    pub s3: BackupBucket,
+    /// Five fields as in cron, in UTC.
+    #[serde(default = "default_schedule")]
+    #[schemars(length(min = 1, max = 256))]
+    pub schedule: String,
+    /// Number of backups to keep, 1 to 200.
+    #[serde(default = "default_keep")]
+    #[schemars(range(min = 1, max = 200))]
+    pub keep: i32,
+}
+
+fn default_schedule() -> String {
+    "0 3 * * *".to_owned()
+}
+
+fn default_keep() -> i32 {
+    7
+}
+
+/// Creates the resource from a backup. Can be set only when the resource is created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Restore {
+    pub s3: BackupBucket,
+    /// `latest`, a name from `status.backups`, or such a name without its time for the latest backup of that cluster.
+    #[serde(default = "default_backup")]
+    #[schemars(length(min = 1, max = 128))]
+    pub backup: String,
+    /// ShardedDatabase only: restores the last point at or before this time (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Time>,
+}
+
+fn default_backup() -> String {
+    "latest".to_owned()
+}
+
+/// A place in an S3 bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupBucket {
+    /// The bucket must exist.
+    #[schemars(length(min = 3, max = 63))]
+    pub bucket: String,
+    /// A folder in the bucket. Several resources can share it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(length(max = 256))]
+    pub prefix: String,
+    pub secret_ref: BucketSecret,
+}
+
+/// A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BucketSecret {
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+/// Status fields of all kinds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// The backups that can be restored, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<StoredBackup>,
+    /// ShardedDatabase: the latest time that can be restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_until: Option<Time>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup_attempt: Option<BackupAttempt>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StoredBackup {
+    pub name: String,
+    pub started_at: Time,
+    pub completed_at: Time,
+    /// What this backup added to the bucket.
+    pub bytes: i64,
+}
+
+/// The backup that was started last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupAttempt {
+    pub name: String,
+    /// Ordinal of the member that takes it.
+    pub member: i32,
+    /// The value that the annotation `quartet.dev/backup` had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// Identifies the settings that it used.
+    pub revision: String,
+    /// Absent while it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Time>,
+    /// Failed attempts since the last complete backup.
+    #[serde(default)]
+    pub failures: i32,
+    /// Why the last of them failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// Recorded before any volume is created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreStatus {
+    pub started_at: Time,
+    /// The backup that was chosen. It does not change afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+    /// ShardedDatabase: the restore point that was chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen_at: Option<Time>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_at: Option<Time>,
+}

@@ -1,0 +1,211 @@
+//! Writes and reads one backup.
+//!
+//! A part is stored in pieces, not as a multipart upload: a killed member leaves nothing hidden in the bucket, and each
+//! piece is checked before it is used.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use quartet_client::backup::{Summary, parse_name};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::task::{JoinError, JoinSet};
+
+use crate::{Error, Folder};
+
+pub(crate) const STARTED: &str = "started";
+pub(crate) const MANIFEST: &str = "manifest.json";
+const FORMAT: u32 = 1;
+const PIECE_BYTES: u64 = if cfg!(test) { 100 } else { 8 << 20 };
+const PIECES_AT_ONCE: usize = 3;
+
+/// Stored as two lines of JSON. The second has the checksum of the first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Manifest {
+    format: u32,
+    pub kind: String,
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// What the kind's [`crate::Source::back_up`] returned.
+    pub details: Value,
+    parts: BTreeMap<String, Vec<Piece>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Piece {
+    bytes: u64,
+    sha256: String,
+}
+
+pub struct Writer {
+    cluster: Folder,
+    manifest: Manifest,
+}
+
+#[derive(Clone)]
+pub struct Reader {
+    cluster: Folder,
+    manifest: Manifest,
+}
+
+impl Writer {
+    /// `name`: see [`quartet_client::backup::name`].
+    pub async fn begin(cluster: Folder, kind: &str, name: &str) -> Result<Self, Error> {
+        let (_, started_at) =
+            parse_name(name).ok_or_else(|| Error::new(format!("\"{name}\" is no name of a backup")))?;
+        let folder = cluster.child(name);
+        if folder.list().try_next().await?.is_some() {
+            return Err(Error::new(format!("{folder} already exists")));
+        }
+        folder.put(STARTED, format!("{started_at}\n")).await?;
+        let summary = Summary { name: name.into(), started_at, completed_at: started_at, bytes: 0 };
+        let (kind, details, parts) = (kind.into(), Value::Null, BTreeMap::new());
+        Ok(Self { cluster, manifest: Manifest { format: FORMAT, kind, summary, details, parts } })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.manifest.summary.name
+    }
+
+    /// The folder that contains this backup.
+    pub fn cluster(&self) -> &Folder {
+        &self.cluster
+    }
+
+    /// Counts what the kind has written beside the parts.
+    pub fn add_bytes(&mut self, bytes: u64) {
+        self.manifest.summary.bytes += bytes;
+    }
+
+    /// Reads `content` to its end.
+    pub async fn part(
+        &mut self,
+        name: &str,
+        mut content: impl AsyncRead + Unpin + Send,
+    ) -> Result<(), Error> {
+        let (folder, mut uploads, mut pieces) =
+            (self.cluster.child(self.name()), JoinSet::new(), BTreeMap::new());
+        let mut has_ended = false;
+        while !has_ended || !uploads.is_empty() {
+            if has_ended || uploads.len() == PIECES_AT_ONCE {
+                let Some(uploaded) = uploads.join_next().await else { break };
+                pieces.extend([uploaded.map_err(interrupted)??]);
+                continue;
+            }
+            let mut piece = Vec::new();
+            let read = (&mut content).take(PIECE_BYTES).read_to_end(&mut piece).await;
+            let bytes = read.map_err(|error| Error::caused(format!("cannot read {name}"), &error))? as u64;
+            has_ended = bytes < PIECE_BYTES;
+            let number = pieces.len() + uploads.len();
+            let (folder, key, piece) = (folder.clone(), key(name, number), Bytes::from(piece));
+            uploads.spawn(async move {
+                let sha256 = checksum(piece.clone()).await?;
+                folder.put(&key, piece).await.map(|()| (number, Piece { bytes, sha256 }))
+            });
+            self.add_bytes(bytes);
+        }
+        self.manifest.parts.insert(name.into(), pieces.into_values().collect());
+        Ok(())
+    }
+
+    /// Writes the manifest, and checks that the bucket has everything.
+    pub async fn complete(mut self, details: Value) -> Result<Reader, Error> {
+        let (manifest, now) = (&mut self.manifest, Timestamp::now());
+        (manifest.details, manifest.summary.completed_at) = (details, now.max(manifest.summary.started_at));
+        let line = json!(manifest).to_string();
+        let text = format!("{line}\n{}\n", seal(&line));
+        self.cluster.child(self.name()).put(MANIFEST, text).await?;
+        Reader::open(self.cluster.clone(), self.name()).await
+    }
+}
+
+impl Reader {
+    /// Fails with [`Error::Missing`] or [`Error::Damaged`] if the backup is not complete.
+    pub async fn open(cluster: Folder, name: &str) -> Result<Self, Error> {
+        let folder = cluster.child(name);
+        let damaged = |name: &str| Error::Damaged(folder.child(name).to_string());
+        let text = folder.get(MANIFEST).await?;
+        let lines = std::str::from_utf8(&text).ok().and_then(|text| text.trim_end().split_once('\n'));
+        let (line, _) =
+            lines.filter(|(line, sealed)| seal(line) == *sealed).ok_or_else(|| damaged(MANIFEST))?;
+        let manifest = serde_json::from_str::<Manifest>(line).ok().filter(|it| it.format == FORMAT);
+        let manifest =
+            manifest.ok_or_else(|| Error::new(format!("{folder} needs a newer version of Quartet")))?;
+        let sizes: BTreeMap<String, u64> = folder.list().try_collect().await?;
+        let pieces = manifest.parts.iter().flat_map(|(part, pieces)| {
+            pieces.iter().enumerate().map(|(number, piece)| (key(part, number), Some(piece.bytes)))
+        });
+        for (key, wanted) in pieces.chain([(STARTED.to_owned(), None)]) {
+            let size = *sizes.get(&key).ok_or_else(|| Error::Missing(folder.child(&key).to_string()))?;
+            if wanted.is_some_and(|wanted| wanted != size) {
+                return Err(damaged(&key));
+            }
+        }
+        Ok(Self { cluster, manifest })
+    }
+
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// The folder that contains this backup.
+    pub fn cluster(&self) -> &Folder {
+        &self.cluster
+    }
+
+    /// Writes only pieces whose checksum is right, and flushes `into`.
+    pub async fn part(&self, name: &str, mut into: impl AsyncWrite + Unpin + Send) -> Result<(), Error> {
+        let folder = self.cluster.child(&self.manifest.summary.name);
+        let pieces =
+            self.manifest.parts.get(name).ok_or_else(|| Error::Missing(folder.child(name).to_string()))?;
+        let download = |(number, piece): (usize, Piece)| {
+            let (folder, key) = (folder.clone(), key(name, number));
+            // A task, so that the connection is read while `into` is slow.
+            tokio::spawn(async move {
+                let content = folder.get(&key).await?;
+                let is_whole = checksum(content.clone()).await? == piece.sha256;
+                is_whole.then_some(content).ok_or_else(|| Error::Damaged(folder.child(&key).to_string()))
+            })
+        };
+        let unwritten = |error: std::io::Error| Error::caused(format!("cannot write {name}"), &error);
+        let mut contents = stream::iter(pieces.clone()).enumerate().map(download).buffered(PIECES_AT_ONCE);
+        while let Some(content) = contents.next().await {
+            into.write_all(&content.map_err(interrupted)??).await.map_err(unwritten)?;
+        }
+        into.flush().await.map_err(unwritten)
+    }
+}
+
+impl Manifest {
+    pub fn details<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        T::deserialize(&self.details).map_err(|error| {
+            Error::caused(format!("cannot read the manifest of {}", self.summary.name), &error)
+        })
+    }
+
+    pub fn part_bytes(&self, name: &str) -> u64 {
+        self.parts.get(name).into_iter().flatten().map(|piece| piece.bytes).sum()
+    }
+}
+
+fn key(part: &str, number: usize) -> String {
+    format!("{part}/{number:08}")
+}
+
+fn seal(line: &str) -> String {
+    json!({"sha256": format!("{:x}", Sha256::digest(line))}).to_string()
+}
+
+async fn checksum(content: Bytes) -> Result<String, Error> {
+    tokio::task::spawn_blocking(move || format!("{:x}", Sha256::digest(content))).await.map_err(interrupted)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+fn interrupted(error: JoinError) -> Error {
+    Error::caused("a transfer was interrupted", &error)
+}

@@ -1,0 +1,107 @@
+//! The files `backup.json` and `restore.json` of a member, and its restore.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
+use quartet_supervise::files::{self, FileError};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::{Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
+
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+
+/// Cheap to clone. The default has no settings.
+#[derive(Clone)]
+pub struct Backups {
+    files: watch::Receiver<(Option<Target>, Option<Restore>)>,
+    restore_error: Arc<Mutex<Option<String>>>,
+}
+
+impl Backups {
+    /// Reads the files in this folder now, and then every second. Both may be missing.
+    pub fn follow(folder: &Path) -> Result<Self, FileError> {
+        let (target, restore) = (folder.join(BACKUP_FILE), folder.join(RESTORE_FILE));
+        let files = files::follow(move || Ok((optional(&target)?, optional(&restore)?)))?;
+        Ok(Self { files, restore_error: Arc::default() })
+    }
+
+    pub fn target(&self) -> Option<Target> {
+        self.files.borrow().0.clone()
+    }
+
+    /// While there is one, the member must not create an empty cluster.
+    pub fn restore(&self) -> Option<Restore> {
+        self.files.borrow().1.clone()
+    }
+
+    /// Waits for a change since the last call.
+    pub async fn changed(&mut self) {
+        if self.files.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// `/v1/backups`, for the authenticated port.
+    pub fn routes<S: Clone + Send + Sync + 'static>(&self, source: impl Source) -> axum::Router<S> {
+        agent::routes(self.clone(), Arc::new(source))
+    }
+
+    /// Waits until a backup is chosen, and calls `restore` until it succeeds. The operator shows its errors.
+    pub async fn restoring<T, F>(&self, mut restore: impl FnMut(Reader, Chosen) -> F) -> T
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (mut changes, mut pause) = (self.clone(), FIRST_PAUSE);
+        loop {
+            let Some(Restore { s3, chosen: Some(chosen), .. }) = self.restore() else {
+                changes.changed().await;
+                continue;
+            };
+            let backup = async { catalog::open(&Folder::open(&s3)?, &chosen.backup).await }.await;
+            let restored = match backup {
+                Ok(backup) => restore(backup, chosen).await,
+                Err(error) => Err(error),
+            };
+            self.set_restore_error(restored.as_ref().err().map(ToString::to_string));
+            match restored {
+                Ok(restored) => return restored,
+                Err(error) => tracing::warn!(%error, "the restore failed; trying again"),
+            }
+            let _ = tokio::time::timeout(pause, changes.changed()).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// For a restore that runs outside of [`Self::restoring`], for example in another pod.
+    pub fn set_restore_error(&self, error: Option<String>) {
+        *self.restore_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    pub fn restore_error(&self) -> Option<String> {
+        self.restore_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+fn optional<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
+    match files::json(path) {
+        Err(FileError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+impl Default for Backups {
+    fn default() -> Self {
+        Self { files: watch::channel((None, None)).1, restore_error: Arc::default() }
+    }
+}
+
+impl fmt::Debug for Backups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Backups").field(&*self.files.borrow()).finish()
+    }
+}

@@ -1,0 +1,117 @@
+use std::collections::BTreeMap;
+
+use futures::TryStreamExt;
+use jiff::Timestamp;
+use quartet_client::backup::{self, LATEST};
+use serde_json::json;
+
+use crate::{Bucket, Error, Folder, Reader, Restore, Writer, catalog};
+
+fn name(cluster: &str, second: i64) -> String {
+    backup::name(cluster, Timestamp::from_second(second).unwrap())
+}
+
+async fn begin(prefix: &Folder, cluster: &str, second: i64, content: &[u8]) -> Writer {
+    let mut writer =
+        Writer::begin(prefix.child(cluster), "synccluster", &name(cluster, second)).await.unwrap();
+    writer.part("data", content).await.unwrap();
+    writer
+}
+
+async fn content(backup: &Reader) -> Result<Vec<u8>, Error> {
+    let mut content = Vec::new();
+    backup.part("data", &mut content).await.map(|()| content)
+}
+
+async fn found(prefix: &Folder, backup: &str, time: Option<Timestamp>) -> String {
+    let (s3, kind, backup) = (Bucket::default(), "synccluster".into(), backup.into());
+    let wanted = Restore { revision: String::new(), s3, kind, backup, time, chosen: None };
+    let found = catalog::find(prefix, &wanted).await;
+    found.map_or_else(|error| error.to_string(), |backup| backup.manifest().summary.name.clone())
+}
+
+#[tokio::test]
+async fn a_changed_or_missing_object_is_never_restored() {
+    for seed in 0..300 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        let data: Vec<u8> = (0..random.usize(..12) * 50).map(|_| random.u8(..)).collect();
+        let whole = begin(&prefix, "a", 1, &data).await.complete(json!({"seed": seed})).await.unwrap();
+        assert_eq!(content(&whole).await.unwrap(), data);
+        let objects: Vec<_> = prefix.list().try_collect().await.unwrap();
+        let (victim, _) = random.choice(objects).unwrap();
+        let mut bytes = prefix.get(&victim).await.unwrap().to_vec();
+        let at = random.usize(..bytes.len().max(1));
+        match bytes.get_mut(at).filter(|_| random.bool()) {
+            Some(byte) => *byte ^= 1 << random.u8(..8),
+            None => bytes.truncate(at),
+        }
+        prefix.put(&victim, bytes).await.unwrap();
+        if let Ok(backup) = catalog::open(&prefix, &name("a", 1)).await {
+            assert_eq!(backup.manifest(), whole.manifest(), "seed {seed}");
+            assert!(content(&backup).await.ok().is_none_or(|read| read == data), "seed {seed}");
+        }
+        prefix.delete(vec![victim]).await.unwrap();
+        assert!(catalog::list(&prefix.child("a")).await.unwrap().is_empty(), "seed {seed}");
+    }
+}
+
+/// Backups begin, complete, are abandoned and are pruned in any order, as with members that cannot reach each other.
+#[tokio::test]
+async fn only_whole_backups_are_listed_and_the_newest_stay() {
+    for seed in 0..100 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        let (cluster, keep) = (prefix.child("a"), random.u16(1..4));
+        let (mut running, mut complete) = (Vec::new(), BTreeMap::new());
+        cluster.put("blocks/1", "shared").await.unwrap();
+        for second in 0..30 {
+            match random.u8(..4) {
+                0 => drop(catalog::prune(&cluster, keep).await.unwrap()),
+                1 if !running.is_empty() => {
+                    let (writer, data): (Writer, Vec<u8>) =
+                        running.swap_remove(random.usize(..running.len()));
+                    let done = writer.complete(json!({})).await;
+                    complete.extend(done.map(|backup| (backup.manifest().summary.name.clone(), data)));
+                }
+                _ => {
+                    let data = vec![random.u8(..); random.usize(..250)];
+                    running.push((begin(&prefix, "a", second, &data).await, data));
+                }
+            }
+            let listed = catalog::list(&cluster).await.unwrap();
+            for backup in &listed {
+                assert_eq!(content(backup).await.unwrap(), complete[&backup.manifest().summary.name]);
+            }
+            let newest = listed.iter().map(|backup| &backup.manifest().summary.name).take(keep.into());
+            assert!(newest.eq(complete.keys().rev().take(keep.into())), "seed {seed}");
+        }
+        begin(&prefix, "a", 99, b"").await.complete(json!({})).await.unwrap();
+        let (kept, is_overtaken) = catalog::prune(&cluster, keep).await.unwrap();
+        assert!(!is_overtaken && kept.len() <= keep.into());
+        assert_eq!(cluster.folders().await.unwrap().len(), kept.len() + 1, "seed {seed}");
+    }
+}
+
+#[tokio::test]
+async fn latest_is_refused_with_the_choices_if_several_clusters_have_backups() {
+    let prefix = Folder::in_memory().child("prod");
+    assert!(found(&prefix, LATEST, None).await.contains("s3://memory/prod has no complete backup"));
+    let first = begin(&prefix, "a", 1, b"").await.complete(json!({})).await.unwrap();
+    begin(&prefix, "a", 2, b"").await.complete(json!({})).await.unwrap();
+    begin(&prefix, "a", 3, b"").await;
+    let other_kind = Writer::begin(prefix.child("g"), "galeracluster", &name("g", 5)).await.unwrap();
+    other_kind.complete(json!({})).await.unwrap();
+    let second = begin(&prefix, "b", 4, b"").await;
+    assert_eq!(found(&prefix, LATEST, None).await, name("a", 2));
+    assert_eq!(found(&prefix, LATEST, Some(first.manifest().summary.completed_at)).await, name("a", 1));
+    assert!(found(&prefix, LATEST, Some(Timestamp::UNIX_EPOCH)).await.contains("time must be after"));
+    second.complete(json!({})).await.unwrap();
+    let refusal = found(&prefix, LATEST, None).await;
+    assert!(refusal.contains("several clusters") && refusal.contains(&name("b", 4)), "{refusal}");
+    assert_eq!(found(&prefix, "a", None).await, name("a", 2));
+    assert_eq!(found(&prefix, &name("a", 1), None).await, name("a", 1));
+    assert!(found(&prefix, &name("a", 3), None).await.ends_with("manifest.json is missing"));
+    assert!(found(&prefix, &name("g", 5), None).await.contains("a backup of a galeracluster"));
+    for unknown in ["yesterday", &name("a", 9), &name("c", 1)] {
+        assert!(found(&prefix, unknown, None).await.contains("not found. Choose one of: a-"), "{unknown}");
+    }
+}

@@ -1,0 +1,181 @@
+//! Backups of all kinds: the members' settings, and `/v1/backups` on the authenticated port.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{AdminError, MemberClient};
+
+/// Contains a [`Target`].
+pub const BACKUP_FILE: &str = "backup.json";
+/// Contains a [`Restore`].
+pub const RESTORE_FILE: &str = "restore.json";
+pub const PATH: &str = "/v1/backups";
+pub const LATEST: &str = "latest";
+pub const DEFAULT_REGION: &str = "us-east-1";
+
+const TIME_IN_NAME: &str = "%Y%m%d-%H%M%S";
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Bucket {
+    /// `http://HOST[:PORT]` or `https://HOST[:PORT]`. The bucket is part of the path.
+    pub endpoint: String,
+    pub region: String,
+    pub bucket: String,
+    /// Without a slash at either end. May be empty.
+    #[serde(default)]
+    pub prefix: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<String>,
+    /// PEM. Default: the public CAs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+}
+
+/// Where a cluster's backups go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Target {
+    /// Changes with the other fields. Members report it.
+    #[serde(default)]
+    pub revision: String,
+    pub s3: Bucket,
+    /// For example `synccluster`.
+    pub kind: String,
+    /// The folder below the prefix. No other cluster ever has the same.
+    pub cluster: String,
+    /// The number of backups to keep.
+    pub keep: u16,
+}
+
+/// What a new cluster starts from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Restore {
+    /// Changes with the bucket, `backup` and `time`. Members report it.
+    #[serde(default)]
+    pub revision: String,
+    pub s3: Bucket,
+    pub kind: String,
+    /// [`LATEST`], the name of a backup, or the folder of a cluster for its latest one.
+    pub backup: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Timestamp>,
+    /// Set once, for all members. Nothing is restored before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<Chosen>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Chosen {
+    pub backup: String,
+    /// Where the replay of a continuous archive stops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<String>,
+    /// The time of the restore.
+    pub at: Timestamp,
+}
+
+/// Starts a backup, unless the member runs or has just run one of this name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// See [`name`].
+    pub name: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Report {
+    /// Of the member's [`Target`]. None if it has none.
+    pub revision: Option<String>,
+    /// The name of the backup that this member is taking.
+    pub running: Option<String>,
+    /// The last backup that this process has ended.
+    pub ended: Option<Ended>,
+    /// None until the member has listed the bucket.
+    pub catalog: Option<Catalog>,
+    /// Why the last listing failed.
+    pub error: Option<String>,
+    pub archive: Archive,
+    pub restore: Option<RestoreReport>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ended {
+    pub name: String,
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Catalog {
+    pub listed_at: Timestamp,
+    /// The complete backups, newest first.
+    pub backups: Vec<Summary>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Summary {
+    pub name: String,
+    pub started_at: Timestamp,
+    pub completed_at: Timestamp,
+    /// What this backup added to the bucket.
+    pub bytes: u64,
+}
+
+/// The continuous archive between backups, for kinds that have one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Archive {
+    pub problem: Option<String>,
+    /// The archive needs a backup that starts after this time, for example after a gap.
+    pub needs_backup_after: Option<Timestamp>,
+    /// The latest time that can be restored.
+    pub until: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoreReport {
+    /// Of the member's [`Restore`].
+    pub revision: String,
+    /// What the member would choose.
+    pub found: Option<Chosen>,
+    /// Why the last attempt to choose or to restore failed.
+    pub error: Option<String>,
+}
+
+/// `CLUSTER-20270131-030000`. Names of one cluster sort by time.
+pub fn name(cluster: &str, started: Timestamp) -> String {
+    format!("{cluster}-{}", started.strftime(TIME_IN_NAME))
+}
+
+/// The cluster and the time in the name of a backup.
+pub fn parse_name(name: &str) -> Option<(&str, Timestamp)> {
+    let (cluster, time) = name.split_at_checked(name.len().checked_sub("-20270131-030000".len())?)?;
+    let time = jiff::civil::DateTime::strptime(TIME_IN_NAME, time.strip_prefix('-')?).ok()?;
+    Some((cluster, jiff::tz::Offset::UTC.to_timestamp(time).ok()?))
+}
+
+impl MemberClient {
+    pub async fn backups(&self) -> Result<Report, AdminError> {
+        self.ask(PATH).await
+    }
+
+    pub async fn start_backup(&self, start: &Start) -> Result<(), AdminError> {
+        self.tell(PATH, start).await
+    }
+}
+
+/// Without the keys.
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.endpoint, self.bucket, self.prefix)
+    }
+}

@@ -1,0 +1,178 @@
+//! Backups and restores of all kinds. The driver adds them to each kind's plan and status.
+//!
+//! The operator never uses the bucket. Members get it in the Secret `NAME-admin`, and report what it contains.
+
+mod restore;
+mod schedule;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::{
+    api::core::v1::Secret,
+    apimachinery::pkg::apis::meta::v1::{Condition, Time},
+};
+use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE, Report, Start};
+use quartet_crds::{
+    common::{BackupStatus, CommonSpec},
+    conditions::{self, Observation, Reason, Type},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    children::{Parent, hash, secrets::value},
+    failure::Failure,
+    kube::Context,
+    members::{
+        Members,
+        observe::{TOKEN, ask_all, member_client, secrets},
+    },
+    plan::{Plan, WAITING},
+    reconcile::Fault,
+};
+
+/// A new value starts a backup.
+pub const ANNOTATION: &str = "quartet.dev/backup";
+
+/// One resource.
+pub struct View<'a> {
+    pub parent: Parent,
+    pub kind: &'static str,
+    pub restores_to_time: bool,
+    pub spec: &'a CommonSpec,
+    /// The value of [`ANNOTATION`].
+    pub request: Option<&'a String>,
+    pub status: BackupStatus,
+    /// The message of the condition BackedUp, if its reason is BackupFailed.
+    pub problem: Option<String>,
+    /// They serve `/v1/backups`.
+    pub members: &'a Members,
+    /// The member that can take a backup now.
+    pub taker: Option<u16>,
+    pub has_volumes: bool,
+}
+
+#[derive(Default)]
+pub struct Seen {
+    secrets: BTreeMap<String, Secret>,
+    /// None if the members were not asked.
+    reports: Option<BTreeMap<u16, Report>>,
+}
+
+/// What follows from a [`View`], beside the changes to the plan.
+#[derive(Debug, Default)]
+pub struct Decision {
+    pub status: BackupStatus,
+    pub start: Option<(u16, Start)>,
+    /// None without `spec.backup`.
+    pub backed_up: Option<Observation>,
+    /// The reason and the message of an incomplete restore.
+    restoring: Option<(Reason, String)>,
+    /// What has changed: whether it is a warning, the reason and the note.
+    pub events: Vec<(bool, &'static str, String)>,
+}
+
+/// Makes no request for a resource without backups.
+pub async fn observe(ctx: &Context, view: &View<'_>) -> Result<Seen, Failure> {
+    let buckets = view.spec.backup.iter().map(|it| &it.s3).chain(view.restore().map(|it| &it.s3));
+    let wanted = buckets.map(|s3| s3.secret_ref.name.clone()).collect();
+    Ok(Seen { secrets: secrets(ctx, &view.parent.namespace, wanted, None).await?, reports: None })
+}
+
+impl Seen {
+    /// A member that does not answer must not delay the steps of a plan.
+    pub async fn ask<Call>(&mut self, ctx: &Context, view: &View<'_>, plan: &Plan<Call>) {
+        if view.restore().is_some() || (view.spec.backup.is_some() && !plan.has_steps()) {
+            self.reports =
+                Some(ask_all(ctx, view.members, |member| async move { member.backups().await }).await);
+        }
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (u16, &Report)> {
+        self.reports.iter().flatten().map(|(ordinal, report)| (*ordinal, report))
+    }
+}
+
+/// A wrong Secret of `spec.backup` is no fault: the condition BackedUp reports it.
+pub fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
+    settings::faults(view)
+        .into_iter()
+        .chain(schedule::fault(view))
+        .chain(restore::faults(view, seen))
+        .collect()
+}
+
+/// Adds the members' files to the plan, and holds it back until a restore may begin.
+pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: Timestamp) -> Decision {
+    let mut decision = Decision { status: view.status.clone(), ..Decision::default() };
+    let (target, restore) =
+        (settings::target(view, seen), restore::next(plan, view, seen, now, &mut decision));
+    schedule::next(view, seen, target.as_ref(), now, &mut decision);
+    settings::add(
+        plan,
+        view,
+        target.and_then(|target| target.ok().or_else(|| view.live(BACKUP_FILE))),
+        restore,
+    );
+    let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
+    if is_running || decision.restoring.is_some() {
+        plan.recheck_after = Some(plan.recheck_after.map_or(WAITING, |planned| planned.min(WAITING)));
+    }
+    decision
+}
+
+/// A failure shows in the member's next report, and does not affect Ready.
+pub async fn start(ctx: &Context, members: &Members, (ordinal, start): &(u16, Start)) {
+    let Ok(member) = member_client(ctx, members, *ordinal) else { return };
+    if let Err(error) = member.start_backup(start).await {
+        tracing::warn!(%error, "cannot start a backup");
+    }
+}
+
+/// Changes with the members' files. None if there are none.
+pub fn revision(members: &Members) -> Option<String> {
+    let file = |name| value(members.secret.as_ref()?, name).map(|value| value.0);
+    let files = [file(BACKUP_FILE), file(RESTORE_FILE)];
+    // With the token, the hash tells nothing about the keys.
+    files.iter().any(Option::is_some).then(|| hash(files.into_iter().chain([file(TOKEN)]).flatten()))
+}
+
+impl Decision {
+    /// Completes `next`, the status that the kind has made from `before`.
+    pub fn report(&self, before: &Value, next: &mut Value, generation: Option<i64>, now: Timestamp) {
+        let read = |status: &Value| -> Vec<Condition> {
+            serde_json::from_value(status["conditions"].clone()).unwrap_or_default()
+        };
+        let (mut all, mut observed) = (read(next), Vec::from_iter(self.backed_up.clone()));
+        let is_accepted = conditions::find(&all, Type::Accepted).is_none_or(|it| it.status == "True");
+        if let Some((reason, message)) = self.restoring.as_ref().filter(|_| is_accepted) {
+            let busy = if *reason == Reason::RestoreFailed { Type::Degraded } else { Type::Progressing };
+            observed.extend(
+                [(Type::Ready, false), (busy, true)]
+                    .map(|(it, holds)| Observation::new(it, holds, *reason, message)),
+            );
+        }
+        all.retain(|condition| self.backed_up.is_some() || condition.type_ != Type::BackedUp.as_str());
+        let ours = conditions::update(&read(before), &observed, generation, &Time(now));
+        for new in observed.iter().filter_map(|it| conditions::find(&ours, it.r#type)) {
+            match all.iter_mut().find(|old| old.type_ == new.type_) {
+                Some(old) => old.clone_from(new),
+                None => all.push(new.clone()),
+            }
+        }
+        let (Value::Object(next), Value::Object(fields)) = (next, json!(self.status)) else { return };
+        let old: BackupStatus = serde_json::from_value(Value::Object(next.clone())).unwrap_or_default();
+        let old = json!(old);
+        next.retain(|key, _| old.get(key).is_none());
+        next.extend(fields);
+        next.insert("conditions".to_owned(), json!(all));
+    }
+}
+
+/// The API server stores whole seconds.
+fn time(at: Timestamp) -> Time {
+    Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
+}

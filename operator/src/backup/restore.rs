@@ -1,0 +1,109 @@
+//! A restore has three steps. Each is in the status before anything depends on it.
+//!
+//! 1. It is started while there are no volumes, so existing data is never taken for restored data.
+//! 2. A member finds the backup, and the operator chooses it for all. Until then no cluster is created.
+//! 3. It is complete when the kind's plan is settled. Members guarantee that this needs the data.
+
+use jiff::Timestamp;
+use quartet_client::backup::{Chosen, LATEST, RESTORE_FILE, Restore};
+use quartet_crds::{
+    common::{self, RestoreStatus},
+    conditions::Reason,
+};
+
+use super::{Decision, Seen, View, settings, time};
+use crate::{children::hash, plan::Plan, reconcile::Fault, spec::faults::fault};
+
+impl View<'_> {
+    /// `spec.restore`, until it is complete.
+    pub(super) fn restore(&self) -> Option<&common::Restore> {
+        self.spec
+            .restore
+            .as_ref()
+            .filter(|_| self.status.restore.as_ref().is_none_or(|it| it.completed_at.is_none()))
+    }
+}
+
+pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
+    let invalid = |field, message: &str| vec![fault(field, Reason::SpecInvalid, message)];
+    match (view.restore(), &view.status.restore) {
+        (None, Some(RestoreStatus { completed_at: None, .. })) => invalid(
+            "spec.restore",
+            "cannot be removed before the restore is complete; to give up, delete the resource and its volumes",
+        ),
+        (None, _) => Vec::new(),
+        (Some(_), None) if view.has_volumes => invalid(
+            "spec.restore",
+            "volumes of an earlier resource with this name exist. To restore, delete these PersistentVolumeClaims or use \
+             another name. To use their data instead, remove spec.restore",
+        ),
+        (Some(spec), _) if spec.time.is_some() && !view.restores_to_time => invalid(
+            "spec.restore.time",
+            "only a ShardedDatabase can be restored to a time; use spec.restore.backup",
+        ),
+        (Some(spec), _) => settings::bucket("spec.restore", &spec.s3, seen).err().into_iter().collect(),
+    }
+}
+
+/// Returns the members' file.
+pub(super) fn next<Call>(
+    plan: &mut Plan<Call>,
+    view: &View<'_>,
+    seen: &Seen,
+    now: Timestamp,
+    decision: &mut Decision,
+) -> Option<Restore> {
+    let spec = view.restore()?;
+    let file = file(view, spec, seen).or_else(|| view.live(RESTORE_FILE));
+    if matches!(plan.reason, Reason::Paused) {
+        return file;
+    }
+    let new = RestoreStatus {
+        started_at: time(now),
+        backup: None,
+        point: None,
+        chosen_at: None,
+        completed_at: None,
+    };
+    let status = decision.status.restore.get_or_insert(new);
+    let Some(mut file) = file.filter(|_| view.status.restore.is_some()) else {
+        *plan = Plan::wait(Reason::Restoring, "Starting the restore.");
+        decision.restoring = Some((plan.reason, plan.message.clone()));
+        return None;
+    };
+    let reports =
+        || seen.reports().filter_map(|(_, it)| it.restore.as_ref()).filter(|it| it.revision == file.revision);
+    let (found, error) =
+        (reports().find_map(|it| it.found.clone()), reports().find_map(|it| it.error.clone()));
+    let message = if let (Some(backup), Some(at)) = (status.backup.clone(), &status.chosen_at) {
+        file.chosen = Some(Chosen { backup: backup.clone(), point: status.point.clone(), at: at.0 });
+        if plan.reason == Reason::Settled {
+            status.completed_at = Some(time(now));
+            decision.events.push((false, "Restored", format!("The backup {backup} is restored.")));
+            return Some(file);
+        }
+        format!("Restoring {backup}. {}", plan.message)
+    } else {
+        if let Some(found) = found {
+            (status.backup, status.point, status.chosen_at) =
+                (Some(found.backup), found.point, Some(time(now)));
+        }
+        plan.calls.clear();
+        if plan.record.take().is_some() {
+            plan.delete.clear();
+        }
+        "Waiting for a member to find the backup. If this lasts, check that the pods run.".to_owned()
+    };
+    decision.events.extend(error.clone().map(|error| (true, Reason::RestoreFailed.as_str(), error)));
+    decision.restoring =
+        Some(error.map_or((Reason::Restoring, message), |error| (Reason::RestoreFailed, error)));
+    Some(file)
+}
+
+fn file(view: &View<'_>, spec: &common::Restore, seen: &Seen) -> Option<Restore> {
+    let (s3, revision) = settings::bucket("spec.restore", &spec.s3, seen).ok()?;
+    let backup = Some(spec.backup.trim().to_ascii_lowercase()).filter(|name| !name.is_empty());
+    let (backup, time) = (backup.unwrap_or_else(|| LATEST.into()), spec.time.as_ref().map(|time| time.0));
+    let revision = hash([revision, format!("{backup} {time:?}")]);
+    Some(Restore { revision, s3, kind: view.kind.to_owned(), backup, time, chosen: None })
+}

@@ -1,0 +1,190 @@
+//! When a backup starts, how the last one ended, and the condition BackedUp.
+
+use cronexpr::Crontab;
+use jiff::{SignedDuration, Timestamp};
+use quartet_client::backup::{self, Report, Start, Summary, Target};
+use quartet_crds::{
+    common::{BackupAttempt, BackupStatus, StoredBackup},
+    conditions::{MESSAGE_LENGTH, Observation, Reason, Type},
+};
+
+use super::{Decision, Seen, View, time};
+use crate::{members::pods::is_ready, reconcile::Fault, spec::faults};
+
+/// After the first failure. It doubles with each further one.
+const FIRST_PAUSE: SignedDuration = SignedDuration::from_secs(15);
+const LONGEST_PAUSE: SignedDuration = SignedDuration::from_hours(1);
+/// A backup may be this late, plus twice the time that the last one took.
+const GRACE: SignedDuration = SignedDuration::from_mins(10);
+
+pub(super) fn fault(view: &View<'_>) -> Option<Fault> {
+    let schedule = &view.spec.backup.as_ref()?.schedule;
+    after(schedule, Timestamp::UNIX_EPOCH).is_none().then(|| {
+        let message =
+            "must be five fields as in cron (minute, hour, day, month, weekday; UTC), like \"0 3 * * *\"";
+        faults::fault("spec.backup.schedule", Reason::SpecInvalid, message)
+    })
+}
+
+pub(super) fn next(
+    view: &View<'_>,
+    seen: &Seen,
+    target: Option<&Result<Target, Fault>>,
+    now: Timestamp,
+    decision: &mut Decision,
+) {
+    let (Some(spec), Some(target)) = (&view.spec.backup, target) else {
+        decision.status = BackupStatus { restore: decision.status.restore.take(), ..BackupStatus::default() };
+        return;
+    };
+    let target = match target {
+        Ok(target) => target,
+        Err(fault) => {
+            decision.backed_up =
+                Some(Observation::new(Type::BackedUp, false, fault.reason, fault.to_string()));
+            return;
+        }
+    };
+    let current = || seen.reports().filter(|(_, it)| it.revision.as_ref() == Some(&target.revision));
+    let status = &mut decision.status;
+    if let Some(catalog) = current().filter_map(|(_, it)| it.catalog.as_ref()).max_by_key(|it| it.listed_at) {
+        status.backups = catalog.backups.iter().map(stored).collect();
+    }
+    let until = current().filter_map(|(_, it)| it.archive.until).max();
+    status.restorable_until = until.map(time).or(status.restorable_until.take());
+    if seen.reports.is_some() {
+        decision.events.extend(follow(view, seen, status, now));
+    }
+    let needed_after = current().filter_map(|(_, it)| it.archive.needs_backup_after).max();
+    let can_start = view.restore().is_none()
+        && !view.spec.paused
+        && !view.spec.hibernated
+        && seen.reports().all(|(_, it)| it.running.is_none());
+    let taker = current().find(|(ordinal, it)| Some(*ordinal) == view.taker && it.catalog.is_some());
+    if let Some((ordinal, _)) = taker.filter(|_| can_start && is_due(view, status, target, needed_after, now))
+    {
+        let (name, last) =
+            (backup::name(&target.cluster, now), status.last_backup_attempt.take().unwrap_or_default());
+        decision.start = Some((ordinal, Start { name: name.clone() }));
+        let (member, request, revision) = (ordinal.into(), view.request.cloned(), target.revision.clone());
+        status.last_backup_attempt =
+            Some(BackupAttempt { name, member, request, revision, ended_at: None, ..last });
+    }
+    let problem = |(_, it): (u16, &Report)| it.error.clone().or_else(|| it.archive.problem.clone());
+    // A failure stays until a member reports otherwise.
+    let unreadable = current().next().map_or_else(|| view.problem.clone(), |_| current().find_map(problem));
+    let failure = status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(unreadable);
+    let condition = condition(&spec.schedule, status, failure, now);
+    if matches!(condition.reason, Reason::BackupFailed | Reason::BackupTooOld) {
+        decision.events.push((true, condition.reason.as_str(), condition.message.clone()));
+    }
+    decision.backed_up = Some(condition);
+}
+
+/// Updates the last attempt. Returns an event if it has succeeded.
+fn follow(
+    view: &View<'_>,
+    seen: &Seen,
+    status: &mut BackupStatus,
+    now: Timestamp,
+) -> Option<(bool, &'static str, String)> {
+    // The operator may have ended between starting a backup and recording it.
+    if let Some((name, ordinal)) =
+        seen.reports().filter_map(|(ordinal, it)| Some((it.running.clone()?, ordinal))).max()
+        && status.last_backup_attempt.as_ref().is_none_or(|last| last.name < name)
+    {
+        let last = status.last_backup_attempt.take().unwrap_or_default();
+        status.last_backup_attempt =
+            Some(BackupAttempt { name, member: ordinal.into(), ended_at: None, ..last });
+    }
+    let last = status.last_backup_attempt.as_mut()?;
+    let ordinal = u16::try_from(last.member).ok()?;
+    let report = seen.reports.as_ref()?.get(&ordinal);
+    let ended = report.and_then(|it| it.ended.as_ref()).filter(|ended| ended.name == last.name);
+    let is_running = report.map_or_else(
+        || view.members.pods.get(&ordinal).is_some_and(is_ready),
+        |report| report.running.as_ref() == Some(&last.name),
+    );
+    let is_open = last.ended_at.is_none() && !is_running;
+    if status.backups.iter().any(|it| it.name == last.name)
+        || ended.is_some_and(|ended| ended.error.is_none())
+    {
+        let is_news = is_open || last.error.is_some();
+        (last.failures, last.error) = (0, None);
+        last.ended_at = last.ended_at.take().or(is_open.then(|| time(now)));
+        return is_news.then(|| (false, "BackedUp", format!("The backup {} is complete.", last.name)));
+    }
+    if is_open {
+        let why = ended.and_then(|ended| ended.error.clone());
+        let why = why.unwrap_or_else(|| format!("member {ordinal} has stopped, or does not answer"));
+        last.error =
+            Some(format!("The backup {} failed: {why}", last.name).chars().take(MESSAGE_LENGTH).collect());
+        (last.failures, last.ended_at) = (last.failures.saturating_add(1), Some(time(now)));
+    }
+    None
+}
+
+fn is_due(
+    view: &View<'_>,
+    status: &BackupStatus,
+    target: &Target,
+    needed_after: Option<Timestamp>,
+    now: Timestamp,
+) -> bool {
+    let newest = status.backups.first().map(|it| it.started_at.0);
+    let is_needed = newest.is_none() || needed_after > newest;
+    let is_scheduled = |since: Option<Timestamp>| {
+        let schedule = view.spec.backup.as_ref().zip(since);
+        schedule.and_then(|(spec, since)| after(&spec.schedule, since)).is_some_and(|due| due <= now)
+    };
+    let Some(last) = &status.last_backup_attempt else {
+        return is_needed || is_scheduled(newest) || view.request.is_some();
+    };
+    let started = backup::parse_name(&last.name).map(|(_, started)| started);
+    let Some(ended) = last.ended_at.as_ref().filter(|_| started < Some(time(now).0)) else { return false };
+    let pause = LONGEST_PAUSE.min(FIRST_PAUSE * 2_i32.pow(last.failures.clamp(1, 10).unsigned_abs() - 1));
+    let may_repeat = last.revision != target.revision || now.duration_since(ended.0) >= pause;
+    (view.request.is_some() && view.request != last.request.as_ref())
+        || is_scheduled(started.max(newest))
+        || ((is_needed || last.failures > 0) && may_repeat)
+}
+
+fn condition(schedule: &str, status: &BackupStatus, failure: Option<String>, now: Timestamp) -> Observation {
+    let is = |holds: bool, reason, message: String| Observation::new(Type::BackedUp, holds, reason, message);
+    if let Some(failure) = failure {
+        return is(false, Reason::BackupFailed, failure);
+    }
+    let Some(StoredBackup { name, started_at, completed_at, .. }) = status.backups.first() else {
+        return is(false, Reason::BackupPending, "There is no backup yet.".into());
+    };
+    let grace = GRACE + completed_at.0.duration_since(started_at.0) * 2;
+    match after(schedule, started_at.0).filter(|due| now.duration_since(*due) > grace) {
+        Some(due) => {
+            is(false, Reason::BackupTooOld, format!("The last backup is {name}. The next was due at {due}."))
+        }
+        None => is(true, Reason::BackupCurrent, format!("The last backup is {name}.")),
+    }
+}
+
+fn stored(backup: &Summary) -> StoredBackup {
+    StoredBackup {
+        name: backup.name.clone(),
+        started_at: time(backup.started_at),
+        completed_at: time(backup.completed_at),
+        bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX),
+    }
+}
+
+/// The next time of the schedule. None if it is invalid, or has no such time.
+fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
+    let schedule = schedule.trim().to_ascii_uppercase();
+    let fields = match schedule.as_str() {
+        "@HOURLY" => "0 * * * *",
+        "@DAILY" | "@MIDNIGHT" => "0 0 * * *",
+        "@WEEKLY" => "0 0 * * 0",
+        "@MONTHLY" => "0 0 1 * *",
+        fields => fields,
+    };
+    let crontab: Crontab = format!("{fields} UTC").parse().ok()?;
+    Some(crontab.find_next(since).ok()?.timestamp())
+}

@@ -1,0 +1,150 @@
+//! From the spec and its Secrets to the members' files.
+
+use k8s_openapi::api::core::v1::Secret;
+use quartet_client::{
+    backup::{BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target},
+    security::CA,
+    storage::s3,
+};
+use quartet_crds::{common::BackupBucket, conditions::Reason};
+use quartet_security::certificate;
+use reqwest::Url;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::{Seen, View};
+use crate::{
+    children::{
+        hash,
+        network::{allow_to, tcp},
+        secrets::{text, value},
+    },
+    names,
+    plan::{Object, Plan},
+    reconcile::Fault,
+    security::{Files, planned},
+    spec::faults::fault,
+};
+
+/// Enough of the UID to tell resources of the same name apart.
+const UID_CHARS: usize = 8;
+
+/// None without `spec.backup`.
+pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<Target, Fault>> {
+    let (spec, parent) = (view.spec.backup.as_ref()?, &view.parent);
+    Some(bucket("spec.backup", &spec.s3, seen).map(|(s3, revision)| Target {
+        revision: hash([revision, spec.keep.to_string()]),
+        s3,
+        kind: view.kind.to_owned(),
+        cluster: format!("{}-{}", parent.name, parent.uid.get(..UID_CHARS).unwrap_or(&parent.uid)),
+        keep: u16::try_from(spec.keep).unwrap_or(u16::MAX),
+    }))
+}
+
+/// With a text that changes with the bucket, and contains no key.
+pub(super) fn bucket(field: &str, spec: &BackupBucket, seen: &Seen) -> Result<(Bucket, String), Fault> {
+    let (field, name) = (format!("{field}.s3.secretRef"), &spec.secret_ref.name);
+    let wrong = |reason, what: String| fault(&field, reason, format!("Secret \"{name}\" {what}"));
+    let secret: &Secret =
+        seen.secrets.get(name).ok_or_else(|| wrong(Reason::SecretNotFound, "not found".into()))?;
+    let files = Files::of(secret);
+    let optional = |key: &str| match files.get(key).map(str::trim) {
+        Some(word) if !word.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Err(wrong(Reason::SecretInvalid, format!("has spaces or other than ASCII characters in {key}")))
+        }
+        word => Ok(word.map(str::to_owned)),
+    };
+    let required =
+        |key: &str| optional(key)?.ok_or_else(|| wrong(Reason::SecretNotFound, format!("has no {key}")));
+    let region =
+        optional("AWS_REGION")?.or(optional("AWS_DEFAULT_REGION")?).unwrap_or_else(|| DEFAULT_REGION.into());
+    let given = optional("AWS_ENDPOINT_URL_S3")?.or(optional("AWS_ENDPOINT_URL")?);
+    let endpoint = Url::parse(&given.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"))).ok();
+    let is_origin = |url: &Url| url.as_str() == format!("{}/", url.origin().ascii_serialization());
+    let endpoint = endpoint
+        .filter(|url| matches!(url.scheme(), "http" | "https") && is_origin(url))
+        .ok_or_else(|| {
+            wrong(
+                Reason::SecretInvalid,
+                "needs an AWS_ENDPOINT_URL like https://HOST or http://HOST:PORT, without a path".into(),
+            )
+        })?;
+    let ca = files.get(CA).map(str::to_owned);
+    if ca.as_deref().is_some_and(|ca| certificate::read(ca).is_none()) {
+        return Err(wrong(Reason::SecretInvalid, format!("has no certificate in PEM format in {CA}")));
+    }
+    let bucket = Bucket {
+        endpoint: endpoint.origin().ascii_serialization(),
+        region,
+        bucket: spec.bucket.trim().to_owned(),
+        prefix: folders(&spec.prefix).collect::<Vec<_>>().join("/"),
+        access_key_id: required("AWS_ACCESS_KEY_ID")?,
+        secret_access_key: required("AWS_SECRET_ACCESS_KEY")?,
+        session_token: optional("AWS_SESSION_TOKEN")?,
+        ca,
+    };
+    let revision = format!("{bucket:?} {:?} {:?}", secret.metadata.uid, secret.metadata.resource_version);
+    Ok((bucket, revision))
+}
+
+/// Only characters that mean the same in a URL, a key and the settings of a tool.
+pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
+    let is_plain = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
+    };
+    let backup = view.spec.backup.iter().map(|it| ("spec.backup", &it.s3));
+    let mut found = Vec::new();
+    for (field, s3) in backup.chain(view.restore().map(|it| ("spec.restore", &it.s3))) {
+        if !is_plain(s3.bucket.trim()) {
+            let message = "must be the name of a bucket: letters, digits, '.', '_' and '-'";
+            found.push(fault(format!("{field}.s3.bucket"), Reason::SpecInvalid, message));
+        }
+        if !folders(&s3.prefix).all(is_plain) {
+            let message =
+                "may contain letters, digits, '/', '_', '.' and '-'; no folder may begin with '.' or '-'";
+            found.push(fault(format!("{field}.s3.prefix"), Reason::SpecInvalid, message));
+        }
+    }
+    found
+}
+
+fn folders(prefix: &str) -> impl Iterator<Item = &str> {
+    prefix.trim().split('/').filter(|folder| !folder.is_empty())
+}
+
+/// Writes the files into the members' Secret, and lets the pods reach the buckets.
+pub(super) fn add<Call>(
+    plan: &mut Plan<Call>,
+    view: &View<'_>,
+    target: Option<Target>,
+    restore: Option<Restore>,
+) {
+    let buckets = target.iter().map(|it| &it.s3).chain(restore.iter().map(|it| &it.s3));
+    let mut ports: Vec<u16> =
+        buckets.filter_map(|s3| Url::parse(&s3.endpoint).ok()?.port_or_known_default()).collect();
+    if !ports.is_empty() {
+        // A policy applies to the port behind a Service. This is the usual one.
+        ports.push(s3::PORT);
+        ports.sort_unstable();
+        ports.dedup();
+        for child in &mut plan.apply {
+            let Object::NetworkPolicy(policy) = &mut child.object else { continue };
+            let egress = policy.spec.get_or_insert_default().egress.get_or_insert_default();
+            egress.push(allow_to(None, ports.iter().copied().map(tcp).collect()));
+        }
+    }
+    let files = [(BACKUP_FILE, target.map(|it| json!(it))), (RESTORE_FILE, restore.map(|it| json!(it)))];
+    if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {
+        let files =
+            files.into_iter().filter_map(|(name, file)| Some((name.to_owned(), text(&file?.to_string()))));
+        admin.data.get_or_insert_default().extend(files);
+    }
+}
+
+impl View<'_> {
+    /// The file that the members have now.
+    pub(super) fn live<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
+        serde_json::from_slice(&value(self.members.secret.as_ref()?, file)?.0).ok()
+    }
+}

@@ -1,0 +1,41 @@
+//! Connects backups to the control loop.
+
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use quartet_crds::conditions::{Reason, Status, Type};
+
+use super::{Kind, common, status_of};
+use crate::{
+    backup::{ANNOTATION, Decision, View},
+    children::Parent,
+    kube::Context,
+};
+
+pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<View<'a>> {
+    let ((members, taker), status) = (K::backup_members(obj, seen)?, status_of::<K>(obj));
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let failed = conditions
+        .find(|it| it["type"] == Type::BackedUp.as_str() && it["reason"] == Reason::BackupFailed.as_str());
+    Some(View {
+        parent: Parent::of(obj, K::LABEL),
+        kind: K::LABEL,
+        restores_to_time: K::RESTORES_TO_TIME,
+        spec: common::<K>(obj),
+        request: obj.annotations().get(ANNOTATION),
+        problem: failed.and_then(|it| it["message"].as_str()).map(str::to_owned),
+        status: serde_json::from_value(status).unwrap_or_default(),
+        members,
+        taker,
+        has_volumes: K::secured(obj, seen)?.members.iter().any(|members| !members.claims.is_empty()),
+    })
+}
+
+/// As events and metrics.
+pub(super) async fn publish<K: Kind>(ctx: &Context, obj: &K::Resource, decision: &Decision) {
+    for (is_warning, reason, note) in &decision.events {
+        let r#type = if *is_warning { EventType::Warning } else { EventType::Normal };
+        ctx.events.publish(&obj.object_ref(&()), r#type, "Backup", reason, note).await;
+    }
+    let last = decision.status.backups.first().map_or(0, |it| it.started_at.0.as_second());
+    let state = decision.backed_up.as_ref().map(|it| (it.status == Status::True, last));
+    ctx.metrics.set_backed_up(K::LABEL, &obj.namespace().unwrap_or_default(), &obj.name_any(), state);
+}
