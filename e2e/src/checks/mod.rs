@@ -41,9 +41,13 @@ pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Ou
         }
         Err(error) => one("chart", async { Err(error.context("helm")) }).await,
     });
-    for programs in
-        [packages::POSTGRES, packages::SQL_TOOLS, packages::STORAGE_TOOLS, packages::MARIADB_CLIENT]
-    {
+    for programs in [
+        packages::POSTGRES,
+        packages::SQL_TOOLS,
+        packages::STORAGE_TOOLS,
+        packages::MARIADB_CLIENT,
+        packages::REDIS_TOOLS,
+    ] {
         if let Err(error) = packages::install(paths, programs).await {
             progress.note(&format!("{error:#}"));
         }

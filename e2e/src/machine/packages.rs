@@ -35,6 +35,8 @@ pub const SQL_TOOLS: &[Program] =
 /// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
 pub const STORAGE_TOOLS: &[Program] =
     &[("rclone", "rclone"), ("restic", "restic"), ("mariadbd", "mariadb-server-core")];
+/// `redis-cli`, and the server without its service.
+pub const REDIS_TOOLS: &[Program] = &[("redis-check-rdb", "redis-tools")];
 /// Clients with TLS, and a capture of what they and the members send.
 pub const TLS_TOOLS: &[Program] =
     &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];

@@ -36,7 +36,7 @@ pub(super) async fn enforced(stage: Stage) -> Result<()> {
     let proxy =
         proxies.into_iter().find_map(|pod: Pod| pod.status?.pod_ip).context("no proxy has an address")?;
     for (address, open, closed) in [
-        (&member, &[8100][..], &[8101, 8199][..]),
+        (&member, &[8100, 6379][..], &[8101, 8199][..]),
         (&server, &[], &[3306, 4567, 8199, 8200]),
         (&proxy, &[3306, 3307, 8404], &[8200]),
     ] {

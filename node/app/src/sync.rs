@@ -1,9 +1,12 @@
 //! `sync`: a member of a SyncCluster.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
+use tokio::net::TcpListener;
 
 use crate::member::Member;
 use crate::process::stops;
@@ -17,6 +20,9 @@ pub(crate) struct Sync {
     /// Address for clients
     #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8100")]
     http: SocketAddr,
+    /// Address for Redis clients [default: none]
+    #[arg(long, env = "QUARTET_REDIS")]
+    redis: Option<SocketAddr>,
     #[command(flatten)]
     cluster: Cluster,
     #[command(flatten)]
@@ -83,15 +89,22 @@ impl Cache {
     }
 }
 
-pub(crate) async fn run(Sync { member, http, cluster, tokens }: Sync) -> anyhow::Result<()> {
+pub(crate) async fn run(Sync { member, http, redis, cluster, tokens }: Sync) -> anyhow::Result<()> {
     let id = member.id;
-    let settings =
+    let mut settings =
         cluster.settings(|name, partitions| member.settings(name, http, partitions, Some(tokens)))?;
+    if let Some(address) = redis {
+        settings.redis = Some(listen_for_redis(address).await.context("--redis")?);
+    }
     let listen = settings.member.listen;
     let stops = stops()?;
     let member = quartet_sync::start(settings).await?;
     tracing::info!(id, %http, %listen, "serving");
     Ok(member.serve_until(stops).await?)
+}
+
+pub(crate) async fn listen_for_redis(address: SocketAddr) -> anyhow::Result<Arc<TcpListener>> {
+    TcpListener::bind(address).await.map(Arc::new).with_context(|| format!("cannot listen on {address}"))
 }
 
 impl Cluster {
@@ -106,6 +119,7 @@ impl Cluster {
             queue: self.queue.settings(),
             cache: self.cache.limits(),
             memory_limit_bytes: self.memory_limit,
+            redis: None,
         })
     }
 }

@@ -10,6 +10,7 @@ mod installed;
 mod managed;
 mod processes;
 mod queues;
+mod redis;
 mod released;
 mod s3;
 mod security;

@@ -32,6 +32,8 @@ pub(crate) struct Cluster {
     pub(crate) http: Vec<u16>,
     /// Used by `storage`, with the settings in [`Self::s3_settings`].
     pub(crate) s3: Vec<u16>,
+    /// Used by `sync`.
+    pub(crate) redis: Vec<u16>,
     pub(crate) members: Vec<Option<Process>>,
     /// Last, so that it is deleted after the members have ended.
     data: tempfile::TempDir,
@@ -49,12 +51,13 @@ impl Cluster {
         let ports = free_ports(2 * MEMBERS);
         let (http, listen) = ports.split_at(MEMBERS);
         let s3 = free_ports(if role[0] == "storage" { MEMBERS } else { 0 });
+        let redis = free_ports(if role[0] == "sync" { MEMBERS } else { 0 });
         let peers: Vec<_> =
             listen.iter().enumerate().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
         let data = tempfile::tempdir().unwrap();
         let members = (0..MEMBERS).map(|_| None).collect();
         let mut cluster =
-            Self { data, role, peers: peers.join(","), http: http.to_vec(), s3, members, environment };
+            Self { data, role, peers: peers.join(","), http: http.to_vec(), s3, redis, members, environment };
         std::fs::write(cluster.s3_settings(), "{}").unwrap();
         (0..MEMBERS).for_each(|member| cluster.start_member(member));
         cluster.all_ready().await;
@@ -75,6 +78,7 @@ impl Cluster {
             .args(["--http", &format!("127.0.0.1:{}", self.http[member]), "--data"])
             .arg(data)
             .args(s3.into_iter().flatten())
+            .args(self.redis.get(member).map(|port| format!("--redis=127.0.0.1:{port}")))
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .spawn();

@@ -29,6 +29,8 @@ use crate::{
 pub const LABEL: &str = "synccluster";
 /// HTTP for clients.
 pub const CLIENT_PORT: u16 = 8100;
+/// The cache, for Redis clients.
+pub const REDIS_PORT: u16 = 6379;
 /// Traffic between members.
 pub const PEER_PORT: u16 = 8101;
 
@@ -81,11 +83,12 @@ impl Kind for SyncClusters {
             storage: spec.storage.clone(),
             resources: with_memory_request(spec),
             requests: ("50m", "1Gi"),
-            client_ports: vec![("http".to_owned(), CLIENT_PORT)],
+            client_ports: vec![("http".to_owned(), CLIENT_PORT), ("redis".to_owned(), REDIS_PORT)],
             peer_ports: vec![("peer".to_owned(), PEER_PORT)],
             egress: Vec::new(),
             settings: [
                 ("QUARTET_CLUSTER", set.name.clone()),
+                ("QUARTET_REDIS", format!("0.0.0.0:{REDIS_PORT}")),
                 ("QUARTET_PARTITIONS", partitions.to_string()),
                 ("QUARTET_LOCK_DEFAULT_TTL", spec.lock.default_ttl.to_string()),
                 ("QUARTET_QUEUE_VISIBILITY_TIMEOUT", spec.queue.visibility_timeout.to_string()),

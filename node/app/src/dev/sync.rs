@@ -1,15 +1,20 @@
 //! The SyncCluster of `dev`.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
+use futures::FutureExt;
 use quartet_console::fleet::Detail;
 use quartet_member::StartError;
+use tokio::net::TcpListener;
 
-use super::{Started, peers, settings};
-use crate::sync::Cluster;
+use super::{Started, local, peers, settings};
+use crate::sync::{Cluster, listen_for_redis};
 use crate::values::members;
+
+const REDIS_BASE: u16 = 6381;
 
 #[derive(Debug, Args)]
 pub(crate) struct Sync {
@@ -19,6 +24,9 @@ pub(crate) struct Sync {
     /// First port of the members of the SyncCluster
     #[arg(long, env = "QUARTET_HTTP_BASE", default_value_t = 8101)]
     http_base: u16,
+    /// First port of their Redis protocol; 0 disables it [default: 6381]
+    #[arg(long, env = "QUARTET_REDIS_BASE")]
+    redis_base: Option<u16>,
     #[command(flatten)]
     cluster: Cluster,
 }
@@ -27,14 +35,22 @@ impl Sync {
     pub(super) async fn start(self, started: &mut Started) -> anyhow::Result<()> {
         let peers = peers(&started.data, self.members)?;
         let mut members = Vec::new();
+        let redis = match self.listen_for_redis(started.listen).await {
+            Err(error) if self.redis_base.is_none() => {
+                eprintln!("Starting without Redis: {error:#}. --redis-base chooses other ports.");
+                Vec::new()
+            }
+            listeners => listeners.context("--redis-base")?,
+        };
         for ordinal in 0..self.members {
             let port = self.http_base.checked_add(ordinal);
             let port = port.context("--http-base leaves no room for all members")?;
             let http = SocketAddr::new(started.listen, port);
             let name = format!("member-{ordinal}");
-            let settings = self.cluster.settings(|cluster, groups| {
+            let mut settings = self.cluster.settings(|cluster, groups| {
                 settings(started.data.join(&name), &cluster, groups, ordinal, http, peers.clone())
             })?;
+            settings.redis = redis.get(usize::from(ordinal)).cloned();
             let member = quartet_sync::start(settings).await.map_err(|error| match error {
                 StartError::Listen(_) => anyhow::Error::new(error).context("--http-base"),
                 StartError::Replica(_) => error.into(),
@@ -48,6 +64,22 @@ impl Sync {
                    curl -s '{last}/lock?resource=orders'"
             )
         });
+        if let Some(first) = redis.first() {
+            let address = local(first.local_addr()?);
+            let text =
+                format!("Redis of the SyncCluster:\n  redis-cli -u redis://{address} set greeting hello");
+            started.ready.push(std::future::ready(Ok(text)).boxed());
+        }
         Ok(())
+    }
+
+    /// Empty without Redis.
+    async fn listen_for_redis(&self, listen: IpAddr) -> anyhow::Result<Vec<Arc<TcpListener>>> {
+        let (base, mut listeners) = (self.redis_base.unwrap_or(REDIS_BASE), Vec::new());
+        for ordinal in (0..self.members).filter(|_| base != 0) {
+            let port = base.checked_add(ordinal).context("no room for the ports of all members")?;
+            listeners.push(listen_for_redis(SocketAddr::new(listen, port)).await?);
+        }
+        Ok(listeners)
     }
 }

@@ -3,11 +3,14 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quartet_raft::MemberId;
 
 use crate::home::Home;
+use crate::job::{Finished, IsDurable, Job};
 use crate::lines::{Lines, Response};
 use crate::message::{Clear, Kind, Message, Recalled};
+use crate::pending::Pending;
 use crate::{Limits, NewValue, Outcome};
 
 #[derive(Debug, PartialEq)]
@@ -19,6 +22,8 @@ pub enum Effect {
     Confirm { partition: u32, term: u64 },
     /// The outcome of a request that [`Response::Waits`].
     Answer { id: u64, outcome: Outcome },
+    /// The caller reports the result with [`Cache::finish`].
+    Run(Box<Job>),
 }
 
 pub struct Cache {
@@ -40,6 +45,13 @@ impl Cache {
         }
     }
 
+    /// `is_durable` must know the whole log when a home is confirmed, and each change before its job is finished.
+    #[must_use]
+    pub fn with_durable_keys(mut self, is_durable: IsDurable) -> Self {
+        self.home.set_durable_keys(is_durable);
+        self
+    }
+
     pub fn own(&self) -> MemberId {
         self.own
     }
@@ -52,6 +64,11 @@ impl Cache {
     /// Number of lines of this member that a write has invalidated.
     pub fn invalidated(&self) -> u64 {
         self.lines.invalidated()
+    }
+
+    /// A faster [`Self::get`] without effects. None: call that.
+    pub fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+        self.lines.hit(now, key)
     }
 
     pub fn get(&mut self, now: Duration, partition: u32, key: &str, timeout: Duration) -> Response {
@@ -68,9 +85,44 @@ impl Cache {
         value: NewValue,
         timeout: Duration,
     ) -> Response {
-        let response = self.lines.write(now, partition, key, value, timeout, &mut self.effects);
+        let write = Pending::new(partition, key, Some(value), now + timeout);
+        let response = self.lines.write(now, write, &mut self.effects);
         self.deliver_to_self(now);
         response
+    }
+
+    /// Reads and changes a value in one step: the home recalls all lines, and passes `update` to a [`Job`].
+    pub fn update(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        update: Bytes,
+        timeout: Duration,
+    ) -> Response {
+        let value = NewValue { value: Some(update), ..NewValue::default() };
+        let write = Pending { is_update: true, ..Pending::new(partition, key, Some(value), now + timeout) };
+        let response = self.lines.write(now, write, &mut self.effects);
+        self.deliver_to_self(now);
+        response
+    }
+
+    pub fn finish(&mut self, now: Duration, job: &Job, finished: Finished) {
+        match self.home.step(now, job.partition, job.term, &mut self.effects) {
+            Some((leadership, mut step)) => leadership.finish_job(&mut step, job, finished),
+            None => job.finish_without_home(finished, &mut self.effects),
+        }
+        self.deliver_to_self(now);
+    }
+
+    /// Keys of a partition whose values this member has as their home.
+    pub fn stored_keys(&self, now: Duration, partition: u32) -> impl Iterator<Item = &str> {
+        self.home.stored_keys(now, partition)
+    }
+
+    /// Keys of a partition that may be in lines, even if the home has evicted them.
+    pub fn lent_keys(&self, partition: u32) -> impl Iterator<Item = &str> {
+        self.home.lent_keys(partition)
     }
 
     pub fn receive(&mut self, now: Duration, from: MemberId, message: Message) {

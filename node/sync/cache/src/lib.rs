@@ -17,6 +17,7 @@
 
 mod cache;
 mod home;
+pub mod job;
 mod lines;
 mod lru;
 pub mod message;
@@ -86,7 +87,12 @@ pub struct Found {
 pub enum Outcome {
     Found(Found),
     Missing,
-    Written { version: u64, existed: bool },
+    Written {
+        version: u64,
+        existed: bool,
+    },
+    /// The answer of an update.
+    Updated(Bytes),
     Failed(Failure),
 }
 
@@ -96,6 +102,6 @@ pub enum Failure {
     Unavailable,
     /// The write was sent, but the home did not respond. It may have been applied.
     Unknown,
-    /// The home has too many requests. Not applied.
+    /// The home has too many requests, or no room for a durable value. Not applied.
     Full,
 }

@@ -36,6 +36,7 @@ pub(crate) struct Lines {
 }
 
 struct Line {
+    partition: u32,
     value: Bytes,
     version: u64,
     state: State,
@@ -86,6 +87,12 @@ impl Lines {
         self.cleared.get(&partition).is_some_and(|cleared| term < *cleared)
     }
 
+    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+        let line = self.held.get_mut(key).filter(|line| now < line.renew_at)?;
+        let cleared = self.cleared.get(&line.partition).copied().unwrap_or(0);
+        (line.version >> VERSION_BITS >= cleared).then(|| line.value.clone())
+    }
+
     /// `now` must be read after the request arrived, so that leases have expired if the member was suspended.
     pub(crate) fn get(
         &mut self,
@@ -113,16 +120,8 @@ impl Lines {
         self.begin(now, Pending::new(partition, key, None, now + timeout), true, out)
     }
 
-    pub(crate) fn write(
-        &mut self,
-        now: Duration,
-        partition: u32,
-        key: &str,
-        value: NewValue,
-        timeout: Duration,
-        out: &mut Vec<Effect>,
-    ) -> Response {
-        self.begin(now, Pending::new(partition, key, Some(value), now + timeout), true, out)
+    pub(crate) fn write(&mut self, now: Duration, write: Pending, out: &mut Vec<Effect>) -> Response {
+        self.begin(now, write, true, out)
     }
 
     fn begin(&mut self, now: Duration, mut pending: Pending, waits: bool, out: &mut Vec<Effect>) -> Response {
@@ -156,7 +155,8 @@ impl Lines {
                     let left = pending.deadline.saturating_sub(now).as_millis();
                     let timeout_ms = u64::try_from(left).unwrap_or(u64::MAX);
                     let (value, ttl_ms, once) = (value.clone(), *ttl_ms, once.clone());
-                    ask::What::Write(Write { value, ttl_ms, dropped, timeout_ms, once })
+                    let write = Write { value, ttl_ms, dropped, timeout_ms, once };
+                    if pending.is_update { ask::What::Update(write) } else { ask::What::Write(write) }
                 }
             };
             let (partition, key) = (pending.partition, pending.key.clone());
@@ -212,11 +212,12 @@ impl Lines {
                 }
                 Outcome::Written { version: written.version, existed: written.existed }
             }
+            Some(reply::Result::Updated(answer)) => Outcome::Updated(answer),
             Some(reply::Result::Refused(refusal)) => match Refusal::try_from(refusal) {
                 Ok(Refusal::NotHome) => return self.retry(now, pending, out),
                 Ok(Refusal::Full) => Outcome::Failed(Failure::Full),
                 Ok(Refusal::Late) => Outcome::Failed(Failure::Unavailable),
-                Err(_) => Outcome::Failed(pending.failure()),
+                Ok(Refusal::Unknown) | Err(_) => Outcome::Failed(pending.failure()),
             },
             None => Outcome::Failed(pending.failure()),
         };
@@ -259,7 +260,15 @@ impl Lines {
             return;
         }
         let bytes = value.len();
-        let line = Line { value, version, state, id, until, renew_at: sent + lease / 2 };
+        let line = Line {
+            partition: pending.partition,
+            value,
+            version,
+            state,
+            id,
+            until,
+            renew_at: sent + lease / 2,
+        };
         self.held.insert(&pending.key, line, bytes);
     }
 

@@ -33,6 +33,10 @@ impl<T> Lru<T> {
         self.entries.peek_mut(key).map(|(entry, _)| entry)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
+        self.entries.iter().map(|(key, (entry, _))| (key.as_str(), entry))
+    }
+
     /// Evicts entries until the rest fits. Evicts this entry too if it is too large.
     pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) {
         let bytes = key.len() + value_bytes + OVERHEAD_BYTES;

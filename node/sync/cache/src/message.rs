@@ -43,7 +43,7 @@ pub struct Ask {
     pub id: u64,
     #[prost(string, tag = "4")]
     pub key: String,
-    #[prost(oneof = "ask::What", tags = "5, 6")]
+    #[prost(oneof = "ask::What", tags = "5, 6, 7")]
     pub what: Option<ask::What>,
 }
 
@@ -54,6 +54,9 @@ pub mod ask {
         Get(super::Get),
         #[prost(message, tag = "6")]
         Write(super::Write),
+        /// The value says what to do. Homes of older versions ignore it.
+        #[prost(message, tag = "7")]
+        Update(super::Write),
     }
 }
 
@@ -87,7 +90,7 @@ pub struct Write {
 pub struct Reply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "reply::Result", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "reply::Result", tags = "2, 3, 4, 5, 6")]
     pub result: Option<reply::Result>,
 }
 
@@ -100,9 +103,10 @@ pub mod reply {
         Missing(()),
         #[prost(message, tag = "4")]
         Written(super::Written),
-        /// Not applied.
         #[prost(enumeration = "super::Refusal", tag = "5")]
         Refused(i32),
+        #[prost(bytes = "bytes", tag = "6")]
+        Updated(bytes::Bytes),
     }
 }
 
@@ -133,6 +137,7 @@ pub struct Written {
     pub existed: bool,
 }
 
+/// Not applied, except with `Unknown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Refusal {
@@ -141,6 +146,8 @@ pub enum Refusal {
     Full = 1,
     /// The write arrived after its timeout.
     Late = 2,
+    /// The write may be in the log.
+    Unknown = 3,
 }
 
 /// Tells a holder to give up its line, or to keep it as Shared.

@@ -20,6 +20,8 @@ pub(crate) struct Pending {
     pub(crate) partition: u32,
     pub(crate) key: String,
     pub(crate) write: Option<NewValue>,
+    /// The value of `write` is an update.
+    pub(crate) is_update: bool,
     pub(crate) deadline: Duration,
     pub(crate) wake: Duration,
     pub(crate) sent: Option<(Duration, Leader)>,
@@ -46,6 +48,7 @@ impl Pending {
             partition,
             key: key.to_owned(),
             write,
+            is_update: false,
             deadline,
             wake: deadline,
             sent: None,

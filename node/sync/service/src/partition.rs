@@ -3,13 +3,14 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
 use quartet_queue as queue;
 use quartet_raft::{Index, LogTime};
+use quartet_redis::durable;
 use quartet_replica::{Absence, At, CorruptSnapshot, Pieces, Settled, Size, StateMachine};
 
 use crate::lock;
@@ -17,7 +18,7 @@ use crate::lock;
 /// New kinds of state get new tags.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5")]
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5, 40")]
     pub kind: Option<command::Kind>,
 }
 
@@ -34,13 +35,15 @@ pub mod command {
         /// entry every member refuses them, as one of an older version does, so that all keep the same state.
         #[prost(uint32, tag = "5")]
         Level(u32),
+        #[prost(message, tag = "40")]
+        Durable(quartet_redis::durable::Command),
     }
 }
 
-/// The level that adds queues.
-pub const LEVEL: u32 = 1;
-/// The wire version ([`quartet_replica::wire::VERSION`]) of members that support [`LEVEL`].
-pub const LEVEL_VERSION: u16 = 2;
+/// The highest level. Level 1 adds queues, level 2 declared queues.
+pub const LEVEL: u32 = 2;
+/// Each level, with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
+pub const LEVEL_VERSIONS: [(u32, u16); 2] = [(1, 2), (LEVEL, 4)];
 
 /// A command without effect. It is sent with an idempotency key to the partition of the key, which then remembers the
 /// request that the key belongs to, even if the request itself goes to another partition.
@@ -54,7 +57,7 @@ pub struct Reserve {
 /// An empty query is answered too, to show that the partition is available.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 3")]
+    #[prost(oneof = "query::Kind", tags = "1, 3, 40")]
     pub kind: Option<query::Kind>,
 }
 
@@ -65,12 +68,14 @@ pub mod query {
         Lock(crate::lock::Query),
         #[prost(message, tag = "3")]
         Queue(quartet_queue::Query),
+        #[prost(message, tag = "40")]
+        Durable(quartet_redis::durable::Query),
     }
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Answer {
-    #[prost(oneof = "answer::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 40")]
     pub kind: Option<answer::Kind>,
 }
 
@@ -84,6 +89,8 @@ pub mod answer {
         Unsupported(String),
         #[prost(message, tag = "3")]
         Queue(quartet_queue::Answer),
+        #[prost(message, tag = "40")]
+        Durable(quartet_redis::durable::Answer),
     }
 
     impl From<crate::lock::answer::Kind> for Kind {
@@ -108,21 +115,23 @@ struct Snapshot {
     lock: Option<lock::Snapshot>,
     #[prost(message, optional, tag = "3")]
     queue: Option<queue::Snapshot>,
-    /// Always above 0 in version 2.
+    /// Always above 0 from version 2.
     #[prost(uint32, tag = "5")]
     level: u32,
+    #[prost(message, optional, tag = "40")]
+    durable: Option<durable::Snapshot>,
 }
 
 impl Snapshot {
-    const VERSION_MAX: u32 = 2;
+    const VERSION_MAX: u32 = LEVEL + 1;
 
-    /// 1 as long as the snapshot contains only what version 1 supports, so that members of version 1 can read it.
+    /// The lowest version that has this level, so that older members can read the snapshot until the level is raised.
     fn version(level: u32) -> u32 {
-        if level == 0 { 1 } else { 2 }
+        level.saturating_add(1)
     }
 }
 
-/// Size of this member's copy of a partition, for metrics. Written after each step; nothing depends on it.
+/// Size of this member's copy of a partition, and what else other threads read. Written after each step.
 #[derive(Debug, Default)]
 pub struct Gauges {
     pub locks_held: AtomicU64,
@@ -131,12 +140,16 @@ pub struct Gauges {
     pub queues_bytes: AtomicU64,
     /// See [`command::Kind::Level`].
     pub level: AtomicU64,
+    pub durable_bytes: AtomicU64,
+    /// Set by commands only, because a state that was restored from a snapshot may never be used.
+    pub durable_keys: Mutex<Option<durable::Keys>>,
 }
 
 #[derive(Debug, Default)]
 pub struct Partition {
     locks: lock::Table,
     queues: queue::Table,
+    durable: durable::Table,
     level: u32,
     gauges: Arc<Gauges>,
 }
@@ -168,6 +181,7 @@ impl Partition {
     }
 
     fn observe(&self) {
+        self.gauges.durable_bytes.store(self.durable.bytes(), Ordering::Relaxed);
         self.gauges.locks_held.store(self.locks.held() as u64, Ordering::Relaxed);
         self.gauges.locks_waiting.store(self.locks.waiting() as u64, Ordering::Relaxed);
         self.gauges.queues_in_flight.store(self.queues.in_flight(), Ordering::Relaxed);
@@ -178,6 +192,7 @@ impl Partition {
 
 impl StateMachine for Partition {
     fn advance(&mut self, at: At, settled: &mut Settled) {
+        self.durable.advance(at.time.0);
         self.lock(settled, |locks, answers| locks.advance(at.time, answers));
         self.queue(settled, |queues, answers| queues.advance(at.time, answers));
         self.observe();
@@ -188,6 +203,12 @@ impl StateMachine for Partition {
             Ok(Some(command::Kind::Lock(command))) => {
                 self.lock(settled, |locks, answers| locks.apply(at, command, answers));
             }
+            Ok(Some(command::Kind::Durable(command))) if self.level >= DURABLE_LEVEL => {
+                *self.gauges.durable_keys.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some(self.durable.keys());
+                settled
+                    .settle(at.index, encode(answer::Kind::Durable(self.durable.apply(at.time.0, command))));
+            }
             Ok(Some(command::Kind::Reserve(Reserve { .. }))) => settled.settle(at.index, Bytes::new()),
             Ok(Some(command::Kind::Queue(command))) if self.level > 0 => {
                 self.queue(settled, |queues, answers| queues.apply(at, command, answers));
@@ -197,7 +218,7 @@ impl StateMachine for Partition {
                 settled.settle(at.index, Bytes::new());
             }
             // It is in the log anyway, so every member must give the same answer.
-            Ok(None | Some(command::Kind::Queue(_))) => {
+            Ok(None | Some(command::Kind::Queue(_) | command::Kind::Durable(_))) => {
                 settled.refuse(at.index, unsupported(UNKNOWN_COMMAND));
             }
             Err(error) => {
@@ -229,7 +250,7 @@ impl StateMachine for Partition {
 
     fn size(&self) -> Size {
         let queues = self.queues.size();
-        Size { other_bytes: queues.other_bytes + self.locks.size_bytes(), ..queues }
+        Size { other_bytes: queues.other_bytes + self.locks.size_bytes() + self.durable.bytes(), ..queues }
     }
 
     fn adds_backlog(&self, command: &[u8]) -> bool {
@@ -240,6 +261,7 @@ impl StateMachine for Partition {
     fn may_grow(&self, command: &[u8]) -> bool {
         match Command::decode(command).map(|command| command.kind) {
             Ok(Some(command::Kind::Lock(command))) => command.may_grow() && !self.locks.renews(&command),
+            Ok(Some(command::Kind::Durable(command))) => self.durable.may_grow(&command),
             Ok(Some(command::Kind::Reserve(Reserve { urgent }))) => !urgent,
             Ok(Some(command::Kind::Queue(command))) => self.queues.may_grow(&command),
             Ok(Some(command::Kind::Level(_))) => false,
@@ -260,6 +282,9 @@ impl StateMachine for Partition {
         match Query::decode(query).map(|query| query.kind) {
             Ok(Some(query::Kind::Lock(query))) => encode(self.locks.query(now, &query).into()),
             Ok(Some(query::Kind::Queue(query))) => encode(self.queues.query(&query).into()),
+            Ok(Some(query::Kind::Durable(query))) => {
+                encode(answer::Kind::Durable(self.durable.query(now.0, &query.name)))
+            }
             Ok(None) if query.is_empty() => Bytes::new(),
             Ok(None) => unsupported("this version does not support the query"),
             Err(error) => unsupported(&format!("cannot decode the query: {error}")),
@@ -267,14 +292,16 @@ impl StateMachine for Partition {
     }
 
     fn deadline(&self) -> Option<LogTime> {
-        self.locks.deadline().into_iter().chain(self.queues.deadline()).min()
+        let durable = self.durable.deadline().map(LogTime);
+        self.locks.deadline().into_iter().chain(self.queues.deadline()).chain(durable).min()
     }
 
     fn snapshot(&self) -> Pieces {
         let level = self.level;
         let queue = (level > 0).then(|| self.queues.snapshot());
         let lock = Some(self.locks.snapshot());
-        Pieces::encoded(&Snapshot { version: Snapshot::version(level), lock, queue, level })
+        let durable = (level >= DURABLE_LEVEL).then(|| self.durable.snapshot());
+        Pieces::encoded(&Snapshot { version: Snapshot::version(level), lock, queue, level, durable })
     }
 
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
@@ -288,11 +315,15 @@ impl StateMachine for Partition {
         let locks = snapshot.lock.unwrap_or_default();
         self.locks = lock::Table::restored(locks).map_err(CorruptSnapshot)?;
         self.queues = queue::Table::restored(snapshot.queue.unwrap_or_default());
+        self.durable = durable::Table::restored(snapshot.durable.unwrap_or_default());
         self.level = snapshot.level;
         self.observe();
         Ok(())
     }
 }
+
+/// The level that adds durable keys and updates of the cache.
+pub const DURABLE_LEVEL: u32 = 2;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

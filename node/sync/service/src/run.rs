@@ -6,6 +6,7 @@ use std::time::Duration;
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
 use quartet_replica::engine::EngineSettings;
+use tokio::net::TcpListener;
 
 use crate::memory::{Budget, avoid_huge_pages, container_limit};
 use crate::service::{self, Service};
@@ -23,6 +24,8 @@ pub struct Settings {
     pub cache: quartet_cache::Limits,
     /// The memory that the member may use. None: the limit of its container, if there is one.
     pub memory_limit_bytes: Option<u64>,
+    /// The port for Redis clients.
+    pub redis: Option<Arc<TcpListener>>,
 }
 
 /// Starts a member. It serves requests when this returns, as soon as its partitions have a leader.
@@ -40,11 +43,13 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
         tracing::info!(limit, state = budget.state, cache = budget.cache, "bytes of memory");
     }
     let bytes_max = usize::try_from(budget.cache).unwrap_or(usize::MAX);
+    let security = settings.member.security.clone();
     let service = service::Settings {
         lock_default_ttl_ms,
         queue: settings.queue,
         cache: quartet_cache::Limits { bytes_max, ..settings.cache },
         upload_bytes_max: budget.requests,
+        redis: settings.redis.map(|listener| service::RedisSettings { listener, security }),
     };
     let tune = |engine: &mut EngineSettings| engine.state_bytes_max = budget.state;
     quartet_member::start_tuned(settings.member, tune, partition, |shell| {

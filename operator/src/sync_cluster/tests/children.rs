@@ -62,6 +62,7 @@ fn a_change_of_settings_changes_the_template() {
         ("QUARTET_CLUSTER", "demo"),
         ("QUARTET_LOCK_DEFAULT_TTL", "5s"),
         ("QUARTET_PARTITIONS", "3"),
+        ("QUARTET_REDIS", "0.0.0.0:6379"),
         ("QUARTET_CACHE_MAX_BYTES", "64Mi"),
         ("QUARTET_CACHE_LEASE", "2s"),
     ] {
@@ -138,7 +139,7 @@ fn only_the_headless_service_has_the_authenticated_port_and_members_that_are_not
     let ports = |service: &Value| -> Vec<_> {
         service["ports"].as_array().unwrap().iter().map(|port| port["port"].as_i64().unwrap()).collect()
     };
-    assert_eq!((ports(&clients), ports(&members)), (vec![8100], vec![8101, 8199]));
+    assert_eq!((ports(&clients), ports(&members)), (vec![8100, 6379], vec![8101, 8199]));
     assert_eq!((&members["clusterIP"], &members["publishNotReadyAddresses"]), (&json!("None"), &json!(true)));
     assert!(clients["publishNotReadyAddresses"].is_null());
 }

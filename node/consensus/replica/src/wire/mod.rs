@@ -22,7 +22,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 1 | |
 /// | 2 | queues of SyncCluster; messages between roles |
 /// | 3 | objects and layout of StorageCluster |
-pub const VERSION: u16 = 3;
+/// | 4 | declared queues of SyncCluster |
+pub const VERSION: u16 = 4;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

@@ -13,6 +13,8 @@ pub(super) struct Entry {
     pub(super) holders: BTreeMap<MemberId, Holder>,
     /// Only one request at a time changes the holders.
     pub(super) active: Option<ActiveRequest>,
+    /// All requests wait until the job is finished.
+    pub(super) has_job: bool,
     pub(super) queue: VecDeque<Request>,
     /// When the entry is checked next.
     pub(super) wake: Option<Duration>,
@@ -43,6 +45,8 @@ pub(super) struct Request {
     pub(super) id: u64,
     pub(super) key: String,
     pub(super) write: Option<Write>,
+    /// The value of `write` is an update.
+    pub(super) is_update: bool,
     pub(super) have: Option<u64>,
     /// When a write times out: it must not be applied from then on.
     pub(super) times_out_at: Duration,
@@ -52,13 +56,14 @@ impl Request {
     /// None if the request is from a later version and not supported here.
     pub(super) fn new(now: Duration, from: MemberId, ask: Ask) -> Option<Self> {
         let Ask { id, key, what, .. } = ask;
+        let is_update = matches!(what, Some(ask::What::Update(_)));
         Some(match what? {
             ask::What::Get(get) => {
-                Self { from, id, key, write: None, have: get.have, times_out_at: Duration::MAX }
+                Self { from, id, key, write: None, is_update, have: get.have, times_out_at: Duration::MAX }
             }
-            ask::What::Write(write) => {
+            ask::What::Write(write) | ask::What::Update(write) => {
                 let times_out_at = now.saturating_add(Duration::from_millis(write.timeout_ms));
-                Self { from, id, key, write: Some(write), have: None, times_out_at }
+                Self { from, id, key, write: Some(write), is_update, have: None, times_out_at }
             }
         })
     }
@@ -102,8 +107,13 @@ impl Entry {
         self.holders.insert(member, Holder { id, until: until.max(before), state });
     }
 
+    /// Whether new requests must wait.
+    pub(super) fn is_busy(&self) -> bool {
+        self.active.is_some() || self.has_job
+    }
+
     pub(super) fn is_idle(&self) -> bool {
-        self.holders.is_empty() && self.active.is_none() && self.queue.is_empty()
+        self.holders.is_empty() && !self.is_busy() && self.queue.is_empty()
     }
 
     /// When to check the entry if no member responds: when the first lease that blocks the active request has expired,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
+use crate::job::IsDurable;
 use crate::lru::Lru;
 use crate::message::{Ask, Kind, Refusal, Reply, reply};
 use crate::{Effect, LEASE_MAX, Limits, with_clock_drift};
@@ -28,6 +29,7 @@ pub(crate) struct Home {
 struct Values {
     lru: Lru<Stored>,
     expiring: BTreeSet<(Duration, String)>,
+    is_durable: Option<IsDurable>,
 }
 
 struct Stored {
@@ -35,6 +37,8 @@ struct Stored {
     value: Bytes,
     version: u64,
     expires_at: Option<Duration>,
+    /// See [`crate::job::Value`].
+    revision: u64,
 }
 
 /// What a step of a [`Leadership`] works with.
@@ -48,12 +52,25 @@ pub(crate) struct Step<'a> {
 impl Home {
     /// `bytes_max`: the home's share of the member's limit.
     pub(crate) fn new(limits: Limits, bytes_max: usize) -> Self {
-        let values = Values { lru: Lru::new(bytes_max), expiring: BTreeSet::new() };
+        let values = Values { lru: Lru::new(bytes_max), expiring: BTreeSet::new(), is_durable: None };
         Self { lease: limits.lease.min(LEASE_MAX), values, leaderships: BTreeMap::new() }
     }
 
     pub(crate) fn items(&self) -> usize {
         self.values.lru.len()
+    }
+
+    pub(crate) fn set_durable_keys(&mut self, is_durable: IsDurable) {
+        self.values.is_durable = Some(is_durable);
+    }
+
+    pub(crate) fn stored_keys(&self, now: Duration, partition: u32) -> impl Iterator<Item = &str> {
+        let stored = self.values.lru.iter();
+        stored.filter(move |(_, it)| it.partition == partition && it.is_alive(now)).map(|(key, _)| key)
+    }
+
+    pub(crate) fn lent_keys(&self, partition: u32) -> impl Iterator<Item = &str> {
+        self.leaderships.get(&partition).into_iter().flat_map(Leadership::lent_keys)
     }
 
     /// This member now leads the partition in this term. It does not know what earlier homes granted.
@@ -118,6 +135,10 @@ impl Home {
 }
 
 impl Values {
+    fn is_durable(&self, partition: u32, key: &str) -> bool {
+        self.is_durable.as_ref().is_some_and(|is_durable| is_durable(partition, key))
+    }
+
     /// Marks the value as used.
     fn get(&mut self, now: Duration, key: &str) -> Option<&Stored> {
         self.lru.get_mut(key).filter(|stored| stored.is_alive(now)).map(|stored| &*stored)

@@ -6,11 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
-use crate::message::{Kind, Message, Recalled};
+use crate::job::{Change, Done, Finished, Job, Task, Value};
+use crate::message::{Kind, Message, Recalled, Refusal};
 use crate::{Cache, Effect, Limits, NewValue, Outcome, Response};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
 const PARTITION: u32 = 0;
+/// The only durable key. An update adds 1 to it.
+pub(super) const SUM: &str = "sum";
 
 /// A rule that the simulation breaks on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,7 @@ pub(super) enum Event {
     Confirmed { member: u16, term: u64, began_us: u64, since: Duration },
     Standing { member: u16, term: u64, leader: u16 },
     Wake { member: u16 },
+    Run { member: u16, job: Box<Job> },
 }
 
 pub(super) struct Cluster {
@@ -57,17 +61,24 @@ pub(super) struct Cluster {
     pub(super) once: Option<String>,
     limits: Limits,
     restarts: u64,
+    /// The value of [`SUM`] in the log, and the latest term whose home was confirmed.
+    sum: u64,
+    opened: u64,
 }
 
 pub(super) fn member(ordinal: u16) -> MemberId {
     MemberId { ordinal, incarnation: 1 }
 }
 
+fn cache(ordinal: u16, limits: Limits, first_id: u64) -> Cache {
+    Cache::new(member(ordinal), limits, first_id).with_durable_keys(Box::new(|_, key| key == SUM))
+}
+
 impl Cluster {
     pub(super) fn new(members: u16) -> Self {
         let limits = Limits { bytes_max: 1 << 20, lease: Duration::from_secs(2) };
         let node = |ordinal: u16| Node {
-            cache: Cache::new(member(ordinal), limits, u64::from(ordinal + 1) << 40),
+            cache: cache(ordinal, limits, u64::from(ordinal + 1) << 40),
             is_suspended: false,
             speed: 1000,
             suspended_us: 0,
@@ -86,6 +97,8 @@ impl Cluster {
             clears: false,
             limits,
             restarts: 0,
+            sum: 0,
+            opened: 0,
         }
     }
 
@@ -139,6 +152,29 @@ impl Cluster {
         self.answer_id(at, response)
     }
 
+    pub(super) fn increment(&mut self, at: u16) -> u64 {
+        let now = self.clock(at);
+        let response = self.nodes[usize::from(at)].cache.update(now, PARTITION, SUM, Bytes::new(), TIMEOUT);
+        self.answer_id(at, response)
+    }
+
+    /// Trusts the home's copy. Some copies expire at once, so that they are loaded again.
+    fn run_job(&mut self, job: &Job) -> Finished {
+        let mut sum = job.value.as_ref().map_or(self.sum, |copy| copy.revision - 1);
+        let change = if job.task == Task::Read { Change::None } else { Change::Committed };
+        if change == Change::Committed {
+            if job.term < self.opened {
+                return Err(Refusal::NotHome);
+            }
+            sum += 1;
+            self.sum = sum;
+        }
+        let (bytes, expires_at) =
+            (Bytes::from(sum.to_string()), self.now_us.is_multiple_of(4).then_some(Duration::ZERO));
+        let value = Some(Value { bytes: bytes.clone(), expires_at, revision: sum + 1 });
+        Ok(Done { value, change, existed: true, answer: bytes })
+    }
+
     /// Returns the ID to wait for.
     fn answer_id(&mut self, at: u16, response: Response) -> u64 {
         let id = match response {
@@ -174,8 +210,9 @@ impl Cluster {
     /// Restarts the member with an empty state.
     pub(super) fn restart(&mut self, ordinal: u16) {
         self.restarts += 1;
+        self.events.retain(|_, event| !matches!(event, Event::Run { member, .. } if *member == ordinal));
         let first_id = (self.restarts << 48) + (u64::from(ordinal) << 40);
-        self.nodes[usize::from(ordinal)].cache = Cache::new(member(ordinal), self.limits, first_id);
+        self.nodes[usize::from(ordinal)].cache = cache(ordinal, self.limits, first_id);
     }
 
     pub(super) fn run_for(&mut self, us: u64) {
@@ -212,7 +249,9 @@ impl Cluster {
     fn handle(&mut self, event: Event) {
         let ordinal = match &event {
             Event::Deliver { to, .. } => *to,
-            Event::Confirmed { member, .. } | Event::Standing { member, .. } => *member,
+            Event::Confirmed { member, .. } | Event::Standing { member, .. } | Event::Run { member, .. } => {
+                *member
+            }
             Event::Wake { member } => {
                 self.nodes[usize::from(*member)].is_suspended = false;
                 return;
@@ -240,8 +279,13 @@ impl Cluster {
                 let leads = self.elections.iter().all(|(at, other)| *other <= term || *at > began_us);
                 let confirmed = leads || self.broken == Some(Broken::ConfirmAlways);
                 cache.confirmed(now, PARTITION, term, confirmed.then_some(since));
+                self.opened = self.opened.max(if confirmed { term } else { 0 });
             }
             Event::Wake { .. } => {}
+            Event::Run { job, .. } => {
+                let finished = self.run_job(&job);
+                self.nodes[usize::from(ordinal)].cache.finish(now, &job, finished);
+            }
         }
         self.run_effects(ordinal);
     }
@@ -251,6 +295,10 @@ impl Cluster {
         for effect in self.nodes[usize::from(from)].cache.take_effects() {
             match effect {
                 Effect::Answer { id, outcome } => _ = self.answers.insert((from, id), outcome),
+                Effect::Run(job) => {
+                    let takes_us = (self.delay)().unwrap_or(100_000);
+                    self.plan(takes_us, Event::Run { member: from, job });
+                }
                 Effect::Confirm { term, .. } => {
                     // The quorum answers some time between the start and the end of the round.
                     let round_us = (self.delay)().unwrap_or(100_000);

@@ -3,7 +3,7 @@ use quartet_history::{Operation, Outcome as Known};
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
-use super::cluster::{Broken, Cluster};
+use super::cluster::{Broken, Cluster, SUM};
 use crate::{Failure, Found, Outcome};
 
 struct Rng(SplitMix64);
@@ -113,6 +113,7 @@ impl Run {
                     let value = std::str::from_utf8(&value).unwrap().parse().unwrap();
                     Known::Answered(CacheAnswer::Found { value, version })
                 }
+                Outcome::Updated(_) => panic!("no update was sent"),
                 Outcome::Missing => Known::Answered(CacheAnswer::Missing),
                 Outcome::Written { version, .. } => Known::Answered(CacheAnswer::Written { version }),
                 Outcome::Failed(Failure::Unknown) => Known::Unknown,
@@ -156,6 +157,42 @@ fn no_random_schedule_causes_a_stale_read() {
         found > 200 * seeds() && written > 100 * seeds(),
         "{found} found, {written} written of {answered}"
     );
+}
+
+#[test]
+fn no_random_schedule_loses_an_update_of_a_durable_key_or_reads_an_old_value() {
+    let number = |bytes: &[u8]| std::str::from_utf8(bytes).unwrap().parse::<u64>().unwrap();
+    let mut answered = 0;
+    for seed in 0..seeds() {
+        let (mut run, mut pending, mut sums, mut highest) = (Run::new(seed, None), Vec::new(), Vec::new(), 0);
+        for value in 1..1000 {
+            let at = u16::try_from(run.rng.below(3)).unwrap();
+            if !run.cluster.nodes[usize::from(at)].is_suspended {
+                let id =
+                    if run.rng.below(3) == 0 { run.cluster.increment(at) } else { run.cluster.get(at, SUM) };
+                pending.push((at, id, highest));
+            }
+            run.step(value);
+            pending.retain(|(at, id, before)| {
+                match run.cluster.answers.remove(&(*at, *id)) {
+                    None => return true,
+                    Some(Outcome::Updated(sum)) => {
+                        let sum = number(&sum);
+                        assert!(sum > *before && !sums.contains(&sum), "seed {seed}: a lost update");
+                        highest = highest.max(sum);
+                        sums.push(sum);
+                    }
+                    Some(Outcome::Found(found)) => {
+                        assert!(number(&found.value) >= *before, "seed {seed}: a stale read");
+                    }
+                    Some(other) => assert!(matches!(other, Outcome::Failed(_)), "seed {seed}: {other:?}"),
+                }
+                false
+            });
+        }
+        answered += sums.len() as u64;
+    }
+    assert!(answered > 50 * seeds(), "{answered} updates");
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn queue_commands_are_refused_until_all_members_support_them() {
     assert!(partition.snapshot().joined().starts_with(&[8, 1]));
     apply(&mut partition, 2, command::Kind::Level(LEVEL));
     assert!(apply(&mut partition, 3, publish()).0);
-    assert!(partition.snapshot().joined().starts_with(&[8, 2]));
+    assert!(partition.snapshot().joined().starts_with(&[8, 3]));
 }
 
 #[test]
@@ -56,16 +56,30 @@ fn a_snapshot_contains_the_queues() {
 }
 
 #[test]
+fn durable_keys_wait_for_their_level_and_are_in_a_snapshot() {
+    let (mut partition, mut restored) = (Partition::at_level(DURABLE_LEVEL - 1), Partition::default());
+    let (name, value) = ("k".to_owned(), Some(vec![1]));
+    let put = durable::Put { name, value, ttl_ms: Some(9), bytes_max: 1000, ..durable::Put::default() };
+    let put = command::Kind::Durable(durable::Command { open: None, put: Some(put) });
+    assert!(!apply(&mut partition, 1, put.clone()).0);
+    apply(&mut partition, 2, command::Kind::Level(DURABLE_LEVEL));
+    apply(&mut partition, 3, put);
+    restored.restore(partition.snapshot()).unwrap();
+    assert_eq!(restored.durable.query(0, "k").value, [1][..]);
+    assert_eq!(restored.deadline(), Some(LogTime(10)));
+}
+
+#[test]
 fn a_snapshot_of_version_1_can_be_restored() {
     // An empty lock table as commit 222746e wrote it.
     let locks = lock::Table::default();
     let version_1 = Bytes::from(
-        Snapshot { version: 1, lock: Some(locks.snapshot()), queue: None, level: 0 }.encode_to_vec(),
+        Snapshot { version: 1, lock: Some(locks.snapshot()), ..Snapshot::default() }.encode_to_vec(),
     );
     let mut partition = Partition::default();
     partition.restore(version_1.clone().into()).unwrap();
     assert_eq!(partition.snapshot().joined(), version_1);
     assert!(
-        partition.restore(vec![8, 3].into()).unwrap_err().to_string().contains("version 3 is not supported")
+        partition.restore(vec![8, 4].into()).unwrap_err().to_string().contains("version 4 is not supported")
     );
 }

@@ -11,7 +11,7 @@ use quartet_replica::engine::GroupReport;
 
 use super::Service;
 use super::replicated::TIMEOUT;
-use crate::partition::{LEVEL, LEVEL_VERSION, command};
+use crate::partition::{LEVEL, LEVEL_VERSIONS, command};
 
 /// Longest delay between the upgrade of the last member and the first use of new commands.
 const POLL: Duration = Duration::from_millis(200);
@@ -22,21 +22,19 @@ impl Service {
         while !self.are_levels_raised() {
             tokio::time::sleep(POLL).await;
             let (report, versions) = (self.replicated.shell.report().await, self.replicated.shell.versions());
-            let is_supported = |group: &GroupReport| {
+            let supported = |group: &GroupReport| {
                 let others = group.configuration.members().into_iter().filter(|id| *id != report.id);
-                others
-                    .into_iter()
-                    .all(|id| versions.get(&id).is_some_and(|version| *version >= LEVEL_VERSION))
+                let oldest =
+                    others.map(|id| versions.get(&id).copied().unwrap_or(0)).min().unwrap_or(u16::MAX);
+                LEVEL_VERSIONS.iter().rfind(|(_, version)| *version <= oldest).map_or(0, |(level, _)| *level)
             };
-            for group in
-                report.groups.iter().filter(|group| group.role == Role::Leader && is_supported(group))
-            {
-                let is_raised = self.level(group.group.0) >= u64::from(LEVEL);
-                if !is_raised {
+            for group in report.groups.iter().filter(|group| group.role == Role::Leader) {
+                let level = supported(group);
+                if self.level(group.group.0) < u64::from(level) {
                     // Retried in the next round if it fails.
                     let _ = self
                         .replicated
-                        .execute(group.group, command::Kind::Level(LEVEL), None, TIMEOUT)
+                        .execute(group.group, command::Kind::Level(level), None, TIMEOUT)
                         .await;
                 }
             }

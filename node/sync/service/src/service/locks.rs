@@ -51,9 +51,9 @@ impl Replicated {
 pub(super) fn lock_answer(answer: partition::answer::Kind) -> Result<answer::Kind, NotExecuted> {
     match answer {
         partition::answer::Kind::Lock(lock::Answer { kind: Some(kind) }) => Ok(kind),
-        partition::answer::Kind::Lock(lock::Answer { kind: None }) | partition::answer::Kind::Queue(_) => {
-            Err(NotExecuted::later_version())
-        }
+        partition::answer::Kind::Lock(lock::Answer { kind: None })
+        | partition::answer::Kind::Queue(_)
+        | partition::answer::Kind::Durable(_) => Err(NotExecuted::later_version()),
         partition::answer::Kind::Unsupported(what) => Err(NotExecuted::Unreadable(what)),
     }
 }

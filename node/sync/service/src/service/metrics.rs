@@ -84,6 +84,10 @@ impl Metrics {
         self.cache_get.get_or_create(&[("hit", if hit { "true" } else { "false" })]).inc();
     }
 
+    pub(super) fn cache_hits(&self, hits: u64) {
+        self.cache_get.get_or_create(&[("hit", "true")]).inc_by(hits);
+    }
+
     /// `cached`: values whose partition this member leads, and lines that were invalidated on this member.
     pub(super) fn register(
         &self,

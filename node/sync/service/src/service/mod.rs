@@ -9,6 +9,7 @@ mod level;
 mod locks;
 mod metrics;
 mod queues;
+mod redis;
 mod replicated;
 mod request;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use quartet_replica::engine::Report;
 
 use metrics::Metrics;
 pub use queues::Settings as QueueSettings;
+pub use redis::Settings as RedisSettings;
 use replicated::Replicated;
 use uploads::Uploads;
 
@@ -42,6 +44,7 @@ pub struct Settings {
     pub cache: quartet_cache::Limits,
     /// Limit for the bodies of all large requests that are being processed.
     pub upload_bytes_max: u64,
+    pub redis: Option<RedisSettings>,
 }
 
 /// The HTTP API of one member.
@@ -52,6 +55,7 @@ pub struct Service {
     gauges: Vec<Arc<Gauges>>,
     metrics: Metrics,
     cache: cache::Runtime,
+    redis: redis::Clients,
 }
 
 /// How handlers receive the service.
@@ -61,8 +65,9 @@ impl Service {
     /// `gauges` belong to the state machines of the partitions, in order.
     pub fn new(settings: Settings, shell: Shell, gauges: Vec<Arc<Gauges>>) -> Arc<Self> {
         let replicated = Replicated { shell: shell.clone() };
-        let cache = cache::Runtime::new(shell, settings.cache);
-        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache })
+        let cache = cache::Runtime::new(shell, settings.cache, gauges.clone());
+        let redis = redis::Clients::new(settings.upload_bytes_max);
+        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis })
     }
 }
 
@@ -106,9 +111,15 @@ impl Role for Service {
 
     fn register(&self, report: &Report, registry: &mut Registry) {
         self.metrics.register(report, &self.gauges, self.cache.counted(), registry);
+        self.register_redis(registry);
     }
 
     async fn work(self: Arc<Self>) {
-        tokio::join!(self.cache.clone().work(), self.end_deadlocks(), self.raise_levels());
+        tokio::join!(
+            self.cache.clone().work(),
+            self.end_deadlocks(),
+            self.raise_levels(),
+            self.serve_redis()
+        );
     }
 }

@@ -20,6 +20,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 fn is_urgent(command: &command::Kind) -> bool {
     match command {
         command::Kind::Lock(command) => !command.may_grow(),
+        command::Kind::Durable(command) => command.put.is_none(),
         command::Kind::Reserve(Reserve { urgent }) => *urgent,
         command::Kind::Queue(command) => !command.may_grow(),
         command::Kind::Level(_) => true,

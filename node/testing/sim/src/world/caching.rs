@@ -178,6 +178,7 @@ impl World {
             match effect {
                 Effect::Send { to, message } => self.send_cache_message(id, to, message),
                 Effect::Answer { id, outcome } => self.cache_answered((ordinal, boot, id), outcome),
+                Effect::Run(_) => unreachable!("there are neither updates nor durable keys"),
                 Effect::Confirm { partition, term } => {
                     let id = self.request_id();
                     let group = GroupId(u16::try_from(partition).unwrap_or(0));
@@ -287,7 +288,7 @@ impl World {
             }
             Outcome::Missing => Known::Answered(CacheAnswer::Missing),
             Outcome::Written { version, .. } => Known::Answered(CacheAnswer::Written { version }),
-            Outcome::Failed(Failure::Unknown) => Known::Unknown,
+            Outcome::Updated(_) | Outcome::Failed(Failure::Unknown) => Known::Unknown,
             Outcome::Failed(_) => Known::Failed,
         };
         if operation.outcome != Known::Unknown {

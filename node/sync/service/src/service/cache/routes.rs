@@ -43,7 +43,7 @@ async fn put(
         }
         _ => return Err(Refusal::bad_request("value: set either value or value_base64")),
     };
-    at_most("value", &value, VALUE_BYTES_MAX.min(service.settings.cache.value_bytes_max()))?;
+    at_most("value", &value, service.cache.value_bytes_max())?;
     let ttl_ms = ttl_ms.map(|ttl_ms| within("ttl_ms", ttl_ms, 1..=TTL_MS_MAX)).transpose()?;
     let value = NewValue { value: Some(value), ttl_ms, once: None };
     let (version, _) = write(&service, idempotency_key, &key, value).await?;
@@ -108,8 +108,9 @@ fn refusal(outcome: &Outcome) -> Refusal {
         }
         Outcome::Failed(Failure::Unavailable) => quartet_member::refusal(wire::Failure::Unavailable),
         Outcome::Failed(Failure::Full) => quartet_member::refusal(wire::Failure::Full),
-        Outcome::Failed(Failure::Unknown) | Outcome::Found(_) | Outcome::Written { .. } => {
-            quartet_member::refusal(wire::Failure::Unknown)
-        }
+        Outcome::Failed(Failure::Unknown)
+        | Outcome::Found(_)
+        | Outcome::Written { .. }
+        | Outcome::Updated(_) => quartet_member::refusal(wire::Failure::Unknown),
     }
 }

@@ -1,6 +1,9 @@
 //! Runs the pure protocol of `quartet-cache` on this member: clock, messages between members, and waiting requests.
 
-use std::collections::HashMap;
+mod jobs;
+mod log;
+
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -8,19 +11,24 @@ use bytes::Bytes;
 use prost::Message as _;
 use quartet_cache::message::{Kind, Message};
 use quartet_cache::{Cache, Effect, Failure, Limits, NewValue, Outcome, Response};
+use quartet_client::cache::VALUE_BYTES_MAX;
 use quartet_client::partition_of;
 use quartet_member::{Shell, Standings};
 use quartet_raft::{Index, MemberId, Role, Standing};
 use quartet_replica::GroupId;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
+use crate::partition::Gauges;
+use log::Log;
 
 /// Enough for an election and for the expiry of leases from the previous home.
 const TIMEOUT: Duration = Duration::from_secs(8);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a failed confirmation, which may have failed immediately.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
+/// Scripts that run at the same time.
+const COMPUTING_MAX: usize = 2;
 
 #[derive(Clone)]
 pub(in crate::service) struct Runtime(Arc<Inner>);
@@ -29,6 +37,8 @@ struct Inner {
     shell: Shell,
     limits: Limits,
     state: Mutex<State>,
+    log: Arc<Log>,
+    computing: Semaphore,
     /// Signals that the next deadline is earlier than before.
     rescheduled: Notify,
 }
@@ -43,14 +53,16 @@ struct State {
 }
 
 impl Runtime {
-    pub(in crate::service) fn new(shell: Shell, limits: Limits) -> Self {
+    pub(in crate::service) fn new(shell: Shell, limits: Limits, gauges: Vec<Arc<Gauges>>) -> Self {
+        let log = Arc::new(Log::new(shell.clone(), gauges, limits.bytes_max as u64 / 2));
         let state = State {
-            cache: Cache::new(shell.id(), limits, first_id()),
+            cache: new_cache(shell.id(), limits, &log),
             waiting: HashMap::new(),
             wakes_at: None,
             standings: Standings::new(),
         };
-        let inner = Arc::new(Inner { shell, limits, state: Mutex::new(state), rescheduled: Notify::new() });
+        let (state, computing) = (Mutex::new(state), Semaphore::new(COMPUTING_MAX));
+        let inner = Arc::new(Inner { shell, limits, state, log, computing, rescheduled: Notify::new() });
         let weak: Weak<Inner> = Arc::downgrade(&inner);
         inner.shell.hear(Box::new(move |from, body| {
             if let Some(inner) = weak.upgrade() {
@@ -60,12 +72,38 @@ impl Runtime {
         Self(inner)
     }
 
-    pub(super) async fn get(&self, key: &str) -> Outcome {
+    pub(in crate::service) fn value_bytes_max(&self) -> usize {
+        VALUE_BYTES_MAX.min(self.0.limits.value_bytes_max())
+    }
+
+    /// None: call [`Self::get`].
+    pub(in crate::service) fn hit(&self, key: &str) -> Option<Bytes> {
+        self.0.state().cache.hit(clock::now(), key)
+    }
+
+    /// None if not all members support updates. Waits for that a little, because a new cluster needs a moment.
+    pub(in crate::service) async fn update(
+        &self,
+        partition: u32,
+        key: &str,
+        update: Bytes,
+    ) -> Option<Outcome> {
+        let deadline = clock::now() + TIMEOUT / 2;
+        while !self.0.log.is_supported(partition) {
+            if clock::now() >= deadline {
+                return None;
+            }
+            tokio::time::sleep(CONFIRM_AGAIN).await;
+        }
+        Some(self.request(|cache, now| cache.update(now, partition, key, update, TIMEOUT)).await)
+    }
+
+    pub(in crate::service) async fn get(&self, key: &str) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
         self.request(|cache, now| cache.get(now, partition, key, TIMEOUT)).await
     }
 
-    pub(super) async fn write(&self, key: &str, value: NewValue) -> Outcome {
+    pub(in crate::service) async fn write(&self, key: &str, value: NewValue) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
         self.request(|cache, now| cache.write(now, partition, key, value, TIMEOUT)).await
     }
@@ -76,7 +114,7 @@ impl Runtime {
         (state.cache.items(), state.cache.invalidated())
     }
 
-    fn partition(&self, key: &str) -> Option<u32> {
+    pub(in crate::service) fn partition(&self, key: &str) -> Option<u32> {
         self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
     }
 
@@ -121,8 +159,13 @@ impl Runtime {
     fn run_effects<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         loop {
             let mut messages = Vec::new();
-            for effect in state.cache.take_effects() {
+            let mut effects = VecDeque::from(state.cache.take_effects());
+            while let Some(effect) = effects.pop_front() {
                 match effect {
+                    Effect::Run(job) => {
+                        self.start(&mut state.cache, job);
+                        effects.extend(state.cache.take_effects());
+                    }
                     Effect::Send { to, message } => messages.push((to, message)),
                     Effect::Confirm { partition, term } => self.confirm(partition, term),
                     Effect::Answer { id, outcome } => {
@@ -171,7 +214,7 @@ impl Runtime {
                 .borrow()
                 .get(&group)
                 .is_some_and(|standing| standing.role == Role::Leader && standing.term.0 == term);
-            let confirmed = answer.is_ok() && leads;
+            let confirmed = answer.is_ok() && leads && this.0.log.open(partition, term).await;
             if !confirmed {
                 tokio::time::sleep(CONFIRM_AGAIN).await;
             }
@@ -209,7 +252,8 @@ impl Runtime {
         let own = self.0.shell.id();
         if state.cache.own() != own {
             // The member's data was reset, and it is a new member now.
-            state.cache = Cache::new(own, self.0.limits, first_id());
+            state.cache = new_cache(own, self.0.limits, &self.0.log);
+            self.0.log.forget();
             state.waiting.clear();
             state.standings.clear();
         }
@@ -259,6 +303,12 @@ impl Inner {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn new_cache(own: MemberId, limits: Limits, log: &Arc<Log>) -> Cache {
+    let log = Arc::clone(log);
+    let is_durable = move |partition, key: &str| log.keys(partition).is_some_and(|keys| keys.contains(key));
+    Cache::new(own, limits, first_id()).with_durable_keys(Box::new(is_durable))
 }
 
 /// A random start, so that IDs differ from those of earlier runs of this member.

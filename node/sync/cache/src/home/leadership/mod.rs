@@ -1,5 +1,7 @@
 //! The home of one partition in one term.
 
+mod jobs;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -146,7 +148,7 @@ impl Leadership {
 
     fn admit(&mut self, step: &mut Step, request: Request) {
         if step.now < self.opens_at {
-            if request.write.is_some() {
+            if request.write.is_some() || step.values.is_durable(self.partition, &request.key) {
                 self.wait(step, request);
             } else {
                 // There are no values yet, and a cache may always miss.
@@ -155,10 +157,10 @@ impl Leadership {
             return;
         }
         match self.directory.get_mut(&request.key) {
-            Some(entry) if entry.active.is_some() && entry.queue.len() < WAITING_MAX => {
+            Some(entry) if entry.is_busy() && entry.queue.len() < WAITING_MAX => {
                 entry.queue.push_back(request);
             }
-            Some(entry) if entry.active.is_some() => {
+            Some(entry) if entry.is_busy() => {
                 refuse(request.from, request.id, Refusal::Full, step.out);
             }
             _ => self.begin(step, request),
@@ -186,9 +188,17 @@ impl Leadership {
                 return;
             }
             self.execute(step, request);
-            next = self.directory.get_mut(&key).and_then(|entry| entry.queue.pop_front());
+            next = self.next_request(&key);
         }
         self.schedule(&key, None);
+    }
+
+    fn next_request(&mut self, key: &str) -> Option<Request> {
+        self.directory.get_mut(key).filter(|entry| !entry.has_job)?.queue.pop_front()
+    }
+
+    pub(super) fn lent_keys(&self) -> impl Iterator<Item = &str> {
+        self.directory.iter().filter(|(_, entry)| !entry.holders.is_empty()).map(|(key, _)| key.as_str())
     }
 
     fn recall(&mut self, step: &mut Step, key: &str) {
@@ -234,14 +244,15 @@ impl Leadership {
         let Some(entry) = self.directory.get_mut(key) else { return };
         let Some(active) = entry.active.take() else { return };
         self.execute(step, active.request);
-        match self.directory.get_mut(key).and_then(|entry| entry.queue.pop_front()) {
+        match self.next_request(key) {
             Some(next) => self.begin(step, next),
             None => self.schedule(key, None),
         }
     }
 
     fn execute(&mut self, step: &mut Step, request: Request) {
-        let Request { from, id, key, write, have, times_out_at } = request;
+        let Some(request) = self.start_job(step, request) else { return };
+        let Request { from, id, key, write, have, times_out_at, .. } = request;
         let result = match write {
             Some(_) if step.now >= times_out_at => reply::Result::Refused(Refusal::Late.into()),
             Some(write) => match self.write_once(step, from, id, &key, write) {
@@ -301,7 +312,7 @@ impl Leadership {
         let existed = step.values.remove(key).is_some_and(|stored| stored.is_alive(step.now));
         let Some(value) = write.value else { return Written { version, lease_ms: 0, existed } };
         let expires_at = write.ttl_ms.and_then(|ttl| step.now.checked_add(Duration::from_millis(ttl)));
-        step.values.put(key, Stored { partition: self.partition, value, version, expires_at });
+        step.values.put(key, Stored { partition: self.partition, value, version, expires_at, revision: 0 });
         let lease_ms = self.hold(step, from, id, key, expires_at, State::Modified);
         Written { version, lease_ms, existed }
     }

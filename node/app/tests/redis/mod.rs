@@ -1,0 +1,103 @@
+//! The Redis port of a SyncCluster with real clients, each with its defaults, and beside a real Redis.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use quartet_client::SyncClient;
+use quartet_security::Mode;
+use serde_json::json;
+
+use crate::certificates::Certificates;
+use crate::installed::{installed, python, run, tests_folder};
+use crate::processes::{Cluster, MEMBERS, Process, free_ports, signal, until};
+
+fn script(name: &str, cluster: &Cluster) -> Command {
+    let folder = tests_folder("redis");
+    let mut command = Command::new(python(&folder));
+    command.arg(folder.join(name)).args(cluster.redis.iter().map(u16::to_string));
+    command.env("PYTHONDONTWRITEBYTECODE", "1").env("HTTP", cluster.url(0)).env("no_proxy", "*");
+    command
+}
+
+fn cli(port: u16, arguments: &[&str]) -> String {
+    run(Command::new("redis-cli").args(["-p", &port.to_string()]).args(arguments)).trim().to_owned()
+}
+
+#[tokio::test]
+async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
+    let cluster = Cluster::start(&["sync", "--partitions", "4", "--cache-max-bytes", "8Mi"]).await;
+    assert_eq!(cli(cluster.redis[0], &["set", "greeting", "hello"]), "OK");
+    assert_eq!(cli(cluster.redis[1], &["-3", "get", "greeting"]), "hello");
+    assert_eq!(cli(cluster.redis[2], &["--scan"]), "greeting");
+    run(&mut script("clients.py", &cluster));
+    let folder = tests_folder("redis");
+    let packages = installed(&folder.join("package.json"), |list, into| {
+        std::fs::copy(list, into.join("package.json")).unwrap();
+        run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
+    });
+    let mut node = Command::new("node");
+    node.arg(folder.join("ioredis.js")).arg(cluster.redis[0].to_string());
+    run(node.env("NODE_PATH", packages.join("node_modules")));
+}
+
+#[tokio::test]
+async fn generated_commands_get_the_replies_of_redis() {
+    let cluster = Cluster::start(&["sync", "--partitions", "2"]).await;
+    let (port, folder) = (free_ports(1)[0], tempfile::tempdir().unwrap());
+    // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
+    let mut redis = Command::new("redis-check-rdb");
+    redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
+    let _redis = Process(redis.current_dir(&folder).stdout(Stdio::null()).spawn().unwrap());
+    until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
+    println!("{}", run(script("generated.py", &cluster).env("REDIS", port.to_string())));
+}
+
+#[tokio::test]
+async fn clients_need_tls_and_a_token_that_allows_the_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let (tls, file) = (Certificates::new(folder.path(), Mode::Required), folder.path().join("tokens"));
+    let tokens = json!([{"name": "a", "token": "full"}, {"name": "b", "token": "reads", "readOnly": true}]);
+    std::fs::write(&file, json!({"tokens": tokens}).to_string()).unwrap();
+    let environment = vec![("QUARTET_TLS", tls.folder.clone()), ("QUARTET_TOKENS", file.clone())];
+    let cluster = Cluster::start_with(&["sync", "--partitions", "1"], environment).await;
+    run(script("access.py", &cluster).env("CA", tls.file("ca.crt")).env("TOKENS", file));
+}
+
+#[tokio::test]
+async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
+    let mut cluster = Cluster::start(&["sync", "--partitions", "1"]).await;
+    let mut clients =
+        Process(script("locks.py", &cluster).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let (mut input, output) = (clients.0.stdin.take().unwrap(), clients.0.stdout.take().unwrap());
+    let mut lines = BufReader::new(output).lines();
+    let mut wait_for_progress = || {
+        writeln!(input).unwrap();
+        assert_eq!(lines.next().map(Result::unwrap).as_deref(), Some("progress"));
+    };
+    let leader_at =
+        async |url: String| SyncClient::new(&url).unwrap().status().await.ok()?.partitions[0].leader;
+    for round in 0..if std::env::var_os("QUARTET_ALL").is_some() { 40 } else { 4 } {
+        wait_for_progress();
+        let leader = usize::from(until("a leader", async || leader_at(cluster.url(0)).await).await);
+        if round % 4 == 1 {
+            let (process, other) =
+                (cluster.members[leader].as_ref().unwrap().0.id(), cluster.url((leader + 1) % MEMBERS));
+            signal(process, "STOP");
+            until("another leader", async || {
+                leader_at(other.clone()).await.filter(|new| usize::from(*new) != leader)
+            })
+            .await;
+            signal(process, "CONT");
+        } else {
+            let killed = if round % 4 == 3 { 0..MEMBERS } else { leader..leader + 1 };
+            killed.clone().for_each(|member| cluster.kill(member));
+            killed.for_each(|member| cluster.start_member(member));
+        }
+        cluster.all_ready().await;
+    }
+    wait_for_progress();
+    drop(input);
+    assert!(clients.0.wait().unwrap().success());
+}

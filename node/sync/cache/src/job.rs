@@ -1,0 +1,76 @@
+//! Requests that a home hands to its caller: updates, whose meaning it does not know, and access to durable keys.
+//!
+//! A *durable* key is in the log of its partition. The home keeps a copy like any other value, and may evict it. All
+//! other requests for a key wait while a job runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quartet_raft::MemberId;
+
+use crate::message::Refusal;
+
+/// Whether the log of a partition has a key. Must not block.
+pub type IsDurable = Box<dyn Fn(u32, &str) -> bool + Send>;
+
+/// Must be ended with [`crate::Cache::finish`].
+#[derive(Debug, PartialEq)]
+pub struct Job {
+    pub partition: u32,
+    pub term: u64,
+    pub key: String,
+    pub task: Task,
+    /// The home's value.
+    pub value: Option<Value>,
+    /// The home has no value, but the log may have one.
+    pub must_load: bool,
+    /// A write must not begin from then on.
+    pub times_out_at: Duration,
+    pub(crate) from: MemberId,
+    pub(crate) id: u64,
+    pub(crate) once: Option<String>,
+    /// For the value that the job loads or writes.
+    pub(crate) version: u64,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Task {
+    Read,
+    Write {
+        value: Option<Bytes>,
+        ttl_ms: Option<u64>,
+    },
+    /// The argument of [`crate::Cache::update`].
+    Update(Bytes),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Value {
+    pub bytes: Bytes,
+    pub expires_at: Option<Duration>,
+    /// Identifies the value in the log. 0 if it is not durable.
+    pub revision: u64,
+}
+
+/// The result of a job.
+pub type Finished = Result<Done, Refusal>;
+
+#[derive(Debug)]
+pub struct Done {
+    /// The value from now on.
+    pub value: Option<Value>,
+    pub change: Change,
+    /// Whether there was a value before.
+    pub existed: bool,
+    /// The answer to an update.
+    pub answer: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    None,
+    /// Takes effect only if this member is still the home.
+    InMemory,
+    /// Has taken effect in the log.
+    Committed,
+}

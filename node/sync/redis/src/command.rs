@@ -1,0 +1,181 @@
+//! The supported commands, and how they are split by key.
+
+use bytes::Bytes;
+
+use crate::Reply;
+
+#[derive(Debug)]
+pub struct Command {
+    pub name: &'static str,
+    /// Number of arguments with the name. Negative: at least so many.
+    arity: i8,
+    pub kind: Kind,
+    pub writes: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It needs no other member.
+    Connection,
+    /// The first argument is its key.
+    Key,
+    /// The same as this command for each key.
+    Keys(&'static str, Combine),
+    Script,
+    Database,
+}
+
+/// How the replies of a command's steps become its reply. An error of one step is an error of the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Combine {
+    First,
+    Array,
+    Sum,
+}
+
+/// A command with one key, which is the first argument after the name. For a script: `eval KEY SOURCE ARGUMENT…`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Step {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub arguments: Vec<Bytes>,
+}
+
+const fn reads(name: &'static str, arity: i8, kind: Kind) -> Command {
+    Command { name, arity, kind, writes: false }
+}
+
+const fn writes(name: &'static str, arity: i8, kind: Kind) -> Command {
+    Command { name, arity, kind, writes: true }
+}
+
+pub static COMMANDS: &[Command] = &[
+    reads("get", 2, Kind::Key),
+    writes("set", -3, Kind::Key),
+    reads("mget", -2, Kind::Keys("get", Combine::Array)),
+    writes("mset", -3, Kind::Keys("set", Combine::First)),
+    writes("del", -2, Kind::Keys("del", Combine::Sum)),
+    writes("unlink", -2, Kind::Keys("del", Combine::Sum)),
+    reads("exists", -2, Kind::Keys("exists", Combine::Sum)),
+    writes("setex", 4, Kind::Key),
+    writes("setnx", 3, Kind::Key),
+    writes("getdel", 2, Kind::Key),
+    writes("getex", -2, Kind::Key),
+    writes("expire", -3, Kind::Key),
+    writes("pexpire", -3, Kind::Key),
+    reads("ttl", 2, Kind::Key),
+    reads("pttl", 2, Kind::Key),
+    writes("persist", 2, Kind::Key),
+    writes("incr", 2, Kind::Key),
+    writes("decr", 2, Kind::Key),
+    writes("incrby", 3, Kind::Key),
+    writes("decrby", 3, Kind::Key),
+    writes("append", 3, Kind::Key),
+    reads("strlen", 2, Kind::Key),
+    reads("type", 2, Kind::Key),
+    writes("eval", -3, Kind::Script),
+    writes("evalsha", -3, Kind::Script),
+    writes("script", -2, Kind::Database),
+    reads("scan", -2, Kind::Database),
+    writes("flushdb", -1, Kind::Database),
+    reads("ping", -1, Kind::Connection),
+    reads("echo", 2, Kind::Connection),
+    reads("quit", -1, Kind::Connection),
+    reads("hello", -1, Kind::Connection),
+    reads("auth", -2, Kind::Connection),
+    reads("select", 2, Kind::Connection),
+    reads("client", -2, Kind::Connection),
+    reads("command", -1, Kind::Connection),
+    reads("info", -1, Kind::Connection),
+    reads("multi", 1, Kind::Connection),
+    reads("exec", 1, Kind::Connection),
+    reads("discard", 1, Kind::Connection),
+];
+
+impl Command {
+    pub fn named(name: &[u8]) -> Option<&'static Self> {
+        COMMANDS.iter().find(|command| name.eq_ignore_ascii_case(command.name.as_bytes()))
+    }
+
+    /// Checks the number of arguments, too.
+    pub fn of(arguments: &[Bytes]) -> Result<&'static Self, Reply> {
+        let (name, rest) = arguments.split_first().ok_or_else(Reply::syntax_error)?;
+        let Some(command) = Self::named(name) else {
+            let rest: Vec<_> = rest.iter().take(8).map(|it| format!("'{}' ", shown(it))).collect();
+            let (name, rest) = (shown(name), rest.concat());
+            return Err(Reply::error(format!("unknown command '{name}', with args beginning with: {rest}")));
+        };
+        let needed = usize::from(command.arity.unsigned_abs());
+        if arguments.len() == needed || (command.arity < 0 && arguments.len() > needed) {
+            Ok(command)
+        } else {
+            Err(wrong_count(command.name))
+        }
+    }
+
+    /// For [`Kind::Key`] and [`Kind::Keys`].
+    pub fn split(&self, arguments: Vec<Bytes>) -> Result<(Vec<Step>, Combine), Reply> {
+        let Kind::Keys(name, combine) = self.kind else {
+            return Ok((vec![Step { arguments }], Combine::First));
+        };
+        let each = arguments[1..].chunks_exact(self.stride());
+        if !each.remainder().is_empty() {
+            return Err(wrong_count(self.name));
+        }
+        let step = |rest: &[Bytes]| Step { arguments: [&[Bytes::from(name)], rest].concat() };
+        Ok((each.map(step).collect(), combine))
+    }
+
+    /// Its part of the reply to `COMMAND`.
+    pub fn describe(&self) -> Reply {
+        let (last, stride) = match self.kind {
+            Kind::Key => (1, 1),
+            Kind::Keys(..) => (-1, self.stride()),
+            _ => (0, 0),
+        };
+        let flag = Reply::Status(if self.writes { "write" } else { "readonly" }.into());
+        let (name, arity) = (Reply::bulk(self.name), Reply::Integer(self.arity.into()));
+        let keys = [Reply::count(stride.min(1)), Reply::Integer(last), Reply::count(stride)];
+        Reply::array([name, arity, Reply::array([flag])].into_iter().chain(keys))
+    }
+
+    /// Arguments for each key.
+    fn stride(&self) -> usize {
+        if self.name == "mset" { 2 } else { 1 }
+    }
+}
+
+impl Combine {
+    pub fn apply(self, replies: Vec<Reply>) -> Reply {
+        if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+            return error.clone();
+        }
+        match self {
+            Self::First => replies.into_iter().next().unwrap_or(Reply::NIL),
+            Self::Array => Reply::array(replies),
+            Self::Sum => Reply::count(replies.iter().filter(|reply| **reply == Reply::Integer(1)).count()),
+        }
+    }
+}
+
+impl Step {
+    pub fn key(&self) -> &[u8] {
+        self.arguments.get(1).map(|key| &**key).unwrap_or_default()
+    }
+
+    pub fn is_script(&self) -> bool {
+        self.arguments.first().is_some_and(|name| name == "eval")
+    }
+}
+
+pub fn wrong_count(name: &str) -> Reply {
+    Reply::error(format!("wrong number of arguments for '{name}' command"))
+}
+
+/// The beginning of an argument, for an error or for comparing it with the names of options.
+pub fn shown(argument: &[u8]) -> String {
+    String::from_utf8_lossy(&argument[..argument.len().min(128)]).into_owned()
+}
+
+pub fn lowercase(argument: &[u8]) -> String {
+    shown(argument).to_ascii_lowercase()
+}

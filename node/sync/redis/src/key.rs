@@ -1,0 +1,109 @@
+//! Names in the cache for the keys of all databases, and for scripts.
+//!
+//! Text in database 0 is its own name, which HTTP uses too. Every other name is NUL, a letter for the space, and then
+//! `t` and the text, or `x` and the bytes in hexadecimal. Names are in the log: never change this.
+
+use crate::Reply;
+
+pub const KEY_BYTES_MAX: usize = 1024;
+pub const DATABASES: u8 = 16;
+/// The space after the databases. Its keys are digests.
+pub const SCRIPTS: u8 = DATABASES;
+
+/// `space`: a database or [`SCRIPTS`]. Never empty.
+pub fn name(space: u8, key: &[u8]) -> Result<String, Reply> {
+    if key.len() > KEY_BYTES_MAX {
+        return Err(Reply::error(format!("a key may have at most {KEY_BYTES_MAX} bytes, not {}", key.len())));
+    }
+    let mut name = String::new();
+    write_name(space, key, &mut name);
+    Ok(name)
+}
+
+/// Replaces the content of `name`.
+pub fn write_name(space: u8, key: &[u8], name: &mut String) {
+    name.clear();
+    let text = str::from_utf8(key).ok();
+    if space != 0 || text.is_none() || key.first().is_none_or(|first| *first == 0) {
+        name.extend(['\0', char::from(b'a' + space), if text.is_some() { 't' } else { 'x' }]);
+    }
+    match text {
+        Some(text) => name.push_str(text),
+        None => name.push_str(&hex::encode(key)),
+    }
+}
+
+pub fn is_in(space: u8, name: &str) -> bool {
+    match name.as_bytes() {
+        [0, rest @ ..] => rest.first() == Some(&(b'a' + space)),
+        _ => space == 0,
+    }
+}
+
+/// The reverse of [`name`].
+pub fn key(name: &str) -> Option<Vec<u8>> {
+    match name.as_bytes() {
+        [0, _, b't', text @ ..] => Some(text.to_vec()),
+        [0, _, b'x', digits @ ..] => hex::decode(digits).ok(),
+        [0, ..] => None,
+        text => Some(text.to_vec()),
+    }
+}
+
+/// The patterns of `SCAN`: `*`, `?`, `[a-z]`, `[^a]` and `\`.
+pub fn matches(mut pattern: &[u8], mut key: &[u8]) -> bool {
+    // What follows the last star, and the part of the key that the star has not taken.
+    let mut star: Option<(&[u8], &[u8])> = None;
+    loop {
+        if let [b'*', rest @ ..] = pattern {
+            (star, pattern) = (Some((rest, key)), rest);
+            continue;
+        }
+        let Some((byte, after)) = key.split_first() else { return pattern.is_empty() };
+        (pattern, key) = match (after_byte(pattern, *byte), star) {
+            (Some(rest), _) => (rest, after),
+            (None, Some((rest, [_, untaken @ ..]))) => *star.insert((rest, untaken)),
+            (None, _) => return false,
+        };
+    }
+}
+
+/// The rest of the pattern, if its first element matches the byte.
+fn after_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    let (mut set, is_negated) = match pattern {
+        [] => return None,
+        [b'?', rest @ ..] => return Some(rest),
+        [b'[', b'^', set @ ..] => (set, true),
+        [b'[', set @ ..] => (set, false),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => return (*literal == byte).then_some(rest),
+    };
+    let mut is_found = false;
+    loop {
+        let (from, to, rest) = match set {
+            [] | [b']', ..] => return (is_found != is_negated).then(|| set.get(1..).unwrap_or_default()),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [from, b'-', to, rest @ ..] => (from.min(to), from.max(to), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        is_found |= (*from..=*to).contains(&byte);
+        set = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_name_belongs_to_one_key_of_one_space(space in 0..=SCRIPTS, given in vec(select(&b"\0abtx\xff"[..]), 0..5)) {
+            let name = name(space, &given).unwrap();
+            prop_assert_eq!((0..=SCRIPTS).filter(|space| is_in(*space, &name)).collect::<Vec<_>>(), [space]);
+            prop_assert_eq!(key(&name), Some(given));
+        }
+    }
+}

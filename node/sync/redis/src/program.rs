@@ -1,0 +1,109 @@
+//! What a member sends to the home of a key, as protobuf. Never reuse a tag.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::command::Step;
+use crate::operation::Slot;
+use crate::{List, REPLY_BYTES_MAX, Reply, key, script};
+
+/// A position in a partition has so many bits. With the partition, a cursor fits JavaScript's numbers.
+pub const POSITION_BITS: u32 = 46;
+const PAGE_KEYS: usize = 2048;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Program {
+    /// The answer is a [`List`] with a reply for each.
+    #[prost(message, repeated, tag = "1")]
+    pub steps: Vec<Step>,
+    /// Instead of steps. The answer is a [`Page`].
+    #[prost(message, optional, tag = "2")]
+    pub scan: Option<Scan>,
+}
+
+/// Lists names of a partition in the order of their hashes, so that other changes do not move them.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Scan {
+    #[prost(uint32, tag = "1")]
+    pub space: u32,
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// Also keys that the home has evicted, but other members may still have.
+    #[prost(bool, tag = "3")]
+    pub with_lent: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Page {
+    #[prost(string, repeated, tag = "1")]
+    pub names: Vec<String>,
+    #[prost(uint64, optional, tag = "2")]
+    pub next: Option<u64>,
+}
+
+impl Program {
+    /// Scripts must not run on a thread that serves connections.
+    pub fn has_script(&self) -> bool {
+        self.steps.iter().any(Step::is_script)
+    }
+
+    /// Changes nothing if the replies are too large.
+    pub fn run(&self, slot: &mut Slot) -> List {
+        let (before, began) = (slot.clone(), Instant::now());
+        let (mut replies, mut bytes) = (Vec::new(), 0);
+        for step in &self.steps {
+            let reply = match step.arguments.as_slice() {
+                [_, key, source, arguments @ ..] if step.is_script() => {
+                    script::run(source, Some((key, slot)), arguments, began)
+                }
+                _ => slot.apply(step),
+            };
+            bytes += reply.size_bytes();
+            if bytes > REPLY_BYTES_MAX {
+                *slot = before;
+                return self.steps.iter().map(|_| Reply::too_large()).collect();
+            }
+            replies.push(reply);
+        }
+        replies.into_iter().collect()
+    }
+}
+
+impl Scan {
+    pub fn page<'a>(&self, names: impl Iterator<Item = &'a str>) -> Page {
+        let space = u8::try_from(self.space).unwrap_or(u8::MAX).min(key::SCRIPTS);
+        let (mut first, mut next) = (BTreeMap::<u64, BTreeSet<&str>>::new(), None);
+        for name in names.filter(|name| key::is_in(space, name)) {
+            let position = xxh3_64(name.as_bytes()) >> (64 - POSITION_BITS);
+            if position >= self.from && next.is_none_or(|next| position < next) {
+                first.entry(position).or_default().insert(name);
+                if first.len() > PAGE_KEYS {
+                    next = first.pop_last().map(|(position, _)| position);
+                }
+            }
+        }
+        Page { names: first.into_values().flatten().map(str::to_owned).collect(), next }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_have_each_name_that_stays_once() {
+        let names: Vec<String> = (0..3 * PAGE_KEYS).map(|number| number.to_string()).collect();
+        let (mut from, mut found, mut pages) = (Some(0), Vec::new(), 0);
+        while let Some(position) = from {
+            let passing: Vec<String> = (0..500).map(|number| format!("-{pages}-{number}")).collect();
+            let all = passing.iter().chain(&names).chain(&names[..100]).map(String::as_str);
+            let page = Scan { space: 0, from: position, with_lent: false }.page(all);
+            found.extend(page.names.iter().filter_map(|name| name.parse::<usize>().ok()));
+            (from, pages) = (page.next, pages + 1);
+        }
+        found.sort_unstable();
+        assert_eq!((found, pages), ((0..names.len()).collect(), 4));
+    }
+}

@@ -1,0 +1,140 @@
+//! Replies: RESP for clients, protobuf between members.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+
+/// For the reply to one command or transaction.
+pub const REPLY_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Reply {
+    #[prost(message, tag = "1")]
+    Nil(()),
+    #[prost(string, tag = "2")]
+    Status(String),
+    /// Begins with a code like `ERR`.
+    #[prost(string, tag = "3")]
+    Error(String),
+    #[prost(int64, tag = "4")]
+    Integer(i64),
+    #[prost(bytes = "bytes", tag = "5")]
+    Bulk(Bytes),
+    #[prost(message, tag = "6")]
+    Array(List),
+    /// Keys and values alternate.
+    #[prost(message, tag = "7")]
+    Map(List),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct List {
+    #[prost(message, repeated, tag = "1")]
+    items: Vec<Item>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Item {
+    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
+    reply: Option<Reply>,
+}
+
+impl Reply {
+    pub const NIL: Self = Self::Nil(());
+
+    pub fn ok() -> Self {
+        Self::Status("OK".into())
+    }
+
+    /// With the code `ERR`.
+    pub fn error(message: impl Display) -> Self {
+        Self::Error(format!("ERR {message}"))
+    }
+
+    pub fn syntax_error() -> Self {
+        Self::error("syntax error")
+    }
+
+    pub fn too_large() -> Self {
+        Self::error("a reply may have at most 8 MiB")
+    }
+
+    pub fn bulk(bytes: impl Into<Bytes>) -> Self {
+        Self::Bulk(bytes.into())
+    }
+
+    pub fn count(count: usize) -> Self {
+        Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    pub fn array(items: impl IntoIterator<Item = Self>) -> Self {
+        Self::Array(items.into_iter().collect())
+    }
+
+    /// Counts towards [`REPLY_BYTES_MAX`].
+    pub fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Nil(()) | Self::Integer(_) => 0,
+                Self::Status(text) | Self::Error(text) => text.len(),
+                Self::Bulk(bytes) => bytes.len(),
+                Self::Array(list) | Self::Map(list) => list.iter().map(Self::size_bytes).sum(),
+            }
+    }
+
+    pub fn write(&self, is_resp3: bool, out: &mut Vec<u8>) {
+        match self {
+            Self::Nil(()) => out.extend_from_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" }),
+            Self::Status(text) => line(b'+', text, out),
+            Self::Error(text) => line(b'-', text, out),
+            Self::Integer(number) => line(b':', &number.to_string(), out),
+            Self::Bulk(bytes) => {
+                header(b'$', bytes.len(), out);
+                out.extend_from_slice(bytes);
+                out.extend_from_slice(b"\r\n");
+            }
+            Self::Array(list) | Self::Map(list) => {
+                let count = list.iter().count();
+                match self {
+                    Self::Map(_) if is_resp3 => header(b'%', count / 2, out),
+                    _ => header(b'*', count, out),
+                }
+                list.iter().for_each(|item| item.write(is_resp3, out));
+            }
+        }
+    }
+}
+
+impl List {
+    pub fn into_replies(self) -> Vec<Reply> {
+        self.items.into_iter().filter_map(|item| item.reply).collect()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Reply> {
+        self.items.iter().filter_map(|item| item.reply.as_ref())
+    }
+}
+
+impl FromIterator<Reply> for List {
+    fn from_iter<T: IntoIterator<Item = Reply>>(replies: T) -> Self {
+        Self { items: replies.into_iter().map(|reply| Item { reply: Some(reply) }).collect() }
+    }
+}
+
+/// A client's text cannot end the line.
+fn line(kind: u8, text: &str, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn header(kind: u8, mut length: usize, out: &mut Vec<u8>) {
+    out.push(kind);
+    let start = out.len();
+    while length > 0 || out.len() == start {
+        out.push(b"0123456789"[length % 10]);
+        length /= 10;
+    }
+    out[start..].reverse();
+    out.extend_from_slice(b"\r\n");
+}

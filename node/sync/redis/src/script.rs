@@ -1,0 +1,216 @@
+//! Runs a Lua script, each time in a new interpreter. `sandbox.lua` lists what a script can use.
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::debug::HookTriggers;
+use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use sha1::{Digest, Sha1};
+
+use crate::command::{Command, Kind};
+use crate::operation::Slot;
+use crate::request::REQUEST_BYTES_MAX;
+use crate::{REPLY_BYTES_MAX, Reply};
+
+const SOURCE_BYTES_MAX: usize = 64 << 10;
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+const STEPS_MAX: u32 = 10_000_000;
+const STEPS_PER_CHECK: u32 = 100;
+const TIME_MAX: Duration = Duration::from_secs(2);
+/// Of tables in a reply. Protobuf allows 100 levels, and needs two for each.
+const DEPTH_MAX: usize = 32;
+/// Lua's own message.
+const NO_MEMORY: &[u8] = b"not enough memory";
+
+/// The name of a script for `EVALSHA`.
+pub fn digest(source: &[u8]) -> String {
+    hex::encode(Sha1::digest(source))
+}
+
+/// Compiles the script without running it.
+pub fn check(source: &[u8]) -> Result<(), Reply> {
+    interpreter().and_then(|lua| compile(&lua, source).map(drop)).map_err(|error| failure(&error))
+}
+
+/// `began`: the start of the time limit. A script that exceeds a limit changes nothing. After any other error, the
+/// changes before it remain, as in Redis.
+pub fn run(source: &[u8], key: Option<(&Bytes, &mut Slot)>, arguments: &[Bytes], began: Instant) -> Reply {
+    let (key, slot) = key.unzip();
+    let copy = RefCell::new(slot.as_deref().cloned().unwrap_or_default());
+    let run = Rc::new(Run { key: key.cloned(), slot: copy, steps: Cell::new(0), began });
+    match execute(&run, source, arguments) {
+        Ok(reply) => {
+            if let Some(slot) = slot {
+                *slot = run.slot.take();
+            }
+            reply
+        }
+        Err(error) => failure(&error),
+    }
+}
+
+struct Run {
+    key: Option<Bytes>,
+    slot: RefCell<Slot>,
+    steps: Cell<u32>,
+    began: Instant,
+}
+
+impl Run {
+    fn check(&self) -> mlua::Result<()> {
+        if self.steps.get() > STEPS_MAX || self.began.elapsed() > TIME_MAX {
+            let seconds = TIME_MAX.as_secs();
+            return Err(mlua::Error::runtime(format!(
+                "a script may take at most {STEPS_MAX} steps and {seconds} s"
+            )));
+        }
+        Ok(())
+    }
+
+    fn command(&self, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
+        let command = Command::of(&arguments)?;
+        if !matches!(command.kind, Kind::Key | Kind::Keys(..)) {
+            return Err(Reply::error("This Redis command is not allowed from script"));
+        }
+        let (steps, combine) = command.split(arguments)?;
+        if steps.iter().any(|step| Some(step.key()) != self.key.as_deref()) {
+            return Err(Reply::error("a script can use only the key KEYS[1]"));
+        }
+        let mut slot = self.slot.borrow_mut();
+        Ok(combine.apply(steps.iter().map(|step| slot.apply(step)).collect()))
+    }
+}
+
+fn interpreter() -> mlua::Result<Lua> {
+    let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
+    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    Ok(lua)
+}
+
+/// Lua does not verify bytecode, so only text is accepted.
+fn compile(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {
+    if source.len() > SOURCE_BYTES_MAX || source.first() == Some(&0x1b) {
+        return Err(mlua::Error::runtime(format!(
+            "a script must be text of at most {SOURCE_BYTES_MAX} bytes"
+        )));
+    }
+    lua.load(source).set_name("@user_script").set_mode(ChunkMode::Text).into_function()
+}
+
+fn execute(run: &Rc<Run>, source: &[u8], arguments: &[Bytes]) -> mlua::Result<Reply> {
+    let lua = interpreter()?;
+    let (call, globals) = sandbox(&lua, run)?;
+    for (name, values) in [("KEYS", run.key.as_slice()), ("ARGV", arguments)] {
+        let list = lua.create_table()?;
+        for value in values {
+            list.raw_push(lua.create_string(value)?)?;
+        }
+        globals.raw_set(name, list)?;
+    }
+    let script = compile(&lua, source)?;
+    script.set_environment(globals)?;
+    let counted = Rc::clone(run);
+    lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS_PER_CHECK), move |_, _| {
+        counted.steps.set(counted.steps.get().saturating_add(STEPS_PER_CHECK));
+        counted.check().map(|()| VmState::Continue)
+    })?;
+    let (is_ok, value): (bool, Value) = call.call(script)?;
+    match value {
+        Value::Error(error) if !is_ok => Err(*error),
+        Value::String(text) if !is_ok && *text.as_bytes() == *NO_MEMORY => {
+            Err(mlua::Error::MemoryError(String::new()))
+        }
+        Value::String(text) if !is_ok => Ok(Reply::error(line(&text))),
+        value => Ok(match from_lua(&value, 0, &mut 0)? {
+            error @ Reply::Error(_) => error,
+            reply if is_ok => reply,
+            _ => Reply::error("the script failed"),
+        }),
+    }
+}
+
+fn sandbox(lua: &Lua, run: &Rc<Run>) -> mlua::Result<(Function, Table)> {
+    let (commanding, checking) = (Rc::clone(run), Rc::clone(run));
+    let command = lua.create_function(move |lua, list: Table| {
+        let (mut arguments, mut bytes) = (Vec::new(), 0);
+        for argument in list.sequence_values::<LuaString>() {
+            let argument = Bytes::copy_from_slice(&argument?.as_bytes());
+            bytes += argument.len();
+            if bytes > REQUEST_BYTES_MAX {
+                return Err(mlua::Error::runtime("a request may have at most 8 MiB"));
+            }
+            arguments.push(argument);
+        }
+        let reply = commanding.command(arguments).unwrap_or_else(|error| error);
+        to_lua(lua, if reply.size_bytes() > REPLY_BYTES_MAX { Reply::too_large() } else { reply })
+    })?;
+    let check = lua.create_function(move |_, ()| checking.check())?;
+    let sha1hex = lua.create_function(|_, text: LuaString| Ok(digest(&text.as_bytes())))?;
+    lua.load(include_str!("sandbox.lua")).set_name("@sandbox").call((command, check, sha1hex))
+}
+
+fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
+    Ok(match reply {
+        Reply::Nil(()) => Value::Boolean(false),
+        Reply::Integer(number) => Value::Integer(number),
+        Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),
+        Reply::Status(text) => Value::Table(lua.create_table_from([("ok", text)])?),
+        Reply::Error(text) => Value::Table(lua.create_table_from([("err", text)])?),
+        Reply::Array(list) | Reply::Map(list) => {
+            let table = lua.create_table()?;
+            for item in list.into_replies() {
+                table.raw_push(to_lua(lua, item)?)?;
+            }
+            Value::Table(table)
+        }
+    })
+}
+
+/// `bytes`: the size of the reply so far.
+fn from_lua(value: &Value, depth: usize, bytes: &mut usize) -> mlua::Result<Reply> {
+    if depth > DEPTH_MAX || *bytes > REPLY_BYTES_MAX {
+        return Err(mlua::Error::runtime(format!("a reply may have at most 8 MiB and {DEPTH_MAX} levels")));
+    }
+    let reply = match value {
+        Value::Boolean(true) => Reply::Integer(1),
+        Value::Integer(number) => Reply::Integer(*number),
+        #[expect(clippy::cast_possible_truncation, reason = "as in Redis")]
+        Value::Number(number) => Reply::Integer(*number as i64),
+        Value::String(text) => Reply::bulk(text.as_bytes().to_vec()),
+        Value::Table(table) => match (table.raw_get::<Value>("err")?, table.raw_get::<Value>("ok")?) {
+            (Value::String(text), _) => Reply::Error(line(&text)),
+            (_, Value::String(text)) => Reply::Status(line(&text)),
+            _ => {
+                *bytes += size_of::<Reply>();
+                let items = table.sequence_values::<Value>().map(|item| from_lua(&item?, depth + 1, bytes));
+                return items.collect::<mlua::Result<_>>().map(Reply::Array);
+            }
+        },
+        _ => Reply::NIL,
+    };
+    *bytes += reply.size_bytes();
+    Ok(reply)
+}
+
+fn line(text: &LuaString) -> String {
+    let text = text.as_bytes();
+    String::from_utf8_lossy(&text[..text.len().min(4096)]).into_owned()
+}
+
+fn failure(error: &mlua::Error) -> Reply {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => failure(cause),
+        mlua::Error::MemoryError(_) => Reply::error("a script may use at most 16 MiB"),
+        mlua::Error::SyntaxError { message, .. } => {
+            Reply::error(format!("Error compiling script (new function): {message}"))
+        }
+        mlua::Error::RuntimeError(message) => Reply::error(message),
+        other => Reply::error(other),
+    }
+}

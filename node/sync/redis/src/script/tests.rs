@@ -1,0 +1,63 @@
+use super::*;
+
+fn eval(source: &str) -> (Reply, Slot) {
+    let mut slot = Slot { value_bytes_max: 100, ..Slot::default() };
+    let reply = run(source.as_bytes(), Some((&"k".into(), &mut slot)), &[], Instant::now());
+    (reply, slot)
+}
+
+fn error(source: &str) -> (String, Slot) {
+    match eval(source) {
+        (Reply::Error(error), slot) => (error, slot),
+        (other, _) => panic!("{source}: {other:?}"),
+    }
+}
+
+#[test]
+fn a_script_sees_nothing_of_lua_that_loads_code_or_reaches_the_system() {
+    let allowed = "assert error ipairs next pairs rawequal rawget rawset select tonumber tostring type math string \
+                   table pcall unpack";
+    for entry in Lua::new().globals().pairs::<String, Value>() {
+        let name = entry.unwrap().0;
+        let is_visible = !matches!(eval(&format!("return type({name})")).0, Reply::Error(_));
+        assert_eq!(is_visible, allowed.split(' ').any(|it| it == name), "{name}");
+    }
+    assert_eq!(
+        eval("return {type(string.dump), type(('').dump)}").0,
+        Reply::array(["nil"; 2].map(Reply::bulk))
+    );
+    let bytecode = Lua::new().load("return 1").into_function().unwrap().dump(false);
+    assert!(
+        matches!(run(&bytecode, None, &[], Instant::now()), Reply::Error(error) if error.contains("text"))
+    );
+    assert!(error("return redis.call('get', 'other')").0.contains("KEYS[1]"));
+    assert!(error("return redis.call('flushdb')").0.contains("not allowed"));
+}
+
+#[test]
+fn a_script_that_exceeds_a_limit_changes_nothing() {
+    for (source, limit) in [
+        ("while true do end", "steps"),
+        ("while true do pcall(function() while true do end end) end", "steps"),
+        ("return ('x'):rep(2^25)", "16 MiB"),
+        ("local t = {} t[1] = t return t", "levels"),
+        ("local t = {('x'):rep(2^20)} for i = 1, 20 do t = {t, t} end return t", "8 MiB"),
+    ] {
+        let (error, slot) = error(&format!("redis.call('set', KEYS[1], 1) {source}"));
+        assert!(error.contains(limit) && slot.value.is_none(), "{source}: {error}");
+    }
+}
+
+#[test]
+fn functions_in_c_refuse_work_that_cannot_be_interrupted() {
+    for (source, limit) in [
+        ("return ('a'):rep(50):find(('a*'):rep(20) .. 'b')", "too long"),
+        ("return ('a'):rep(50):gsub(('a?'):rep(50) .. 'b', '')", "too long"),
+        ("return ('a'):match(('a?'):rep(1000))", "256 bytes"),
+        ("return unpack({}, -2^31, 2^31 - 1)", "out of range"),
+        ("table.insert({}, -2^31, 1)", "out of range"),
+    ] {
+        assert!(error(source).0.contains(limit), "{source}");
+    }
+    assert_eq!(eval("return (''):rep(2^31 - 1)").0, Reply::bulk(""));
+}

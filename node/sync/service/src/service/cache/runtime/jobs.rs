@@ -1,0 +1,151 @@
+//! Runs the [jobs](quartet_cache::job) of the homes on this member: programs of Redis, and access to durable keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quartet_cache::Cache;
+use quartet_cache::job::{Change, Done, Finished, Job, Task, Value};
+use quartet_cache::message::Refusal;
+use quartet_redis::durable::Put;
+use quartet_redis::operation::Slot;
+use quartet_redis::program::{Program, Scan};
+
+use super::{Runtime, clock};
+use crate::service::redis::unix_ms;
+
+/// A longer program does not run while the cache is locked.
+const QUICK_STEPS_MAX: usize = 8;
+
+/// The result of a job before it has any effect.
+struct Draft {
+    before: Option<Value>,
+    slot: Slot,
+    answer: Bytes,
+    began: Duration,
+}
+
+impl Runtime {
+    /// Finishes the job at once if it needs neither the log nor much time.
+    pub(super) fn start(&self, cache: &mut Cache, job: Box<Job>) {
+        let program = match &job.task {
+            Task::Update(program) => Program::decode(program.clone()).unwrap_or_default(),
+            Task::Read | Task::Write { .. } => Program::default(),
+        };
+        if let Some(scan) = program.scan {
+            let answer = self.scan(cache, job.partition, scan);
+            let done = Done { value: None, change: Change::None, existed: false, answer };
+            return cache.finish(clock::now(), &job, Ok(done));
+        }
+        let is_quick = !job.must_load && is_quick(&program);
+        match is_quick.then(|| self.draft(&job, job.value.clone()).run(&program)) {
+            Some(draft) if !draft.needs_log() => cache.finish(clock::now(), &job, Ok(draft.in_memory())),
+            draft => {
+                let this = self.clone();
+                tokio::spawn(async move {
+                    let finished = this.run(&job, program, draft).await;
+                    this.step(|cache, now| cache.finish(now, &job, finished));
+                });
+            }
+        }
+    }
+
+    /// Runs work that may take long on another thread, and only a few at a time.
+    pub(in crate::service) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let _turn = tokio::time::timeout(super::TIMEOUT / 2, self.0.computing.acquire()).await.ok()?;
+        tokio::task::spawn_blocking(work).await.ok()
+    }
+
+    async fn run(&self, job: &Job, program: Program, draft: Option<Draft>) -> Finished {
+        let draft = if let Some(draft) = draft {
+            draft
+        } else {
+            let value = if job.must_load { self.0.log.load(job).await? } else { job.value.clone() };
+            let draft = self.draft(job, value);
+            if is_quick(&program) {
+                draft.run(&program)
+            } else {
+                self.compute(move || draft.run(&program)).await.ok_or(Refusal::Late)?
+            }
+        };
+        if clock::now() >= job.times_out_at {
+            return Err(Refusal::Late);
+        }
+        if !draft.needs_log() {
+            return Ok(draft.in_memory());
+        }
+        let Draft { before, slot, answer, .. } = draft;
+        let put = Put {
+            name: job.key.clone(),
+            revision: before.as_ref().map_or(0, |value| value.revision),
+            value: slot.value.as_deref().map(<[u8]>::to_vec),
+            ttl_ms: slot.ttl_ms.map(i64::unsigned_abs),
+            keeps_ttl: !slot.is_ttl_changed,
+            ..Put::default()
+        };
+        let stored = self.0.log.put(job, put).await?;
+        let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
+        Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer })
+    }
+
+    fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
+        let began = clock::now();
+        let left = before.as_ref().and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
+        let mut slot = Slot {
+            value: before.as_ref().map(|value| value.bytes.clone()),
+            ttl_ms: left
+                .map(|left| i64::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i64::MAX).max(1)),
+            unix_ms: unix_ms(),
+            value_bytes_max: self.value_bytes_max(),
+            ..Slot::default()
+        };
+        if let Task::Write { value, ttl_ms } = &job.task {
+            let ttl_ms = ttl_ms.map(|ttl_ms| i64::try_from(ttl_ms).unwrap_or(i64::MAX));
+            slot = Slot { value: value.clone(), ttl_ms, is_changed: true, is_ttl_changed: true, ..slot };
+        }
+        Draft { before, slot, answer: Bytes::new(), began }
+    }
+
+    fn scan(&self, cache: &Cache, partition: u32, scan: Scan) -> Bytes {
+        let page = self.0.log.keys(partition).unwrap_or_default().with_names(|durable| {
+            let lent = cache.lent_keys(partition).take_while(|_| scan.with_lent);
+            let cached = cache.stored_keys(clock::now(), partition).chain(lent);
+            scan.page(durable.into_iter().chain(cached))
+        });
+        page.encode_to_vec().into()
+    }
+}
+
+impl Draft {
+    fn run(mut self, program: &Program) -> Self {
+        self.answer = program.run(&mut self.slot).encode_to_vec().into();
+        self
+    }
+
+    fn needs_log(&self) -> bool {
+        let is_durable = self.before.as_ref().is_some_and(|value| value.revision > 0);
+        self.slot.is_changed && (is_durable || (self.slot.becomes_durable && self.slot.value.is_some()))
+    }
+
+    fn in_memory(self) -> Done {
+        let Self { before, slot, answer, began } = self;
+        let existed = before.is_some();
+        if !slot.is_changed {
+            return Done { value: before, change: Change::None, existed, answer };
+        }
+        let expires_at = if slot.is_ttl_changed {
+            slot.ttl_ms.map(|ttl_ms| began.saturating_add(Duration::from_millis(ttl_ms.unsigned_abs())))
+        } else {
+            before.and_then(|value| value.expires_at)
+        };
+        let value = slot.value.map(|bytes| Value { bytes, expires_at, revision: 0 });
+        Done { value, change: Change::InMemory, existed, answer }
+    }
+}
+
+fn is_quick(program: &Program) -> bool {
+    program.steps.len() <= QUICK_STEPS_MAX && !program.has_script()
+}

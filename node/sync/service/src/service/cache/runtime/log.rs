@@ -1,0 +1,153 @@
+//! Reads and writes the [durable keys](quartet_redis::durable) of the partitions that this member leads.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quartet_cache::job::{Job, Value};
+use quartet_cache::message::Refusal;
+use quartet_member::Shell;
+use quartet_raft::Role;
+use quartet_redis::durable::{Answer, Command, Keys, Put, Query, Verdict};
+use quartet_replica::GroupId;
+use quartet_replica::wire::Failure;
+
+use super::{CONFIRM_AGAIN, clock};
+use crate::partition::{DURABLE_LEVEL, Gauges, answer, command, query};
+use crate::service::replicated::{NotExecuted, Replicated, TIMEOUT};
+
+pub(super) struct Log {
+    replicated: Replicated,
+    gauges: Vec<Arc<Gauges>>,
+    /// For all partitions together.
+    bytes_max: u64,
+    /// By partition: the term in which this member last opened an epoch, and that epoch.
+    epochs: Mutex<HashMap<u32, (u64, u64)>>,
+}
+
+impl Log {
+    pub(super) fn new(shell: Shell, gauges: Vec<Arc<Gauges>>, bytes_max: u64) -> Self {
+        Self { replicated: Replicated { shell }, gauges, bytes_max, epochs: Mutex::default() }
+    }
+
+    /// Whether all members support updates and durable keys.
+    pub(super) fn is_supported(&self, partition: u32) -> bool {
+        let gauges = self.gauges.get(partition as usize);
+        gauges.is_some_and(|gauges| gauges.level.load(Ordering::Relaxed) >= DURABLE_LEVEL.into())
+    }
+
+    /// Complete only after [`Self::open`].
+    pub(super) fn keys(&self, partition: u32) -> Option<Keys> {
+        self.gauges
+            .get(partition as usize)?
+            .durable_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// For a member whose data was reset.
+    pub(super) fn forget(&self) {
+        self.epochs().clear();
+    }
+
+    /// Shuts out earlier homes, once in each term. A home must not act before this has succeeded.
+    pub(super) async fn open(&self, partition: u32, term: u64) -> bool {
+        if !self.is_supported(partition) || self.epoch(partition, term).is_some() {
+            return true;
+        }
+        // An epoch that was read after the end of the term could be that of a later home.
+        let read = self.query(partition, "").await.ok().filter(|_| self.leads(partition, term));
+        let Some(Answer { epoch, .. }) = read else { return false };
+        let opened = self.execute(partition, Command { open: Some(epoch), put: None }).await;
+        let Some(opened) = opened.ok().filter(|answer| answer.verdict() == Verdict::Done) else {
+            return false;
+        };
+        self.epochs().insert(partition, (term, opened.epoch));
+        true
+    }
+
+    pub(super) async fn load(&self, job: &Job) -> Result<Option<Value>, Refusal> {
+        let since = clock::now();
+        let answer = self.query(job.partition, &job.key).await.map_err(|_| Refusal::NotHome)?;
+        if answer.ttl_ms == Some(0) {
+            // Until the log has this time, the next leader would have the value again.
+            self.execute(job.partition, Command::default()).await.map_err(|_| Refusal::NotHome)?;
+            return Ok(None);
+        }
+        Ok(copy(since, answer))
+    }
+
+    /// Sets the epoch and the limit of `put`. Returns the value, without its bytes.
+    pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Value>, Refusal> {
+        let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
+        let partitions = self.replicated.partitions().map_err(|_| Refusal::NotHome)?;
+        let put = Put { epoch, bytes_max: self.bytes_max / u64::from(partitions.max(1)), ..put };
+        let since = clock::now();
+        match self.execute(job.partition, Command { open: None, put: Some(put) }).await {
+            Ok(answer) => match answer.verdict() {
+                Verdict::Done => Ok(copy(since, answer)),
+                Verdict::Full => Err(Refusal::Full),
+                Verdict::Conflict => Err(Refusal::NotHome),
+            },
+            Err(NotExecuted::Failed(Failure::Full | Failure::NoSpace)) => Err(Refusal::Full),
+            Err(error) if error.is_unknown() => {
+                // The key must stay blocked while the command can still be applied behind the home's back.
+                while self.leads(job.partition, job.term)
+                    && self.execute(job.partition, Command::default()).await.is_err()
+                {
+                    tokio::time::sleep(CONFIRM_AGAIN).await;
+                }
+                Err(Refusal::Unknown)
+            }
+            Err(_) => Err(Refusal::NotHome),
+        }
+    }
+
+    async fn execute(&self, partition: u32, command: Command) -> Result<Answer, NotExecuted> {
+        read(self.replicated.execute(group(partition), command::Kind::Durable(command), None, TIMEOUT).await?)
+    }
+
+    async fn query(&self, partition: u32, name: &str) -> Result<Answer, NotExecuted> {
+        read(
+            self.replicated
+                .query(group(partition), query::Kind::Durable(Query { name: name.to_owned() }))
+                .await?,
+        )
+    }
+
+    fn leads(&self, partition: u32, term: u64) -> bool {
+        let standings = self.replicated.shell.standings();
+        standings
+            .borrow()
+            .get(&group(partition))
+            .is_some_and(|it| it.role == Role::Leader && it.term.0 == term)
+    }
+
+    fn epoch(&self, partition: u32, term: u64) -> Option<u64> {
+        self.epochs().get(&partition).filter(|(of, _)| *of == term).map(|(_, epoch)| *epoch)
+    }
+
+    fn epochs(&self) -> MutexGuard<'_, HashMap<u32, (u64, u64)>> {
+        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts from the time of the request, so that the copy expires before the key.
+fn copy(since: Duration, Answer { revision, ttl_ms, value, .. }: Answer) -> Option<Value> {
+    let expires_at =
+        ttl_ms.map(|ttl_ms| since.saturating_add(Duration::from_millis(ttl_ms.saturating_sub(1))));
+    (revision > 0).then_some(Value { bytes: value, expires_at, revision })
+}
+
+fn read(answer: answer::Kind) -> Result<Answer, NotExecuted> {
+    match answer {
+        answer::Kind::Durable(answer) => Ok(answer),
+        _ => Err(NotExecuted::later_version()),
+    }
+}
+
+fn group(partition: u32) -> GroupId {
+    GroupId(u16::try_from(partition).unwrap_or(u16::MAX))
+}
