@@ -26,7 +26,8 @@ pub const ENGINE: &[Program] = &[
 ];
 pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
 /// For the tests of ShardedDatabase that run as local processes, and the archive of released volumes.
-pub const POSTGRES: &[Program] = &[("pg_lsclusters", "postgresql"), ("xz", "xz-utils")];
+pub const POSTGRES: &[Program] =
+    &[("pg_lsclusters", "postgresql"), ("pgbackrest", "pgbackrest"), ("xz", "xz-utils")];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the client programs in node/app/tests/sql_tools.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use quartet_backup::Backups;
 use quartet_member::{AdminSettings, Settings};
 
 use crate::security::{Tls, Tokens};
@@ -23,7 +24,7 @@ pub(crate) struct Member {
     #[arg(long, env = "QUARTET_ID")]
     pub(crate) id: u16,
     /// Addresses of all members, including this one: 0=HOST:PORT,1=HOST:PORT,…
-    #[arg(long, env = "QUARTET_PEERS", value_parser = peers, required_unless_present = "admin", conflicts_with = "admin")]
+    #[arg(long, env = "QUARTET_PEERS", value_parser = peers, required_unless_present = "admin")]
     peers: Option<BTreeMap<u16, String>>,
     /// Data directory
     #[arg(long, env = "QUARTET_DATA")]
@@ -31,7 +32,7 @@ pub(crate) struct Member {
     /// Address for other members [default: the port of its entry in --peers, or 8101]
     #[arg(long, env = "QUARTET_LISTEN")]
     listen: Option<SocketAddr>,
-    /// Address for the operator; the member then waits until the operator adds it to a cluster
+    /// Address for the operator and for backups; without --peers, the member waits until the operator adds it to a cluster
     #[arg(long, env = "QUARTET_ADMIN", requires = "admin_token_file")]
     admin: Option<SocketAddr>,
     /// File with the token for the operator
@@ -42,6 +43,28 @@ pub(crate) struct Member {
     drain_timeout: Duration,
     #[command(flatten)]
     tls: Tls,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupFiles {
+    /// Folder with backup.json and restore.json; changes are applied [default: that of --tls]
+    #[arg(long, env = "QUARTET_BACKUPS")]
+    backups: Option<PathBuf>,
+}
+
+impl BackupFiles {
+    pub(crate) fn follow(self, member: &Member) -> anyhow::Result<Option<Backups>> {
+        self.follow_beside(&member.tls)
+    }
+
+    pub(crate) fn follow_beside(self, tls: &Tls) -> anyhow::Result<Option<Backups>> {
+        if let Some(folder) = &self.backups {
+            // A typing error must not turn a restore into an empty cluster.
+            anyhow::ensure!(folder.is_dir(), "--backups: {} is not a folder", folder.display());
+        }
+        let folder = self.backups.as_deref().or(tls.folder.as_deref());
+        folder.map(Backups::follow).transpose().context("--backups")
+    }
 }
 
 impl Member {

@@ -9,6 +9,7 @@ use quartet_postgres::inputs::Sources;
 use quartet_postgres::{AdminOptions, Options, Supervisor};
 use quartet_supervise::files;
 
+use crate::member::BackupFiles;
 use crate::process::stops;
 use crate::security::Tls;
 use crate::values::{duration, port};
@@ -45,7 +46,7 @@ pub(crate) struct Postgres {
     /// Address for probes and metrics
     #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8200")]
     http: SocketAddr,
-    /// Address for the operator
+    /// Address for the operator, and for the routers during backups
     #[arg(long, env = "QUARTET_ADMIN", default_value = "0.0.0.0:8199")]
     admin: SocketAddr,
     /// File with the token for the operator and the routers
@@ -56,6 +57,8 @@ pub(crate) struct Postgres {
     drain_timeout: Duration,
     #[command(flatten)]
     tls: Tls,
+    #[command(flatten)]
+    backups: BackupFiles,
 }
 
 fn address(text: &str) -> Result<String, String> {
@@ -79,6 +82,7 @@ pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
         bin_dir: postgres.bin_dir,
         http: postgres.http,
         admin: Some(AdminOptions { listen: postgres.admin, token_file: postgres.admin_token_file }),
+        backups: postgres.backups.follow_beside(&postgres.tls)?.unwrap_or_default(),
         security: postgres.tls.follow(None)?,
         drain_timeout: postgres.drain_timeout,
     };

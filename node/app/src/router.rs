@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use quartet_router::inputs::Sources;
+use quartet_router::{BackupOptions, Coordinator};
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
 use quartet_topology::client::TopologyClient;
@@ -17,8 +18,9 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::member::Member;
+use crate::member::{BackupFiles, Member};
 use crate::process::stops;
+use crate::values::between;
 
 /// How long a statement waits for its shard's primary.
 pub(crate) const PRIMARY_WITHIN: Duration = Duration::from_secs(10);
@@ -50,6 +52,14 @@ pub(crate) struct Router {
     /// Maximum number of client connections
     #[arg(long, env = "QUARTET_MAX_CONNECTIONS", default_value_t = 5000)]
     max_connections: usize,
+    #[command(flatten)]
+    backups: BackupFiles,
+    /// Time between the points that backups can be restored to, 1s to 1m
+    #[arg(long, env = "QUARTET_RESTORE_POINT_INTERVAL", value_parser = between("1s", "1m"), default_value = "55s")]
+    restore_point_interval: Duration,
+    /// Major version of the instances' PostgreSQL; a backup of another one is not restored
+    #[arg(long, env = "QUARTET_POSTGRES_VERSION")]
+    postgres_version: Option<String>,
 }
 
 pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
@@ -57,6 +67,13 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let inputs = files::follow(move || sources.read())?;
     let settings = mapped(inputs.clone(), |(settings, _)| settings.clone());
     let access = mapped(inputs, |(_, access)| access.clone());
+    let backups = BackupOptions {
+        backups: router.backups.follow(&router.member)?.unwrap_or_default(),
+        interval: router.restore_point_interval,
+        version: router.postgres_version,
+        ordinal: router.member.id,
+        access: access.clone(),
+    };
     let member = router.member.settings("topology".into(), router.http, 1, None)?;
     let options = quartet_router::Options {
         passwords: router.passwords,
@@ -73,8 +90,11 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let (proxy, late_stops) = (quartet_router::Router::new(options, settings, view), delayed(stops.clone()));
     let measured = proxy.clone();
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
+    let coordinator = Coordinator::new(proxy.clone(), backups.clone())?;
+    tokio::spawn(coordinator.clone().run(votes));
     let (member, probes) = if votes {
-        (Some(quartet_topology::start_with(member, router.topology_token_file, metrics).await?), Vec::new())
+        let (token_file, admin) = (router.topology_token_file, backups.backups.routes(coordinator));
+        (Some(quartet_topology::start_with_routes(member, token_file, metrics, admin).await?), Vec::new())
     } else {
         let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
         if let Some(admin) = &member.admin {

@@ -13,7 +13,7 @@ pub(crate) struct Tls {
     /// Folder with tls.crt, tls.key and ca.crt of the members, and optionally public.crt and public.key for clients;
     /// changes are applied
     #[arg(long = "tls", id = "tls", env = "QUARTET_TLS")]
-    folder: Option<PathBuf>,
+    pub(crate) folder: Option<PathBuf>,
     /// off, accept (TLS is possible), connect (members use it), enabled (members must) or required (clients must, too);
     /// a file `mode` in that folder overrides this [default: enabled]
     #[arg(long, env = "QUARTET_TLS_MODE", requires = "tls")]

@@ -158,11 +158,14 @@ pub fn service(set: &Set) -> Service {
 /// Routers and other instances of the shard reach PostgreSQL. Clients connect to the routers.
 pub fn network_policy(valid: &Valid, set: &Set, operator_namespace: &str) -> NetworkPolicy {
     let (routers, ours) = (pods(valid.routers.set.selector()), pods(set.selector()));
-    let ingress = vec![
+    let mut ingress = vec![
         allow_from(Some(vec![routers.clone(), ours.clone()]), vec![tcp(POSTGRES_PORT)]),
         allow_from(Some(vec![prometheus()]), vec![tcp(CHECK_PORT)]),
         allow_from(Some(vec![operator(operator_namespace)]), vec![tcp(admin::PORT)]),
     ];
+    if valid.spec.common.backup.is_some() {
+        ingress.push(allow_from(Some(vec![routers.clone()]), vec![tcp(admin::PORT)]));
+    }
     let egress = vec![
         allow_to(Some(vec![ours]), vec![tcp(POSTGRES_PORT)]),
         allow_to(Some(vec![routers]), vec![tcp(TOPOLOGY_PORT)]),

@@ -25,6 +25,7 @@ use crate::{
     children::{Parent, Set},
     failure::Failure,
     kube::Context,
+    members::{Members, pods::is_ready},
     names,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
@@ -66,6 +67,7 @@ impl Kind for ShardedDatabases {
     type Status = ShardedDatabaseStatus;
 
     const LABEL: &'static str = LABEL;
+    const RESTORES_TO_TIME: bool = true;
 
     async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, Failure> {
         observe::observe(ctx, obj).await
@@ -100,6 +102,14 @@ impl Kind for ShardedDatabases {
                 .collect(),
             parent,
         })
+    }
+
+    /// A member of the topology asks the primaries for their parts.
+    fn backup_members<'a>(_: &'a ShardedDatabase, seen: &'a Observed) -> Option<(&'a Members, Option<u16>)> {
+        let routers = &seen.routers;
+        let serves = |ordinal: &u16| routers.members.pods.get(ordinal).is_some_and(is_ready);
+        let taker = routers.reports.keys().copied().find(serves);
+        Some((&routers.members, taker.filter(|_| seen.shards.iter().all(|shard| shard.primary().is_some()))))
     }
 
     async fn call(ctx: &Context, _: &ShardedDatabase, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! The routers: their pods, Services and NetworkPolicy.
 
 use k8s_openapi::api::{core::v1::Service, networking::v1::NetworkPolicy};
+use quartet_client::admin;
 use quartet_crds::{common::StorageSpec, sharded_database::ShardedDatabaseSpec};
 
 use super::{
@@ -63,7 +64,9 @@ pub fn desired(
             ("QUARTET_SETTINGS", format!("{SETTINGS}/{}", settings::ROUTERS)),
             ("QUARTET_PASSWORDS", PASSWORDS.to_owned()),
         ]
-        .into(),
+        .into_iter()
+        .chain(spec.common.restore.as_ref().map(|_| ("QUARTET_POSTGRES_VERSION", spec.version.clone())))
+        .collect(),
         files: vec![
             pod::config("settings", names::settings(&parent.name)),
             pod::secret("passwords", names::passwords(&parent.name)),
@@ -77,12 +80,15 @@ pub fn storage(spec: &ShardedDatabaseSpec) -> StorageSpec {
 }
 
 /// In addition to the policy that all members of Raft groups have: instances report to the topology, and routers send
-/// statements to instances.
+/// statements and requests for backups to instances.
 pub fn network_policy(valid: &Valid) -> NetworkPolicy {
     let (parent, set) = (&valid.parent, &valid.routers.set);
     let ours = || Some(vec![pods(parent.selector(None))]);
     let ingress = vec![allow_from(ours(), vec![tcp(TOPOLOGY_PORT)])];
-    let egress = vec![allow_to(ours(), vec![tcp(TOPOLOGY_PORT), tcp(POSTGRES_PORT)])];
+    let ports = [TOPOLOGY_PORT, POSTGRES_PORT]
+        .into_iter()
+        .chain(valid.spec.common.backup.as_ref().map(|_| admin::PORT));
+    let egress = vec![allow_to(ours(), ports.map(tcp).collect())];
     policy(parent, names::topology(&parent.name), set.selector(), ingress, egress)
 }
 

@@ -180,6 +180,32 @@ fn the_first_plan_creates_routers_and_shards() {
 }
 
 #[test]
+fn routers_take_backups_and_reach_the_managers_only_for_them() {
+    let reaches = |spec: Value| {
+        let plan = planned(&store(&spec), &nothing(2));
+        let rules = plan.apply.iter().filter_map(|child| match &child.object {
+            Object::NetworkPolicy(policy) if child.name() == "store-shard-0" => {
+                Some(json!(policy.spec.as_ref()?.ingress))
+            }
+            Object::NetworkPolicy(policy) if child.name() == names::topology("store") => {
+                Some(json!(policy.spec.as_ref()?.egress))
+            }
+            _ => None,
+        });
+        rules.map(|rules| rules.to_string().matches("8199").count()).collect::<Vec<_>>()
+    };
+    assert_eq!(reaches(json!({})), [0, 1]);
+    assert_eq!(
+        reaches(json!({"backup": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}}})),
+        [1, 2]
+    );
+    let (store, mut seen) = running();
+    assert_eq!(ShardedDatabases::backup_members(&store, &seen).unwrap().1, Some(0));
+    seen.shards[1].reports.remove(&1);
+    assert_eq!(ShardedDatabases::backup_members(&store, &seen).unwrap().1, None);
+}
+
+#[test]
 fn the_generated_secret_has_all_connection_settings_and_passwords_do_not_change() {
     let store = store(&json!({}));
     let mut seen = nothing(2);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use jiff::Timestamp;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_postgres::error::{Severity, SqlState};
@@ -79,6 +80,8 @@ impl Transfer {
 #[derive(Default)]
 struct Records {
     transfers: Vec<(Transfer, Outcome)>,
+    /// When each transfer began and ended.
+    times: BTreeMap<Transfer, (Timestamp, Timestamp)>,
     sums: Vec<i64>,
     hanging: Vec<String>,
     /// How many transfers or sums each client has ended, with any outcome.
@@ -140,10 +143,30 @@ impl Bank {
         .await;
     }
 
-    /// Stops the clients, and compares what they were told with the rows on the primaries.
-    pub(crate) async fn audit(self, cluster: &Cluster) {
+    pub(crate) async fn close(&mut self) {
         self.shared.closing.store(true, Ordering::Relaxed);
-        self.clients.join_all().await;
+        std::mem::take(&mut self.clients).join_all().await;
+    }
+
+    /// For a cluster that was restored to a moment between these times: it has the earlier transfers, and no later ones.
+    pub(crate) async fn audit_restored(mut self, cluster: &Cluster, from: Timestamp, to: Timestamp) {
+        self.close().await;
+        {
+            let Records { transfers, times, .. } = &mut *self.shared.records.lock().unwrap();
+            for (transfer, outcome) in transfers {
+                match times[transfer] {
+                    (began, _) if began > to => *outcome = Outcome::Failed("after the point".into()),
+                    (_, ended) if ended >= from => *outcome = Outcome::Unknown("at the point".into()),
+                    _ => {}
+                }
+            }
+        }
+        self.audit(cluster).await;
+    }
+
+    /// Stops the clients, and compares what they were told with the rows on the primaries.
+    pub(crate) async fn audit(mut self, cluster: &Cluster) {
+        self.close().await;
         let (mut entries, mut findings) = (BTreeMap::<i64, usize>::new(), Vec::new());
         for shard in 0..cluster.shards.len() {
             for transfer in read(cluster, shard, "SELECT transfer FROM entries").await {
@@ -233,7 +256,10 @@ impl Shared {
                 self.sum(open).await
             } else {
                 next += WRITERS;
-                self.transfer(open, Transfer(next)).await
+                let began = Timestamp::now();
+                let usable = self.transfer(open, Transfer(next)).await;
+                self.records.lock().unwrap().times.insert(Transfer(next), (began, Timestamp::now()));
+                usable
             };
             session = session.filter(|_| usable);
             *self.records.lock().unwrap().turns.entry(client).or_default() += 1;

@@ -171,7 +171,9 @@ impl Cluster {
             let joined = |instance: &&InstanceOverview| instance.streaming && instance.report.promotable;
             let streams = |shard: &ShardOverview| {
                 let all = shard.instances.iter().filter(joined).count() + 1 == instances.len();
-                let covered = shard.synced || !shard.instances.iter().any(|instance| instance.report.sync);
+                let waits =
+                    instances.len() > 1 && shard.instances.iter().any(|instance| instance.report.sync);
+                let covered = shard.synced || !waits;
                 (shard.primary.is_some() && all && covered).then_some(())
             };
             self.until(number, "not all instances join", streams).await;

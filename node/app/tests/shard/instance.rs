@@ -67,6 +67,7 @@ impl Instance {
             .env("QUARTET_SETTINGS", self.folder.join(format!("database-{}.json", self.shard)))
             .env("QUARTET_PASSWORDS", self.folder.join("passwords"))
             .env("QUARTET_ADMIN_TOKEN_FILE", self.folder.join("token"))
+            .env("QUARTET_BACKUPS", &self.folder)
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())

@@ -1,7 +1,8 @@
 //! Failures of PostgreSQL instances and routers, with real processes.
 //!
-//! Needs Debian's package `postgresql`.
+//! Needs Debian's packages `postgresql` and `pgbackrest`.
 
+mod backups;
 mod bank;
 mod cluster;
 mod commits;

@@ -12,13 +12,13 @@ use super::instance::Instance;
 use crate::processes::until;
 
 /// A cluster of one shard on the smallest volumes that the operator allows.
-struct Small {
-    cluster: Cluster,
+pub(super) struct Small {
+    pub(super) cluster: Cluster,
     mounts: Vec<PathBuf>,
 }
 
 impl Small {
-    async fn start(instances: usize) -> Self {
+    pub(super) async fn start(instances: usize) -> Self {
         let init_sql = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
         let cluster = Cluster::new(&Layout { shards: vec![instances], init_sql, ..Layout::default() });
         let mounts = cluster.shards[0].iter().map(Instance::data).collect();
@@ -36,7 +36,7 @@ impl Small {
         small
     }
 
-    async fn primary(&self) -> Client {
+    pub(super) async fn primary(&self) -> Client {
         let cluster = &self.cluster;
         until("the primary answers", async || cluster.shards[0][cluster.primary(0).await].superuser().await)
             .await
@@ -58,7 +58,7 @@ impl Small {
             .await;
     }
 
-    async fn run(&self, statement: &str) {
+    pub(super) async fn run(&self, statement: &str) {
         until(statement, async || self.cluster.session().await.batch_execute(statement).await.ok()).await;
     }
 

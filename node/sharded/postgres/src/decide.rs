@@ -44,7 +44,7 @@ pub struct Situation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Wait,
-    /// Initialize the shard's first database.
+    /// Initialize the shard's first database, or restore it.
     Initialise,
     StartPrimary,
     StartStandby,

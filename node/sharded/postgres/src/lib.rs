@@ -13,10 +13,12 @@
 //! | `volume` | data, identity and unfinished operations on the volume |
 //! | [`space`], `reserve` | when the volume is full; what can be freed then |
 //! | `slots` | WAL for instances that are away |
+//! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
 //! | `schema`, `passwords` | databases and users |
 //! | `service` | HTTP for probes, metrics and the operator |
 
+mod archive;
 pub mod config;
 mod control;
 pub mod decide;

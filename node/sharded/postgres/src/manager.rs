@@ -3,11 +3,11 @@
 mod copy;
 mod jobs;
 mod parameters;
+mod restore;
 mod room;
 mod state;
 mod steps;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -336,16 +336,8 @@ impl Manager {
 
     fn write(&self, name: &str, text: &str) -> Result<(), StepError> {
         let path = self.parts.options.run_dir.join(name);
-        let write = |path: &Path| {
-            let partial = path.with_extension("new");
-            std::fs::write(&partial, "")?;
-            // libpq ignores a password file that other users can read.
-            std::fs::set_permissions(&partial, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-            std::fs::write(&partial, text)?;
-            self.parts.programs.set_owner(&partial)?;
-            std::fs::rename(&partial, path)
-        };
-        write(&path).map_err(|source| StepError::Write { path: path.display().to_string(), source })
+        let written = self.parts.programs.write_private(&path, text);
+        written.map_err(|source| StepError::Write { path: path.display().to_string(), source })
     }
 
     /// The number of the running server.
@@ -392,6 +384,7 @@ impl Manager {
                 system,
                 led: saved.led,
                 joined: saved.joined,
+                followed: saved.followed,
                 leaving: stopping || draining,
                 full: self.full,
                 released: facts.released,

@@ -28,6 +28,21 @@ pub(crate) async fn ensure_user(session: &Session, name: &str, password: &str) -
     Ok(())
 }
 
+/// For restored data: no password of the old database may work.
+pub(crate) async fn replace_all(
+    session: &Session,
+    passwords: &BTreeMap<String, String>,
+) -> Result<(), SqlError> {
+    for row in session.query("SELECT rolname::text FROM pg_authid WHERE rolpassword IS NOT NULL", &[]).await?
+    {
+        let name: &str = row.try_get(0)?;
+        let secret = passwords.get(name).map(|password| escape_literal(&scram_sha_256(password.as_bytes())));
+        let secret = secret.as_deref().unwrap_or("NULL");
+        session.batch_execute(&format!("ALTER ROLE {} PASSWORD {secret}", escape_identifier(name))).await?;
+    }
+    Ok(())
+}
+
 /// Sets passwords that have changed in a Secret or in PostgreSQL. Runs on a primary until an error occurs.
 pub(crate) async fn keep(local: Local, mut inputs: watch::Receiver<Inputs>) -> Result<(), SqlError> {
     let session = local.connect("postgres").await?;

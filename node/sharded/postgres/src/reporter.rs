@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quartet_client::database::Mode;
 use quartet_topology::client::TopologyClient;
+use quartet_topology::machine::ERROR_BYTES_MAX;
 use quartet_topology::message::{Assignment, Id, Report, Role};
 use tokio::sync::watch;
 
@@ -21,6 +22,7 @@ pub(crate) struct Facts {
     pub(crate) system: u64,
     pub(crate) led: u64,
     pub(crate) joined: bool,
+    pub(crate) followed: Option<(u32, u64)>,
     pub(crate) leaving: bool,
     pub(crate) full: bool,
     pub(crate) released: Option<Released>,
@@ -174,6 +176,7 @@ impl Reporter {
         let probe = &known.probe;
         let released =
             facts.released.filter(|released| released.term == known.term && facts.server.is_none());
+        let error = self.options.backups.restore_error().unwrap_or_default();
         Report {
             shard: self.options.shard,
             id: self.id,
@@ -198,6 +201,8 @@ impl Reporter {
             leaving: facts.leaving,
             released: released.is_some(),
             full: facts.full,
+            admin_port: self.options.admin.as_ref().map_or(0, |admin| admin.listen.port().into()),
+            restore_error: error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned(),
         }
     }
 }

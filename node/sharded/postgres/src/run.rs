@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quartet_backup::Backups;
 use quartet_client::database::{InstanceReport, InstanceState, Lsn, VolumeReport};
 use quartet_security::Security;
 use quartet_serve::access::OperatorPort;
@@ -16,6 +17,7 @@ use quartet_topology::message::Id;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::archive::{Archiver, Instance};
 use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
@@ -47,6 +49,8 @@ pub struct Options {
     pub http: SocketAddr,
     pub admin: Option<AdminOptions>,
     pub security: Security,
+    /// Backups need `admin`, too.
+    pub backups: Backups,
     /// How long a stopping instance waits for another one to take over.
     pub drain_timeout: Duration,
 }
@@ -127,6 +131,20 @@ pub async fn run(
     let (drain, drain_until) = watch::channel(None);
     let (report_sender, report) = watch::channel(initial_report(&options));
     let saved = volume.saved();
+    let archiver = Archiver {
+        options: Arc::clone(&options),
+        instance: Instance {
+            programs: programs.clone(),
+            children: children.clone(),
+            local: local.clone(),
+            data: volume.pgdata(),
+        },
+        incarnation: saved.incarnation,
+        facts: facts.clone(),
+        status: status.clone(),
+        report: watch::Sender::default(),
+        job: watch::Sender::default(),
+    };
     let reporter = Reporter {
         options: Arc::clone(&options),
         id: Id { ordinal: options.ordinal, incarnation: saved.incarnation },
@@ -142,7 +160,7 @@ pub async fn run(
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
-        let router = service::admin(state, port.token_file.clone());
+        let router = service::admin(state, archiver.routes(), port.token_file.clone());
         port.serve_with(router, move || revision.borrow().clone())
     }));
     let plain = tls::end_plain_sessions(local.clone(), options.security.clone());
@@ -167,6 +185,7 @@ pub async fn run(
     reporting.spawn(reporter.run());
     reporting.spawn(slots);
     reporting.spawn(plain);
+    reporting.spawn(archiver.run());
     manager.run().await;
     drop(reporting);
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;

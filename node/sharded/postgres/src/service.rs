@@ -1,4 +1,4 @@
-//! HTTP: port 8200 for probes and metrics, port 8199 for the operator.
+//! HTTP: port 8200 for probes and metrics, port 8199 for the operator and the routers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ pub(crate) fn router(state: ServiceState) -> Router {
     routes::only(routes)
 }
 
-pub(crate) fn admin(state: ServiceState, token_file: PathBuf) -> Router {
+pub(crate) fn admin(state: ServiceState, archive: Router, token_file: PathBuf) -> Router {
     let routes =
         Router::new().route("/v1/instance", get(instance)).route("/v1/drain", post(drain)).with_state(state);
-    token::required(routes::only(routes), token_file)
+    token::required(routes::only(routes.merge(archive)), token_file)
 }
 
 async fn instance(State(state): State<ServiceState>) -> Json<InstanceReport> {

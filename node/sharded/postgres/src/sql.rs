@@ -69,7 +69,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Writes of managers need no synchronous standby, because the next primary repeats them. The other options undo
 /// parameters that are meant for applications.
-const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeout=0 -c lock_timeout=0 \
+pub(crate) const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeout=0 -c lock_timeout=0 \
     -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed";
 
 impl Local {

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 
 use quartet_supervise::Children;
 use rustix::process::geteuid;
@@ -82,6 +82,16 @@ impl Programs {
         self.user.map_or(Ok(()), |(user, group)| chown(path, Some(user), Some(group)))
     }
 
+    /// Replaces a file with one that only PostgreSQL can read. libpq ignores other password files.
+    pub(crate) fn write_private(&self, path: &Path, text: &str) -> io::Result<()> {
+        let partial = path.with_extension("new");
+        fs::write(&partial, "")?;
+        fs::set_permissions(&partial, fs::Permissions::from_mode(0o600))?;
+        fs::write(&partial, text)?;
+        self.set_owner(&partial)?;
+        fs::rename(&partial, path)
+    }
+
     /// Runs a program to its end and returns its output. The program is killed if the future is dropped.
     pub(crate) async fn run(
         &self,
@@ -91,18 +101,9 @@ impl Programs {
     ) -> Result<String, ToolError> {
         let failed = |source| ToolError::Run { program, source };
         let mut command = Command::new(self.path(program));
-        command
-            .args(arguments)
-            .env("LC_ALL", "C")
-            .current_dir("/")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        command.args(arguments).current_dir("/");
         self.set_user(&mut command);
-        let mut child = children.spawn(&mut command).map_err(failed)?;
-        let (mut output, mut errors) = (child.stdout.take(), child.stderr.take());
-        let (output, errors) = tokio::join!(read(&mut output), read(&mut errors));
-        let status = children.wait(&mut child).await.map_err(failed)?;
+        let (status, output, errors) = output(children, &mut command).await.map_err(failed)?;
         if status.success() {
             return Ok(output);
         }
@@ -111,6 +112,18 @@ impl Programs {
         let output = output.chars().skip(skip).collect();
         Err(ToolError::Failed { program, how: status.to_string(), output })
     }
+}
+
+/// The exit status, standard output and standard error. The program is killed if the future is dropped.
+pub(crate) async fn output(
+    children: &Children,
+    command: &mut Command,
+) -> io::Result<(ExitStatus, String, String)> {
+    command.env("LC_ALL", "C").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = children.spawn(command)?;
+    let (mut output, mut errors) = (child.stdout.take(), child.stderr.take());
+    let (output, errors) = tokio::join!(read(&mut output), read(&mut errors));
+    Ok((children.wait(&mut child).await?, output, errors))
 }
 
 async fn read(from: &mut Option<impl tokio::io::AsyncRead + Unpin>) -> String {

@@ -90,6 +90,7 @@ impl Volume {
         }
         // Processes of a previous manager. No fence watches their lease.
         kill_all(&volume.pgdata());
+        kill_all(&volume.root.join(NEW));
         volume.finish_replacement()?;
         volume.make_room(children).await;
         volume.save(|saved| saved.boots += 1)?;
@@ -163,6 +164,7 @@ impl Volume {
     /// Creates an empty directory for new data, owned by PostgreSQL.
     pub(crate) fn create_new(&self) -> Result<PathBuf, VolumeError> {
         let path = self.root.join(NEW);
+        kill_all(&path);
         writing(&path, || {
             remove(&path)?;
             fs::create_dir(&path)?;

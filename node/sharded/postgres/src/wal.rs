@@ -7,7 +7,7 @@ use std::path::Path;
 use quartet_client::database::Lsn;
 
 /// `initdb`'s default.
-const SEGMENT_BYTES: u64 = 16 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Whether rewound data lacks WAL between its last common checkpoint with the primary and `consistent_at`. `pg_rewind`
 /// succeeds even then. It has copied all WAL of the primary, so the server would wait for the rest without end.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use quartet_client::sharding::Settings;
@@ -57,6 +58,8 @@ pub struct Router {
     pub(crate) notifications: Notifications,
     pub(crate) waiters: Waiters,
     pub(crate) gate_turns: Semaphore,
+    /// Not all shards have been restored yet.
+    pub(crate) restoring: AtomicBool,
     cancel_turns: Semaphore,
     max_connections: usize,
 }
@@ -88,6 +91,7 @@ impl Router {
             notifications: Notifications::default(),
             waiters: Waiters::default(),
             gate_turns: Semaphore::new(gate::READERS),
+            restoring: AtomicBool::default(),
             cancel_turns: Semaphore::new(CANCELS),
             max_connections: options.max_connections,
         })

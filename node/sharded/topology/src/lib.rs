@@ -32,7 +32,7 @@ pub mod view;
 pub use follow::{follow, follow_with};
 pub use metrics::MoreMetrics;
 pub use probes::{serve_probes, serve_probes_with};
-pub use service::{start, start_with};
+pub use service::{start, start_with, start_with_routes};
 
 /// How long an instance remains the primary without renewing its lease.
 ///

@@ -21,6 +21,7 @@ use crate::{LEASE_MS, elect};
 const VERSION: u32 = 1;
 pub const SHARDS_MAX: u32 = 256;
 pub const INSTANCES_MAX: u32 = 16;
+pub const ERROR_BYTES_MAX: usize = 600;
 const ADDRESS_BYTES_MAX: usize = 300;
 /// If a primary accepts no connections for this time, a standby replaces it, if possible.
 const START_TIMEOUT_MS: u64 = 10_000;
@@ -148,7 +149,8 @@ fn check(report: &Report) -> Result<(), String> {
         return Err(format!("a shard has at most {INSTANCES_MAX} instances"));
     }
     let standbys = report.streaming.len().max(report.catching_up.len()).max(report.silent.len());
-    if report.address.len() > ADDRESS_BYTES_MAX || standbys > INSTANCES_MAX as usize {
+    let is_long = report.address.len() > ADDRESS_BYTES_MAX || report.restore_error.len() > ERROR_BYTES_MAX;
+    if is_long || standbys > INSTANCES_MAX as usize {
         return Err("the report is too long".into());
     }
     Ok(())

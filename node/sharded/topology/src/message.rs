@@ -111,6 +111,12 @@ pub struct Report {
     /// Primary only: those of `streaming` that lack WAL and have acknowledged none since the previous report.
     #[prost(message, repeated, tag = "23")]
     pub silent: Vec<Id>,
+    /// The manager's authenticated port, on the host of `address`. 0 if it has none.
+    #[prost(uint32, tag = "24")]
+    pub admin_port: u32,
+    /// Why the last attempt to restore the shard from a backup has failed.
+    #[prost(string, tag = "25")]
+    pub restore_error: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -201,6 +207,7 @@ pub struct Command {
     pub kind: Option<Kind>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly all commands are reports")]
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Kind {
     #[prost(message, tag = "1")]

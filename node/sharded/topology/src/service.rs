@@ -49,6 +49,7 @@ struct Service {
     /// For metrics. Empty if this member is not the leader.
     overview: Mutex<Overview>,
     more_metrics: MoreMetrics,
+    admin_routes: Router,
 }
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,12 +65,30 @@ pub async fn start_with(
     token_file: PathBuf,
     more_metrics: MoreMetrics,
 ) -> Result<quartet_member::Running, StartError> {
+    start_with_routes(settings, token_file, more_metrics, Router::new()).await
+}
+
+/// Like [`start_with`], with more routes on the operator's port.
+pub async fn start_with_routes(
+    settings: Settings,
+    token_file: PathBuf,
+    more_metrics: MoreMetrics,
+    admin_routes: Router,
+) -> Result<quartet_member::Running, StartError> {
     let settings = Settings { groups: 1, ..settings };
     let tune =
         |engine: &mut quartet_replica::engine::EngineSettings| engine.raft.election_ticks = ELECTION_TICKS;
     let security = settings.security.clone();
-    let role =
-        |shell| Arc::new(Service { shell, token_file, security, overview: Mutex::default(), more_metrics });
+    let role = |shell| {
+        Arc::new(Service {
+            shell,
+            token_file,
+            security,
+            overview: Mutex::default(),
+            more_metrics,
+            admin_routes,
+        })
+    };
     quartet_member::start_tuned(settings, tune, |_| Topology::default(), role).await
 }
 
@@ -84,6 +103,10 @@ impl Role for Service {
         let inside =
             guard(token::required(inside, self.token_file.clone()), &self.security, Audience::Members);
         inside.merge(Router::new().route("/topology", get(describe)).with_state(self))
+    }
+
+    fn admin_routes(self: Arc<Self>) -> Router {
+        self.admin_routes.clone()
     }
 
     fn port(&self) -> Port {

@@ -120,6 +120,7 @@ impl Database {
         let own = folder(data.join(format!("shard-{shard}-{ordinal}")))?;
         Ok(quartet_postgres::Options {
             security: quartet_security::Security::default(),
+            backups: quartet_backup::Backups::default(),
             shard: shard.into(),
             ordinal: ordinal.into(),
             address: listen.to_string(),

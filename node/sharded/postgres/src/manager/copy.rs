@@ -37,6 +37,10 @@ fn repair(data: Data, own: Control, primary_timeline: u32) -> Repair {
 
 impl Manager {
     pub(super) async fn initialise(&mut self) -> Result<(), StepError> {
+        if self.parts.options.backups.restore().is_some() {
+            self.restore().await;
+            return Ok(());
+        }
         let new = self.parts.volume.create_new()?;
         let password = self.parts.inputs.borrow().internal_password().to_owned();
         self.write("initial-password", &password)?;

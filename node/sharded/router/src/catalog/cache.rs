@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a session waits for another one that reads a catalog.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
 
-const DATABASES: &str =
+pub(crate) const DATABASES: &str =
     "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ pub(crate) mod snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use cache::{Catalogs, maintain};
+pub(crate) use cache::{Catalogs, DATABASES, maintain};
 use code::Code;
 pub(crate) use code::read_block;
 pub(crate) use faults::Fault;

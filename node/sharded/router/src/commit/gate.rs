@@ -16,7 +16,7 @@ use crate::wire::SqlState;
 pub(crate) const READERS: usize = 4;
 
 /// A router that hangs must not block commits.
-const CLOSE: &str =
+pub(crate) const CLOSE: &str =
     "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; LOCK quartet.gate IN SHARE MODE";
 
 /// While it exists, no transaction commits on more than one of the shards.

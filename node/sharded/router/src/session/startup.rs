@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
@@ -120,6 +121,9 @@ impl Client {
         if !router.shards.topology.security.admits(self.peer, Port::Clients) {
             let why = "this database requires TLS; use sslmode=verify-full or sslmode=require";
             return refused(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why);
+        }
+        if router.restoring.load(Ordering::Relaxed) {
+            return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being restored from a backup");
         }
         if !has_slot {
             return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");

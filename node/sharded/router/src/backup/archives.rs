@@ -1,0 +1,120 @@
+//! Requests to the managers of the primaries.
+
+use std::time::{Duration, Instant};
+
+use quartet_archive::{Base, End, Job, PATH, Report, Stanza, Task};
+use quartet_backup::Error;
+use quartet_client::database::Lsn;
+use reqwest::Method;
+
+use super::{Coordinator, POLL_INTERVAL};
+use crate::shards::Target;
+
+/// A job or a point is given up if its manager has had errors for this time.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A primary that archives its WAL.
+pub(super) struct Archive {
+    pub(super) primary: Target,
+    /// `HOST:PORT` of its manager.
+    manager: String,
+    pub(super) end: End,
+}
+
+impl Coordinator {
+    /// One for each shard. Fails unless all of them archive to `location` now.
+    pub(super) async fn archives(&self, location: &str) -> Result<Vec<Archive>, Error> {
+        let access = self.options.access.borrow().clone();
+        let overview = self.topology.overview(&access).await;
+        let overview = &overview.map_err(|error| Error::caused("cannot reach the routers", &error))?;
+        let archive = |shard: u16| async move {
+            let primary = self.router.shards.topology.primary(shard);
+            let primary = primary.ok_or_else(|| of_shard(shard, "it has no primary"))?;
+            let instances = overview.shards.get(&shard.into()).into_iter().flat_map(|it| &it.instances);
+            let report = instances.map(|it| &it.report).find(|it| it.address == primary.address);
+            let port = report.map(|it| it.admin_port).filter(|port| *port > 0);
+            let manager =
+                primary.address.rsplit_once(':').zip(port).map(|((host, _), port)| format!("{host}:{port}"));
+            let manager =
+                manager.ok_or_else(|| of_shard(shard, "its primary does not support backups yet"))?;
+            let report = self.ask(&manager, None).await.map_err(|why| of_shard(shard, &why))?;
+            match (report.problem, report.end) {
+                (Some(problem), _) if report.location == location => Err(of_shard(shard, &problem)),
+                (_, Some(end)) if report.location == location => Ok(Archive { primary, manager, end }),
+                _ => Err(of_shard(shard, "its primary has not started to archive WAL yet")),
+            }
+        };
+        let shards = self.router.settings.borrow().shards;
+        futures::future::try_join_all((0..shards).map(archive)).await
+    }
+
+    /// Waits until the WAL before `position` is in the bucket.
+    pub(super) async fn wait_until_archived(&self, archive: &Archive, position: Lsn) -> Result<(), Error> {
+        let look = |report: Report| match report.end.filter(|end| end.position >= position) {
+            Some(_) => Ok(Some(())),
+            None => report.problem.map_or(Ok(None), Err),
+        };
+        self.watch(archive, look).await
+    }
+
+    pub(super) async fn run_job(
+        &self,
+        archive: &Archive,
+        stanza: Stanza,
+        task: Task,
+    ) -> Result<Option<Base>, Error> {
+        let job = Job { id: uuid::Uuid::new_v4().to_string(), stanza, task };
+        let failed = |why: String| of_shard(archive.primary.shard, &why);
+        self.ask(&archive.manager, Some(&job)).await.map_err(failed)?;
+        let look = |report: Report| {
+            Ok(if report.job == job.id {
+                report.outcome
+            } else {
+                Some(Err("the backup was interrupted".into()))
+            })
+        };
+        self.watch(archive, look).await?.map_err(failed)
+    }
+
+    /// Returns what `look` finds. It counts only if the instance is still the primary, with the same stanza: then the next
+    /// primary knows all that this one has archived.
+    async fn watch<T>(
+        &self,
+        archive: &Archive,
+        look: impl Fn(Report) -> Result<Option<T>, String>,
+    ) -> Result<T, Error> {
+        let (shard, mut worked) = (archive.primary.shard, Instant::now());
+        loop {
+            let report = self.ask(&archive.manager, None).await;
+            if !self.router.shards.topology.confirm(&archive.primary).await {
+                return Err(of_shard(shard, "its primary has changed"));
+            }
+            let is_same =
+                |end: &End| (&end.stanza, end.timeline) == (&archive.end.stanza, archive.end.timeline);
+            if report.as_ref().is_ok_and(|report| !report.end.as_ref().is_some_and(is_same)) {
+                return Err(of_shard(shard, "the archiving of WAL was interrupted"));
+            }
+            match report.and_then(&look) {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => worked = Instant::now(),
+                Err(why) if worked.elapsed() > PATIENCE => return Err(of_shard(shard, &why)),
+                Err(_) => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn ask(&self, manager: &str, job: Option<&Job>) -> Result<Report, String> {
+        let (url, token) = (format!("{manager}{PATH}"), self.options.access.borrow().token.clone());
+        let request = match job {
+            Some(job) => self.http.request(Method::POST, &url).json(job),
+            None => self.http.request(Method::GET, &url),
+        };
+        let answer = async { request.bearer_auth(token).send().await?.error_for_status()?.json().await };
+        answer.await.map_err(|error| Error::caused("cannot ask its primary", &error).to_string())
+    }
+}
+
+pub(super) fn of_shard(shard: u16, why: &str) -> Error {
+    Error::new(format!("shard {shard}: {why}"))
+}

@@ -1,0 +1,167 @@
+//! Backups of all shards together. The managers of the primaries copy the data; routers make the points to restore to.
+//!
+//! Routers do not coordinate: each one makes a point when the newest in the bucket is old enough.
+
+mod archives;
+mod point;
+mod source;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use quartet_archive::point::{Details, Point};
+use quartet_archive::{Stanza, location};
+use quartet_backup::{Backups, Error, Folder, Target, catalog};
+use quartet_security::MemberHttp;
+use quartet_topology::client::{Access, TopologyClient, TopologyError};
+use tokio::sync::watch;
+
+use crate::server::Router;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const WAITING_INTERVAL: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    pub backups: Backups,
+    /// Between two points.
+    pub interval: Duration,
+    /// The major version of the instances' PostgreSQL. A backup of another one is refused.
+    pub version: Option<String>,
+    pub ordinal: u16,
+    pub access: watch::Receiver<Access>,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Coordinator {
+    router: Arc<Router>,
+    options: BackupOptions,
+    topology: TopologyClient,
+    http: MemberHttp,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    location: String,
+    /// Those of the newest backup.
+    stanzas: Vec<Stanza>,
+    /// A shard has started another stanza since then, at this time.
+    gap: Option<(usize, Timestamp)>,
+    /// The time of the newest point.
+    until: Option<Timestamp>,
+    /// When there last was a recent point. None without a backup.
+    checked: Option<Instant>,
+    error: Option<String>,
+}
+
+impl Coordinator {
+    /// If the database is being restored, the router refuses clients until [`Self::run`] has seen all shards.
+    pub fn new(router: Arc<Router>, options: BackupOptions) -> Result<Self, TopologyError> {
+        router.restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
+        let security = router.shards.topology.security.clone();
+        let topology = TopologyClient::with_security(security.clone())?;
+        let http =
+            MemberHttp::new(security, |http| http.timeout(REQUEST_TIMEOUT)).map_err(TopologyError::Client)?;
+        Ok(Self { router, options, topology, http, state: Arc::default() })
+    }
+
+    /// Runs as long as the router. `makes_points`: some of the routers are enough for that.
+    pub async fn run(self, makes_points: bool) {
+        self.wait_for_restore().await;
+        if !makes_points {
+            return;
+        }
+        let mut backups = self.options.backups.clone();
+        loop {
+            let Some(target) = backups.target() else {
+                *self.state() = State::default();
+                backups.changed().await;
+                continue;
+            };
+            let outcome = self.check(&target).await;
+            let error = outcome.as_ref().err().map(ToString::to_string);
+            if error.is_some() && self.state().error != error {
+                tracing::warn!(error, "cannot make a restore point");
+            }
+            self.state().error = error;
+            let pause = outcome.unwrap_or(RETRY_INTERVAL).min(self.interval());
+            let _ = tokio::time::timeout(pause, backups.changed()).await;
+        }
+    }
+
+    /// Passes the errors of the instances on to the operator.
+    async fn wait_for_restore(&self) {
+        let (backups, shards) = (&self.options.backups, self.router.settings.borrow().shards);
+        let has_all = || (0..shards).all(|shard| self.router.shards.topology.primary(shard).is_some());
+        while backups.restore().is_some() && !has_all() {
+            let access = self.options.access.borrow().clone();
+            if let Ok(overview) = self.topology.overview(&access).await {
+                let mut reports =
+                    overview.shards.values().flat_map(|shard| &shard.instances).map(|it| &it.report);
+                let failed = reports.find(|report| !report.restore_error.is_empty());
+                backups
+                    .set_restore_error(failed.map(|it| format!("shard {}: {}", it.shard, it.restore_error)));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        backups.set_restore_error(None);
+        self.router.restoring.store(false, Ordering::Relaxed);
+    }
+
+    /// Makes a point if one is due. Returns the time until the next check.
+    async fn check(&self, target: &Target) -> Result<Duration, Error> {
+        if self.state().location != location(target) {
+            *self.state() = State { location: location(target), ..State::default() };
+        }
+        let cluster = Folder::open(&target.s3)?.child(&target.cluster);
+        // Also before the first success, so that a router that starts during an outage reports it.
+        self.state().checked.get_or_insert_with(Instant::now);
+        let archives = self.archives(&location(target)).await?;
+        let stanzas: Vec<Stanza> = archives.iter().map(|it| it.end.stanza.clone()).collect();
+        if self.state().stanzas != stanzas && !self.find_backup(&cluster, &stanzas).await? {
+            return Ok(WAITING_INTERVAL);
+        }
+        let newest = Point::newest(&cluster).await?.filter(|point| point.stanzas().eq(&stanzas));
+        let age = |point: &Point| Timestamp::now().duration_since(point.at).unsigned_abs();
+        let point = match newest {
+            Some(point) if age(&point) < self.interval() => point,
+            last => {
+                let point = self.make_point(&archives, last).await?;
+                point.store(&cluster).await?;
+                point
+            }
+        };
+        let mut state = self.state();
+        (state.gap, state.until, state.checked) = (None, Some(point.at), Some(Instant::now()));
+        Ok(self.interval().saturating_sub(age(&point)))
+    }
+
+    /// Whether the newest backup has these stanzas. Otherwise no point could be reached from it.
+    async fn find_backup(&self, cluster: &Folder, stanzas: &[Stanza]) -> Result<bool, Error> {
+        let backups = catalog::list(cluster).await?;
+        let mut state = self.state();
+        let Some(manifest) = backups.first().map(quartet_backup::Reader::manifest) else {
+            state.checked = None;
+            return Ok(false);
+        };
+        state.stanzas = Details::of(manifest)?.point.stanzas().cloned().collect();
+        let newest = stanzas.iter().filter(|it| !state.stanzas.contains(it)).max_by_key(|it| it.created());
+        state.gap = newest.map(|it| (it.shard(), it.created().max(manifest.summary.completed_at)));
+        Ok(state.gap.is_none())
+    }
+
+    /// Longer on the other routers, so that usually only the first one makes points.
+    fn interval(&self) -> Duration {
+        self.options.interval + self.options.interval * u32::from(self.options.ordinal) / 25
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
