@@ -91,6 +91,7 @@ impl Member {
             peers,
             admin,
             security: tls.follow(tokens)?,
+            backups: None,
             groups,
             drain_timeout,
             quiet: QUIET,

@@ -11,7 +11,7 @@ use quartet_client::storage::s3::S3Settings;
 use quartet_storage::{COPIES_MAX, S3, Settings};
 use quartet_supervise::files::{self, FileError};
 
-use crate::member::Member;
+use crate::member::{BackupFiles, Member};
 use crate::process::stops;
 use crate::security::Tokens;
 use crate::values::{between, duration, size};
@@ -26,7 +26,7 @@ pub(crate) struct Storage {
     /// Address for clients
     #[arg(long, env = "QUARTET_HTTP", default_value = "0.0.0.0:8080")]
     http: SocketAddr,
-    /// Address for file transfers between members [default: port 8102 with --admin, else a free port]
+    /// Address for file transfers between members [default: a free port with --peers, else port 8102]
     #[arg(long, env = "QUARTET_BLOCKS")]
     blocks: Option<SocketAddr>,
     #[command(flatten)]
@@ -35,6 +35,8 @@ pub(crate) struct Storage {
     s3: S3Options,
     #[command(flatten)]
     tokens: Tokens,
+    #[command(flatten)]
+    backups: BackupFiles,
 }
 
 #[derive(Debug, Args)]
@@ -83,11 +85,12 @@ struct Cluster {
 }
 
 pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
-    let Storage { member, http, blocks, cluster, s3, tokens } = storage;
-    let id = member.id;
+    let Storage { member, http, blocks, cluster, s3, tokens, backups } = storage;
+    let (id, backups) = (member.id, backups.follow(&member)?);
     ensure!(id < MEMBERS_MAX, "--id must be below {MEMBERS_MAX}");
-    let member = member.settings(cluster.name.clone(), http, 1, Some(tokens))?;
-    let port = if member.admin.is_some() { BLOCKS_PORT } else { 0 };
+    let member =
+        quartet_member::Settings { backups, ..member.settings(cluster.name.clone(), http, 1, Some(tokens))? };
+    let port = if member.peers.is_none() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
     let settings = Settings { s3: s3.settings()?, ..cluster.settings(member, blocks) };
     let stops = stops()?;

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::Args;
 use tokio::net::TcpListener;
 
-use crate::member::Member;
+use crate::member::{BackupFiles, Member};
 use crate::process::stops;
 use crate::security::Tokens;
 use crate::values::{between, millis, size};
@@ -27,6 +27,8 @@ pub(crate) struct Sync {
     cluster: Cluster,
     #[command(flatten)]
     tokens: Tokens,
+    #[command(flatten)]
+    backups: BackupFiles,
 }
 
 #[derive(Debug, Args)]
@@ -89,13 +91,14 @@ impl Cache {
     }
 }
 
-pub(crate) async fn run(Sync { member, http, redis, cluster, tokens }: Sync) -> anyhow::Result<()> {
-    let id = member.id;
+pub(crate) async fn run(Sync { member, http, redis, cluster, tokens, backups }: Sync) -> anyhow::Result<()> {
+    let (id, backups) = (member.id, backups.follow(&member)?);
     let mut settings =
         cluster.settings(|name, partitions| member.settings(name, http, partitions, Some(tokens)))?;
     if let Some(address) = redis {
         settings.redis = Some(listen_for_redis(address).await.context("--redis")?);
     }
+    settings.member.backups = backups;
     let listen = settings.member.listen;
     let stops = stops()?;
     let member = quartet_sync::start(settings).await?;

@@ -10,6 +10,7 @@ mod installed;
 mod managed;
 mod processes;
 mod queues;
+mod raft_backups;
 mod redis;
 mod released;
 mod s3;

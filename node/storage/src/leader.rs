@@ -9,8 +9,8 @@ use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
 use crate::naming::message::{LEVEL, LEVEL_VERSION, command};
-use crate::s3;
 use crate::storage::Storage;
+use crate::{backup, s3};
 
 const POLL: Duration = Duration::from_millis(100);
 /// Rebalancing waits while so many copies are queued, which bounds its memory.
@@ -51,11 +51,18 @@ async fn raise_level(storage: &Storage) -> Result<(), NamingError> {
 async fn rebalance(storage: &Storage, emptied_since: &mut Option<Instant>) -> Result<(), NamingError> {
     let (view, counts) = (&storage.view, &storage.view.counts);
     let layout = view.layout();
+    if layout.restoring && !backup::has_all_members(storage) {
+        return Ok(());
+    }
     let is_known = layout.wanted_copies(layout.staying(view.nodes().iter().map(|it| it.ordinal))).is_some();
     let has_emptied = counts.emptied.load(Ordering::Relaxed) > 0;
     *emptied_since = has_emptied.then(|| emptied_since.unwrap_or_else(Instant::now));
     let is_due = match emptied_since {
         Some(since) => since.elapsed() >= FORGET_AFTER,
+        // Ends the restore.
+        None if layout.restoring && layout.unbalanced_after.is_none() => {
+            counts.queue.load(Ordering::Relaxed) == 0
+        }
         None => {
             is_known
                 && layout.unbalanced_after.is_some()

@@ -8,12 +8,14 @@
 //! | `upload`, `read`, `download` | write a block to all its owners at once; read it from any of them, with checksums |
 //! | `repair`, `sweep`, `scrub` | fetch missing copies; delete unused blocks; find missing and damaged copies |
 //! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
+//! | `backup` | sends blocks to a bucket, and fetches them from there |
 //! | `mysql` | the copy of the metadata in MySQL |
 //! | `memory` | limits of files and transfers |
 //! | `service`, `s3` | HTTP for clients and the operator; S3 |
 //!
 //! A file exists only after a majority of its copies is on disk. Not in this crate: consensus, Kubernetes.
 
+mod backup;
 pub mod blocks;
 mod download;
 mod exchange;

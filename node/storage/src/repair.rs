@@ -18,8 +18,8 @@ use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
 use crate::naming::File;
 use crate::naming::message::{Copy, Failed, Progress, Work, WorkList, answer, command, query};
 use crate::read::Reader;
-use crate::scrub;
 use crate::storage::Storage;
+use crate::{backup, scrub};
 
 /// Copies fetched at the same time.
 const PARALLEL_COPIES: usize = 8;
@@ -27,6 +27,8 @@ const PARALLEL_COPIES: usize = 8;
 const BATCH_SIZE: u32 = 128;
 /// Waits so long for more work, to do it in one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// How often to ask whether deleted blocks are still needed for a backup.
+const AFTER_BACKUP_MS: u64 = 1000;
 const RETRY_WITHOUT_LEADER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -86,11 +88,15 @@ impl Repair {
         loop {
             let work =
                 Work { node: node.into(), now_ms: now_ms(), all, after: after.clone(), limit: BATCH_SIZE };
-            let answer::Kind::Work(list) = storage.names.query(query::Kind::Work(work)).await? else {
+            let answer::Kind::Work(mut list) = storage.names.query(query::Kind::Work(work)).await? else {
                 return Err(unexpected_answer());
             };
             if list.next_due_ms > 0 {
                 next_due = Some(next_due.unwrap_or(u64::MAX).min(list.next_due_ms));
+            }
+            if !list.remove.is_empty() && backup::keeps_deleted(storage).await {
+                list.remove.clear();
+                next_due = Some(next_due.unwrap_or(u64::MAX).min(now_ms() + AFTER_BACKUP_MS));
             }
             after = list.copy.last().map_or(after, |file| file.key.clone());
             let more = list.more;
@@ -161,6 +167,18 @@ impl Repair {
         if scrub::read_whole(storage, file).await.is_ok() {
             return Ok(None);
         }
+        if !storage.view.layout().restoring {
+            return self.copy_from_members(storage, file).await;
+        }
+        if file.held.count() > 0
+            && let Ok(source) = self.copy_from_members(storage, file).await
+        {
+            return Ok(source);
+        }
+        storage.backup.restore.fetch(storage, file).await.map(|()| None)
+    }
+
+    async fn copy_from_members(&self, storage: &Arc<Storage>, file: &File) -> Result<Option<u16>, String> {
         let mut reader = Reader::new(storage, file, 0);
         let mut incoming = Incoming::new(storage.store.clone(), file.key, true);
         while let Some(chunk) = reader.next().await? {

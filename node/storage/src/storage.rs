@@ -6,10 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
+use quartet_backup::Backups;
 use quartet_client::admin::MemberReport;
 use quartet_client::storage::admin::VOTERS_MAX;
 use quartet_client::storage::{NodeRole, NodeState, NodeStatus, node_name};
-use quartet_member::{Role, Shell};
+use quartet_member::{Role, Shell, Snapshots};
 use quartet_replica::engine::Report;
 use quartet_serve::access::{Audience, guard};
 use quartet_serve::server::{Bounded, Server};
@@ -24,7 +25,7 @@ use crate::names::{NamingClient, NamingError, now_ms, timestamp};
 use crate::naming::View;
 use crate::naming::message::NodeSummary;
 use crate::repair::Repair;
-use crate::{Settings, leader, mysql, s3, scrub, service, sweep};
+use crate::{Settings, backup, leader, mysql, s3, scrub, service, sweep};
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,6 +39,7 @@ pub(crate) struct Storage {
     pub(crate) peers: Peers,
     pub(crate) identity: watch::Sender<Option<Identity>>,
     pub(crate) repair: Repair,
+    pub(crate) backup: backup::State,
     pub(crate) metrics: Metrics,
     pub(crate) memory: Memory,
     pub(crate) journal: Journal,
@@ -63,6 +65,7 @@ impl Storage {
         let Opened { view, store, journal, peers, members_port, s3_port } = opened;
         Arc::new(Self {
             memory: Memory::new(settings.memory_bytes),
+            backup: backup::State::new(settings.memory_bytes),
             settings,
             blocks_port: members_port.port(),
             names: NamingClient(shell.clone()),
@@ -173,6 +176,10 @@ impl Role for Storage {
         service::admin_routes(self)
     }
 
+    fn backup_routes(self: Arc<Self>, backups: &Backups, snapshots: Snapshots) -> Router {
+        backups.routes(backup::Backup { storage: self, snapshots })
+    }
+
     async fn complete_report(&self, report: &mut MemberReport) {
         report.storage = service::report(self).await;
     }
@@ -194,6 +201,9 @@ impl Role for Storage {
         // An emptied member serves clients until it is removed.
         if !self.is_registered() && !self.view.layout().is_leaving(self.view.node) {
             return Err("the member has not joined the cluster yet".into());
+        }
+        if self.view.layout().restoring {
+            return Err("the cluster is being restored from a backup".into());
         }
         if self.view.node < VOTERS_MAX {
             shell.serves_and_votes(self.group_word()).await
@@ -223,6 +233,7 @@ impl Role for Storage {
             scrub::keep_scrubbing(&self),
             leader::keep_leading(&self),
             mysql::keep_copying(&self),
+            backup::clear_error_at_end(&self),
         );
     }
 }

@@ -21,7 +21,7 @@ mod view;
 pub(crate) mod fixture;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
-use quartet_client::admin::{MemberClient, MemberReport, MemberState};
+use quartet_client::admin::{GroupRole, MemberClient, MemberReport, MemberState};
 use quartet_crds::{conditions::Reason, raft::Operation};
 use uuid::Uuid;
 
@@ -33,7 +33,11 @@ use crate::{
     children::{Set, pod::restore_labels, secrets},
     failure::Failure,
     kube::Context,
-    members::{hibernate, observe, pods::explain, rollout, volumes},
+    members::{
+        hibernate, observe,
+        pods::{explain, is_ready},
+        rollout, volumes,
+    },
     plan::{Child, IDLE, WAITING, close, member_list},
 };
 
@@ -48,6 +52,19 @@ impl Observed {
 
     pub fn incarnation(&self, ordinal: u16) -> Option<Uuid> {
         self.report(ordinal).map(|report| report.incarnation)
+    }
+
+    /// The ready member that leads the fewest groups, so that a backup delays the fewest requests.
+    pub fn backup_taker(&self) -> Option<u16> {
+        let serves = |report: &&MemberReport| {
+            report.state == MemberState::Serving
+                && report.message.is_none()
+                && !report.draining
+                && self.members.pods.get(&report.ordinal).is_some_and(is_ready)
+        };
+        let led =
+            |report: &&MemberReport| report.groups.iter().filter(|it| it.role == GroupRole::Leader).count();
+        self.reports.values().filter(serves).min_by_key(led).map(|report| report.ordinal)
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{
     children::Parent,
     failure::Failure,
     kube::Context,
+    members::Members,
     names,
     plan::Plan,
     raft::{self, Recorded},
@@ -80,6 +81,10 @@ impl Kind for StorageClusters {
                 .collect(),
             parent,
         })
+    }
+
+    fn backup_members<'a>(_: &'a StorageCluster, seen: &'a Observed) -> Option<(&'a Members, Option<u16>)> {
+        Some((&seen.cluster.members, seen.cluster.backup_taker()))
     }
 
     async fn call(ctx: &Context, _: &StorageCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -16,6 +16,7 @@ use crate::{
     },
     failure::Failure,
     kube::Context,
+    members,
     raft::{
         self, Call, ClusterView, Desired, Observed, Plan, Recorded,
         status::{Member, Members, Membership, observations},
@@ -121,6 +122,13 @@ impl Kind for SyncClusters {
             connection_secrets: Vec::new(),
             parent,
         })
+    }
+
+    fn backup_members<'a>(
+        _: &'a SyncCluster,
+        seen: &'a Observed,
+    ) -> Option<(&'a members::Members, Option<u16>)> {
+        Some((&seen.members, seen.backup_taker()))
     }
 
     async fn call(ctx: &Context, _: &SyncCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

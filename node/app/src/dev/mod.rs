@@ -228,6 +228,7 @@ fn settings(
     peers: BTreeMap<u16, String>,
 ) -> anyhow::Result<quartet_member::Settings> {
     Ok(quartet_member::Settings {
+        backups: None,
         security: quartet_security::Security::default(),
         cluster: cluster.to_owned(),
         ordinal,

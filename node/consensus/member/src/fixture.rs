@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quartet_raft::{Configuration, Index, LogTime, MemberId, Position, Role, Standing, Term};
-use quartet_replica::engine::{CommandResult, GroupReport, MemberCommand, Report};
+use quartet_replica::engine::{CommandResult, GroupReport, MemberCommand, Report, SavedGroup};
 use quartet_replica::runtime::{Counted, Hears};
 use quartet_replica::wire::{Failure, Key};
 use quartet_replica::{Answer, At, CorruptSnapshot, GroupId, Pieces, Settled, StateMachine};
@@ -205,6 +205,10 @@ impl<S: StateMachine> Member for Single<S> {
         })
     }
 
+    async fn save(&self) -> Result<Vec<SavedGroup>, String> {
+        Err("a member in memory has no backups".into())
+    }
+
     fn id(&self) -> MemberId {
         ID
     }
@@ -247,7 +251,9 @@ impl<S: StateMachine> Member for Single<S> {
                     .map(|change| (change.group, Err("a change is under way".to_owned())))
                     .collect()),
                 MemberCommand::Found { cluster, .. } if Some(cluster) == state.cluster => Ok(Vec::new()),
-                MemberCommand::Found { .. } => Err("it already belongs to a cluster".into()),
+                MemberCommand::Found { .. } | MemberCommand::Load { .. } => {
+                    Err("it already belongs to a cluster".into())
+                }
                 MemberCommand::Handover { cluster, .. } if Some(cluster) != state.cluster => {
                     Err("this member belongs to another cluster".into())
                 }

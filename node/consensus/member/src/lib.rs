@@ -1,4 +1,4 @@
-//! What all roles with replicated state share: start and stop, the operator's port, draining, readiness and metrics.
+//! What all roles with replicated state share: start and stop, the operator's port, backups, draining, readiness and metrics.
 //!
 //! A role provides its settings, a state machine for each Raft group, and a [`Role`]: routes, metrics and background work.
 //!
@@ -15,6 +15,7 @@
 //! Commands, queries and answers are bytes here; each role has its own encoding.
 
 mod admin;
+mod backup;
 mod draining;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
@@ -31,6 +32,7 @@ mod shell;
 mod status;
 mod traffic;
 
+pub use backup::Snapshots;
 pub use draining::DrainStart;
 pub use member::{Member, Standings};
 pub use request::{Keyed, refusal};

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quartet_raft::{MemberId, Standing};
 use quartet_replica::GroupId;
-use quartet_replica::engine::{CommandResult, MemberCommand, Report};
+use quartet_replica::engine::{CommandResult, MemberCommand, Report, SavedGroup};
 use quartet_replica::runtime::{Counted, Handle, Hears};
 use quartet_replica::wire::{Failure, Key};
 use tokio::sync::watch;
@@ -31,6 +31,9 @@ pub trait Member: Send + Sync + 'static {
 
     /// A linearizable read, by any leader.
     async fn query(&self, group: GroupId, query: Bytes, timeout: Duration) -> Result<Bytes, Failure>;
+
+    /// The state of all groups at one point in time during this call, for a backup.
+    async fn save(&self) -> Result<Vec<SavedGroup>, String>;
 
     /// Changes when the member is reset.
     fn id(&self) -> MemberId;
@@ -77,6 +80,10 @@ impl Member for Handle {
 
     async fn query(&self, group: GroupId, query: Bytes, timeout: Duration) -> Result<Bytes, Failure> {
         self.query(group, query, timeout).await
+    }
+
+    async fn save(&self) -> Result<Vec<SavedGroup>, String> {
+        self.save().await
     }
 
     fn id(&self) -> MemberId {

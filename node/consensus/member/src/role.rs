@@ -5,12 +5,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use prometheus_client::registry::Registry;
+use quartet_backup::Backups;
 use quartet_client::admin::MemberReport;
 use quartet_replica::engine::Report;
 use quartet_security::Port;
 use quartet_serve::server::Bounded;
 
-use crate::Shell;
+use crate::{Shell, Snapshots};
 
 #[async_trait]
 pub trait Role: Send + Sync + 'static {
@@ -30,6 +31,11 @@ pub trait Role: Send + Sync + 'static {
     /// The role's own routes on the operator's port.
     fn admin_routes(self: Arc<Self>) -> Router {
         Router::new()
+    }
+
+    /// The operator's routes for backups. A role that has data outside of its state machines adds it to the snapshots.
+    fn backup_routes(self: Arc<Self>, backups: &Backups, snapshots: Snapshots) -> Router {
+        backups.routes(snapshots)
     }
 
     /// Adds the role's part to a report for the operator.

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{OptionFuture, join, join_all};
+use quartet_backup::Backups;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
 use quartet_replica::runtime::{self, RuntimeSettings};
 use quartet_replica::{GroupId, StateMachine};
@@ -18,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::routes::Served;
-use crate::{About, Role, Shell, admin};
+use crate::{About, Role, Shell, Snapshots, admin};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -35,6 +37,8 @@ pub struct Settings {
     /// The operator's port.
     pub admin: Option<AdminSettings>,
     pub security: Security,
+    /// None: the state of the groups is not backed up or restored.
+    pub backups: Option<Backups>,
     /// Number of Raft groups of a new cluster. An existing cluster keeps its number.
     pub groups: u16,
     /// Maximum time for a graceful shutdown.
@@ -96,7 +100,13 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     machine: impl Fn(GroupId) -> S + Send + 'static,
     role: impl FnOnce(Shell) -> Arc<R>,
 ) -> Result<Running, StartError> {
-    let mut engine = EngineSettings { groups: settings.groups, ..EngineSettings::default() };
+    let restoring = settings.backups.clone().filter(|backups| backups.restore().is_some());
+    let first = settings.peers.as_ref().and_then(|peers| peers.keys().next().copied()).unwrap_or(0);
+    let mut engine = EngineSettings {
+        groups: settings.groups,
+        restores: restoring.is_some(),
+        ..EngineSettings::default()
+    };
     tune(&mut engine);
     // Ports first, so that a port in use fails before anything else is started.
     let http = Bounded::bind(settings.http, connections_max()).await?;
@@ -127,13 +137,20 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
             "the number of {word}s cannot be changed; using that of the cluster"
         );
     }
-    let work = tokio::spawn(Arc::clone(&role).work());
+    let snapshots = Snapshots { shell: shell.clone(), groups: settings.groups, word: role.group_word() };
+    // The other members get the state from the first one.
+    let restore =
+        restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
+    let work = join(Arc::clone(&role).work(), OptionFuture::from(restore));
+    let work = tokio::spawn(work.map(drop));
     let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
     let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];
     let others = Arc::clone(&role).other_ports().into_iter();
     clients.extend(others.map(|(port, router)| Server::start(port, served.measured(router))));
     let admin = admin.map(|port| {
-        let router = admin::router(port.token_file.clone(), settings.quiet, shell.clone(), role);
+        let backups = settings.backups.map(|backups| Arc::clone(&role).backup_routes(&backups, snapshots));
+        let (token_file, backups) = (port.token_file.clone(), backups.unwrap_or_default());
+        let router = admin::router(token_file, settings.quiet, shell.clone(), role, backups);
         port.serve(router)
     });
     let (drain_timeout, quiet) = (settings.drain_timeout, settings.quiet);

@@ -62,6 +62,12 @@ pub trait StateMachine: Send + 'static {
 
     /// Replaces the state with that of a snapshot.
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot>;
+
+    /// The same for the snapshot of another cluster, which may have gone on after it. Removes what is wrong in a new
+    /// cluster. `time_us`: the time of the restore since 1970. Runs on one member only.
+    fn restore_backup(&mut self, snapshot: Pieces, _time_us: u64) -> Result<(), CorruptSnapshot> {
+        self.restore(snapshot)
+    }
 }
 
 /// An estimate of the memory that a state uses. At least the size of its snapshot.

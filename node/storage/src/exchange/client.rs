@@ -155,6 +155,16 @@ impl Peers {
         join_all(each).await.into_iter().flatten().collect()
     }
 
+    /// Whether another member takes a backup, or does not answer and is not known to be down.
+    pub(crate) async fn may_back_up(&self) -> bool {
+        let nodes = self.view.nodes();
+        let up = nodes.iter().filter(|it| it.ordinal != self.view.node && !self.health.is_down(it.ordinal));
+        join_all(up.map(|node| self.ping(node)))
+            .await
+            .iter()
+            .any(|pong| !pong.as_ref().is_ok_and(|it| !it.backs_up))
+    }
+
     async fn ping(&self, node: &KnownNode) -> Result<Pong, PeerError> {
         let request = self.request(Method::GET, node, "ping");
         json(send_request(request.query(&[("from", self.view.node)]).timeout(self.health_timeout)).await?)

@@ -7,7 +7,7 @@
 //! | `GET /blocks/KEY?first=N` | the block's checksums, then its content from chunk N |
 //! | `GET /blocks/KEY/checksum` | reads the whole block and returns its SHA-256 |
 //! | `DELETE /blocks/KEY` | deletes the block of a canceled upload |
-//! | `GET /ping?from=N` | returns the free space and the copies in progress; N is the requesting member |
+//! | `GET /ping?from=N` | returns the free space, the copies in progress and whether a backup runs; N is the requesting member |
 //! | `POST /recover` | checks that the copies of this member exist, and fetches all missing ones |
 //!
 //! Without TLS, everybody who can reach the port is trusted, as on the Raft port. Each request names the incarnation that it
@@ -54,6 +54,8 @@ struct Pong {
     space: DiskSpace,
     #[serde(default)]
     transfers: Vec<Transfer>,
+    #[serde(default)]
+    backs_up: bool,
 }
 
 /// A copy that a member is making for itself.

@@ -152,7 +152,11 @@ async fn ping(
     Query(Ping { from }): Query<Ping>,
 ) -> Result<Json<Pong>, Refusal> {
     storage.peers.health.record_request(from, now_ms());
-    Ok(Json(Pong { space: storage.disk_space().await?, transfers: storage.repair.transfers() }))
+    Ok(Json(Pong {
+        space: storage.disk_space().await?,
+        transfers: storage.repair.transfers(),
+        backs_up: storage.backup.is_running(),
+    }))
 }
 
 async fn recover(State(storage): State<Arc<Storage>>) -> Result<Json<Recovered>, Refusal> {

@@ -33,6 +33,7 @@ pub use node_set::NodeSet;
 use prost::Message;
 use quartet_raft::LogTime;
 use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
+pub(crate) use snapshot::files_in;
 pub(crate) use state::majority;
 pub use state::{Limits, Naming};
 use state::{Outcome, refused};
@@ -56,6 +57,11 @@ impl Naming {
         }
     }
 
+    /// The number of files without a copy. During a restore, the bucket has one.
+    fn lost(&self) -> u64 {
+        if self.layout.restoring { 0 } else { self.files.totals.lost.len() as u64 }
+    }
+
     fn update_counts(&self) {
         let (counts, totals) = (&self.view.counts, &self.files.totals);
         let staying = self.nodes.keys().filter(|node| !self.layout.is_leaving(**node));
@@ -66,7 +72,7 @@ impl Naming {
             (&counts.table_bytes, (self.files.records.bytes() + self.buckets.bytes()) as u64),
             (&counts.name_bytes, self.files.name_bytes() as u64),
             (&counts.under_replicated, totals.under_replicated),
-            (&counts.lost, totals.lost.len() as u64),
+            (&counts.lost, self.lost()),
             (&counts.held, totals.held.get(usize::from(self.view.node)).copied().unwrap_or(0)),
             (&counts.emptied, self.emptied().count().into()),
             (&counts.staying_queue, staying.map(|node| self.queue.len_of(*node) as u64).sum()),
@@ -130,6 +136,10 @@ impl StateMachine for Naming {
         // The snapshot may contain new work for this member.
         self.view.work.notify_one();
         Ok(())
+    }
+
+    fn restore_backup(&mut self, snapshot: Pieces, _: u64) -> Result<(), CorruptSnapshot> {
+        self.load_backup(snapshot)
     }
 }
 

@@ -131,7 +131,7 @@ impl Naming {
             size_bytes: totals.size_bytes,
             layout: Some(self.layout.clone()),
             under_replicated: totals.under_replicated,
-            lost: totals.lost.len() as u64,
+            lost: self.lost(),
         }
     }
 

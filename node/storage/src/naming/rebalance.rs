@@ -75,6 +75,12 @@ impl Naming {
             self.layout.copies.remove(&node.into());
             self.deleted.retain(|(holder, _)| *holder != node);
         }
+        if self.layout.unbalanced_after.is_none()
+            && self.queue.len() == 0
+            && self.files.totals.lost.is_empty()
+        {
+            self.layout.restoring = false;
+        }
         self.publish_members();
         DONE
     }

@@ -8,7 +8,7 @@ use quartet_replica::{CorruptSnapshot, Pieces};
 use uuid::Uuid;
 
 use super::file::File;
-use super::message::{DeletedBlock, RowStatus, Snapshot};
+use super::message::{DeletedBlock, LEVEL, Layout, RowStatus, Snapshot};
 use super::queue::Row;
 use super::state::Naming;
 use super::view::KnownNode;
@@ -26,6 +26,42 @@ fn append<T>(pieces: &mut Pieces, records: impl Iterator<Item = T>, list: fn(&mu
         list(&mut part).extend(records.by_ref().take(PIECE_RECORDS));
         pieces.push(part.encode_to_vec().into());
     }
+}
+
+/// Decodes the records a few at a time. The caller must stop at an error.
+fn parts(snapshot: Pieces) -> impl Iterator<Item = Result<Snapshot, CorruptSnapshot>> {
+    let (mut rest, mut version) = (Some(snapshot), 0);
+    std::iter::from_fn(move || {
+        let part = next_part(rest.as_mut()?, version);
+        version = part.as_ref().map_or(0, |part| part.version);
+        rest.take_if(|rest| rest.is_empty());
+        Some(part)
+    })
+}
+
+/// `version` is the first field of the first part.
+fn next_part(snapshot: &mut Pieces, version: u32) -> Result<Snapshot, CorruptSnapshot> {
+    let corrupt = |error: DecodeError| CorruptSnapshot(error.to_string());
+    let mut part = Snapshot { version, ..Snapshot::default() };
+    for _ in 0..PIECE_RECORDS {
+        if !snapshot.is_empty() {
+            let (tag, kind) = decode_key(snapshot).map_err(corrupt)?;
+            part.merge_field(tag, kind, snapshot, DecodeContext::default()).map_err(corrupt)?;
+        }
+    }
+    if !VERSIONS.contains(&part.version) {
+        return Err(CorruptSnapshot(format!("unsupported version {}", part.version)));
+    }
+    Ok(part)
+}
+
+/// The files and blocks of objects in a snapshot that this member has taken, by key.
+pub(crate) fn files_in(snapshot: Pieces) -> impl Iterator<Item = Result<File, CorruptSnapshot>> {
+    let read = |file| File::read(file).ok_or_else(|| CorruptSnapshot("invalid file".to_owned()));
+    parts(snapshot).flat_map(move |part| match part {
+        Ok(part) => part.files.into_iter().map(read).collect(),
+        Err(corrupt) => vec![Err(corrupt)],
+    })
 }
 
 /// Snapshots are converted piece by piece, because the whole state as messages needs as much memory as the state.
@@ -56,28 +92,25 @@ impl Naming {
         pieces
     }
 
-    pub(super) fn load(&mut self, mut snapshot: Pieces) -> Result<(), CorruptSnapshot> {
-        let corrupt = |error: DecodeError| CorruptSnapshot(error.to_string());
-        let (mut read, mut version) = (Self::new(self.limits, Arc::clone(&self.view)), 0);
-        loop {
-            let mut part = Snapshot { version, ..Snapshot::default() };
-            for _ in 0..PIECE_RECORDS {
-                if !snapshot.is_empty() {
-                    let (tag, kind) = decode_key(&mut snapshot).map_err(corrupt)?;
-                    part.merge_field(tag, kind, &mut snapshot, DecodeContext::default()).map_err(corrupt)?;
-                }
+    pub(super) fn load(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
+        let mut read = Self::new(self.limits, Arc::clone(&self.view));
+        parts(snapshot).try_for_each(|part| read.add(part?))?;
+        *self = read;
+        Ok(())
+    }
+
+    /// Takes the names from the snapshot of another cluster, without its members and their copies.
+    pub(super) fn load_backup(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
+        for part in parts(snapshot) {
+            let Snapshot { mut files, buckets, objects, uploads, parts, .. } = part?;
+            for file in &mut files {
+                (file.held, file.owners) = (0, 0);
             }
-            // It is the first field.
-            version = part.version;
-            if !VERSIONS.contains(&version) {
-                return Err(CorruptSnapshot(format!("unsupported version {version}")));
-            }
-            read.add(part)?;
-            if snapshot.is_empty() {
-                *self = read;
-                return Ok(());
-            }
+            self.add(Snapshot { files, buckets, objects, uploads, parts, ..Snapshot::default() })?;
         }
+        self.layout =
+            Layout { level: LEVEL, unbalanced_after: Some(Vec::new()), restoring: true, ..Layout::default() };
+        Ok(())
     }
 
     fn add(&mut self, part: Snapshot) -> Result<(), CorruptSnapshot> {

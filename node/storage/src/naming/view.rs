@@ -96,6 +96,11 @@ impl View {
         let _ = self.layout.subscribe().wait_for(|layout| layout.is_upgraded()).await;
     }
 
+    /// Returns when [`Layout::restoring`] has this value.
+    pub async fn restoring(&self, wanted: bool) {
+        let _ = self.layout.subscribe().wait_for(|layout| layout.restoring == wanted).await;
+    }
+
     pub fn nodes(&self) -> Arc<Vec<KnownNode>> {
         Arc::clone(&self.nodes.borrow())
     }

@@ -34,6 +34,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::watch;
 pub(crate) use upkeep::{CreatedBuckets, Upkeep};
 
+use crate::backup;
 use crate::naming::message::{ObjectChange, ObjectCommand, ObjectRead, Objects, answer, command};
 use crate::storage::Storage;
 
@@ -69,7 +70,9 @@ async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request)
     let is_head = request.method() == Method::HEAD;
     let waits_to_send = request.headers().contains_key(header::EXPECT);
     let cors = cors::Asked::of(&request);
-    let answer = if request.method() == Method::OPTIONS {
+    let answer = if let Err(refusal) = backup::refusal(&api.storage, request.method()) {
+        Err(errors::refused(refusal))
+    } else if request.method() == Method::OPTIONS {
         api.preflight(cors).await
     } else {
         let mut response = call(service, request).await.unwrap_or_else(error_response);

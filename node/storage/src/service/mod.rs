@@ -11,16 +11,18 @@ mod request;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post, put};
+use axum::{Router, middleware};
 
 pub(crate) use admin::{report, routes as admin_routes};
 
+use crate::backup;
 use crate::storage::Storage;
 
 pub(crate) fn router(storage: Arc<Storage>) -> Router {
-    routes().with_state(storage)
+    let restore = middleware::from_fn_with_state(Arc::clone(&storage), backup::refuse_while_restoring);
+    routes().route_layer(restore).with_state(storage)
 }
 
 fn routes() -> Router<Arc<Storage>> {

@@ -88,6 +88,7 @@ impl Cluster {
         let token_file = self.data.path().join("token");
         std::fs::write(&token_file, TOKEN).unwrap();
         let member = quartet_member::Settings {
+            backups: None,
             security: quartet_security::Security::default(),
             cluster: "files".into(),
             ordinal: node,

@@ -110,6 +110,12 @@ impl Table {
         self.ledger.deadline()
     }
 
+    /// All later message IDs and receipts are above `number`.
+    pub fn skip_numbers(&mut self, number: u64) {
+        self.ledger.published = self.ledger.published.max(number);
+        self.ledger.delivered = self.ledger.delivered.max(number);
+    }
+
     /// Number of messages in flight.
     pub fn in_flight(&self) -> u64 {
         self.ledger.in_flight

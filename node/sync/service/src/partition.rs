@@ -320,6 +320,14 @@ impl StateMachine for Partition {
         self.observe();
         Ok(())
     }
+
+    /// No counter has grown by more than one per microsecond, so the time is above all numbers given out before.
+    fn restore_backup(&mut self, snapshot: Pieces, time_us: u64) -> Result<(), CorruptSnapshot> {
+        self.restore(snapshot)?;
+        self.locks.release_all(time_us);
+        self.queues.skip_numbers(time_us);
+        Ok(())
+    }
 }
 
 /// The level that adds durable keys and updates of the cache.

@@ -16,7 +16,7 @@ use quartet_client::admin::{
 };
 use quartet_raft::MemberId;
 use quartet_replica::GroupId;
-use quartet_replica::engine::{GroupChange, MemberCommand};
+use quartet_replica::engine::{GroupChange, MemberCommand, WAITS_FOR_BACKUP};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, routes, token};
 use uuid::Uuid;
@@ -36,8 +36,14 @@ struct Admin {
 const DRAIN_LAPSES: Duration = Duration::from_secs(20);
 
 /// `token_file`: see [`token::required`].
-pub(crate) fn router(token_file: PathBuf, quiet: Duration, shell: Shell, role: Arc<dyn Role>) -> Router {
-    let own = Arc::clone(&role).admin_routes();
+pub(crate) fn router(
+    token_file: PathBuf,
+    quiet: Duration,
+    shell: Shell,
+    role: Arc<dyn Role>,
+    backups: Router,
+) -> Router {
+    let own = Arc::clone(&role).admin_routes().merge(backups);
     let routes = Router::new()
         .route("/v1/member", get(report))
         .route("/v1/found", post(found))
@@ -66,13 +72,18 @@ async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
 
 async fn found(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<CommandOutcome>, Refusal> {
     let Found { operation, cluster, members } = body::read(body)?;
-    tracing::info!(%operation, %cluster, "creating the cluster");
     let report = admin.shell.report().await;
     let members: Vec<_> = members.into_iter().map(addressed).collect();
     if !members.iter().any(|(id, _)| *id == report.id) {
         return Err(conflict(&format!("this member, {}, is not in the list of members", report.id)));
     }
-    admin.command(MemberCommand::Found { cluster: cluster.as_u128(), members }).await
+    match admin.shell.command(MemberCommand::Found { cluster: cluster.as_u128(), members }).await {
+        Ok(_) => tracing::info!(%operation, %cluster, "creating the cluster"),
+        // Not a failure. The operator repeats the command until this member reports the cluster.
+        Err(why) if why == WAITS_FOR_BACKUP => {}
+        Err(why) => return Err(conflict(&why)),
+    }
+    Ok(Json(CommandOutcome::default()))
 }
 
 async fn change_membership(

@@ -45,7 +45,8 @@ impl Bench {
         let member = Single::new(1, |_| Nothing);
         let about = About { cluster: "demo".into(), ordinal: ID.ordinal, version: "1.2.3".into() };
         let shell = Shell::new(about, Arc::new(member.clone()));
-        let router = router(token.path().to_owned(), Duration::ZERO, shell.clone(), Arc::new(Holding));
+        let router =
+            router(token.path().to_owned(), Duration::ZERO, shell.clone(), Arc::new(Holding), Router::new());
         Self { member, shell, router, _token: token }
     }
 

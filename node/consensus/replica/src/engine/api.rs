@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::{Configuration, Index, LogTime, MemberId, Position, Progress, Role, Standing, Term};
 
+use super::SavedGroup;
 use crate::store::{Batch, Identity, Written};
 use crate::wire::{Failure, Key, PeerMessage};
 use crate::{GroupId, Size};
@@ -14,6 +15,8 @@ use crate::{GroupId, Size};
 pub struct EngineSettings {
     /// Number of groups of a new cluster.
     pub groups: u16,
+    /// A new cluster starts from a backup ([`MemberCommand::Load`]), never empty.
+    pub restores: bool,
     pub raft: quartet_raft::Settings,
     /// Length of a Raft tick.
     pub tick: Duration,
@@ -50,6 +53,7 @@ impl Default for EngineSettings {
     fn default() -> Self {
         Self {
             groups: 8,
+            restores: false,
             raft: quartet_raft::Settings::default(),
             tick: Duration::from_millis(50),
             snapshot_after_bytes: 8 << 20,
@@ -128,6 +132,13 @@ pub enum Request {
 /// Sent by the operator, or by another member that creates a cluster without an operator.
 #[derive(Clone, Debug)]
 pub enum MemberCommand {
+    /// Gives an empty member the state of a group from a backup, for `Found`. Only one member of a cluster may get it.
+    Load {
+        group: GroupId,
+        saved: SavedGroup,
+        /// See [`crate::StateMachine::restore_backup`].
+        time_us: u64,
+    },
     Found {
         cluster: u128,
         members: Vec<(MemberId, String)>,

@@ -47,6 +47,8 @@ pub(super) struct Group<S> {
     clock: Option<LogClock>,
     /// The latest replicated time that this member proposed as the leader.
     proposed_time: LogTime,
+    /// The leader proposes nothing until then, for a backup.
+    pub(super) paused_until: Duration,
     pub(super) applied: Index,
     pub(super) applied_time: LogTime,
     /// Size of the entries applied since the last snapshot was started.
@@ -107,6 +109,7 @@ impl<S: StateMachine> Group<S> {
             once: state.once,
             clock: None,
             proposed_time: LogTime::default(),
+            paused_until: Duration::ZERO,
             applied: meta.last.index,
             applied_time: meta.time,
             log_bytes: 0,
@@ -170,7 +173,9 @@ impl<S: StateMachine> Group<S> {
         let time = self.read_clock(now);
         for (read, _) in effects.reads {
             for (requester, query) in self.reads.remove(&read).unwrap_or_default() {
-                out.replies.push((requester, Ok(self.machine.query(time, &query))));
+                let answer =
+                    self.answer_applied(now, &query).unwrap_or_else(|| self.machine.query(time, &query));
+                out.replies.push((requester, Ok(answer)));
             }
         }
         for read in effects.lost_reads {
@@ -187,6 +192,7 @@ impl<S: StateMachine> Group<S> {
     fn update_role(&mut self, now: Duration, leads: bool, leader_known: bool) {
         if !leads {
             self.clock = None;
+            self.paused_until = Duration::ZERO;
             self.outgoing.clear();
             self.orphans = Orphans::default();
         } else if self.clock.is_none() {
@@ -276,7 +282,7 @@ impl<S: StateMachine> Group<S> {
     }
 
     fn propose(&mut self, now: Duration, out: &mut Outbox) {
-        if self.orphans.takeover.is_some() {
+        if self.orphans.takeover.is_some() || now < self.paused_until {
             // They will be proposed even if their requests time out first.
             out.proposed.extend(self.commands.iter().map(|command| command.session));
             return;
@@ -368,7 +374,7 @@ impl<S: StateMachine> Group<S> {
         }
         let time = self.read_clock(now);
         let due = deadline <= time && self.proposed_time < deadline;
-        if due || time.0 >= self.proposed_time.0 + TIME_COMMIT_MS {
+        if (due || time.0 >= self.proposed_time.0 + TIME_COMMIT_MS) && now >= self.paused_until {
             let proposal = Proposal { time, data: Bytes::new() };
             if self.step(now, Input::Propose(vec![proposal]), out).is_ok() {
                 self.proposed_time = time;

@@ -3,21 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quartet_raft::{Configuration, Input, MemberId, Recovered};
 
 use super::Engine;
 use super::api::{GroupChange, MemberCommand, RequestId};
-use crate::GroupId;
 use crate::state_machine::{CorruptSnapshot, StateMachine};
 use crate::store::{OpenedGroup, Record};
+use crate::{GroupId, Pieces};
 
 /// A member that is creating or joining a cluster. First the initial logs of its groups are written to disk, then its
 /// identity with the cluster ID, and then the groups start. A crash in between leaves an empty member.
 pub(super) struct Joining {
     cluster: u128,
-    groups: u16,
-    recovered: Recovered,
+    /// The first state of each group, with the data of its snapshot.
+    groups: Vec<(Recovered, Pieces)>,
     command: Option<RequestId>,
     stage: Stage,
 }
@@ -32,6 +31,9 @@ enum Stage {
 impl<S: StateMachine> Engine<S> {
     pub(super) fn command(&mut self, now: Duration, id: RequestId, command: MemberCommand) {
         let result = match command {
+            MemberCommand::Load { group, saved, time_us } => {
+                self.load(group, saved, time_us).map(|()| Vec::new())
+            }
             MemberCommand::Found { cluster, members } => match self.found(now, id, cluster, members) {
                 Ok(None) => return,
                 Ok(Some(())) => Ok(Vec::new()),
@@ -75,6 +77,10 @@ impl<S: StateMachine> Engine<S> {
         let addresses: BTreeMap<_, _> = members.into_iter().collect();
         let voters = addresses.keys().copied().collect();
         let configuration = Configuration { voters, addresses, ..Configuration::default() };
+        if self.identity.cluster.is_some() && self.settings.restores {
+            // With the configuration but without the data, it could lead an empty cluster.
+            return Ok(Some(()));
+        }
         if self.identity.cluster.is_some() {
             // Another founder has already contacted this member, so it has joined with an empty log. It needs the
             // configuration to take part in elections if that founder fails now.
@@ -84,14 +90,20 @@ impl<S: StateMachine> Engine<S> {
             }
             return Ok(Some(()));
         }
-        let recovered = quartet_raft::founding(configuration);
-        for group in (0..self.settings.groups).map(GroupId) {
-            let state = recovered.hard_state;
-            self.outbox.records.push(Record::HardState { group, state });
-            let entries = recovered.entries.clone();
-            self.outbox.records.push(Record::Entries { group, entries });
+        let groups = if self.settings.restores {
+            self.restored_groups(&configuration)?
+        } else {
+            vec![(quartet_raft::founding(configuration), Pieces::default()); self.settings.groups.into()]
+        };
+        for (group, (recovered, data)) in (0..).map(GroupId).zip(groups.clone()) {
+            self.outbox.records.push(Record::HardState { group, state: recovered.hard_state });
+            self.outbox.records.push(if data.is_empty() {
+                Record::Entries { group, entries: recovered.entries }
+            } else {
+                Record::Snapshot { group, meta: recovered.snapshot, data }
+            });
         }
-        self.start_join(cluster, self.settings.groups, recovered, Some(id));
+        self.start_join(cluster, groups, Some(id));
         Ok(None)
     }
 
@@ -99,15 +111,16 @@ impl<S: StateMachine> Engine<S> {
     /// log.
     pub(super) fn join(&mut self, cluster: u128, groups: u16) {
         if self.identity.cluster.is_none() && self.joining.is_none() {
-            self.start_join(cluster, groups, Recovered::default(), None);
+            self.loaded.clear();
+            self.start_join(cluster, vec![Default::default(); groups.into()], None);
         }
     }
 
-    fn start_join(&mut self, cluster: u128, groups: u16, recovered: Recovered, command: Option<RequestId>) {
+    fn start_join(&mut self, cluster: u128, groups: Vec<(Recovered, Pieces)>, command: Option<RequestId>) {
         // The next batch is always written, because it contains the identity, even if there are no initial logs.
         let stage = Stage::Logs { batch: self.next_batch.max(1) };
         self.identity_changed = true;
-        self.joining = Some(Joining { cluster, groups, recovered, command, stage });
+        self.joining = Some(Joining { cluster, groups, command, stage });
     }
 
     /// Continues joining. `synced`: the last batch on disk.
@@ -118,15 +131,14 @@ impl<S: StateMachine> Engine<S> {
         match joining.stage {
             Stage::Logs { batch } if batch <= synced => {
                 self.identity.cluster = Some(joining.cluster);
-                self.identity.groups = joining.groups;
+                self.identity.groups = u16::try_from(joining.groups.len()).unwrap_or(u16::MAX);
                 self.identity_changed = true;
                 joining.stage = Stage::Identity { batch: self.next_batch };
             }
             Stage::Identity { batch } if batch <= synced => {
                 if let Some(joining) = self.joining.take() {
-                    for group in (0..joining.groups).map(GroupId) {
-                        let recovered = joining.recovered.clone();
-                        self.add_group(now, group, OpenedGroup { recovered, snapshot: Bytes::new() })?;
+                    for (group, (recovered, data)) in (0..).map(GroupId).zip(joining.groups) {
+                        self.add_group(now, group, OpenedGroup { recovered, snapshot: data.joined() })?;
                     }
                     self.command_results.extend(joining.command.map(|id| (id, Ok(Vec::new()))));
                 }

@@ -2,6 +2,7 @@
 //! the same events give the same output.
 
 mod api;
+mod backup;
 mod broken;
 mod clock;
 mod disk;
@@ -29,6 +30,8 @@ pub use api::{
     CommandResult, EngineSettings, Event, GroupChange, GroupReport, MemberCommand, Output, Report, Request,
     RequestId,
 };
+pub use backup::{SavedGroup, WAITS_FOR_BACKUP};
+pub(crate) use backup::{applied_query, read_applied};
 
 #[cfg(feature = "broken-rules")]
 pub use broken::BrokenRule;
@@ -57,6 +60,8 @@ pub struct Engine<S> {
     groups: BTreeMap<GroupId, Group<S>>,
     requests: Requests,
     joining: Option<Joining>,
+    /// The groups of a backup, until this member creates a cluster from them.
+    loaded: BTreeMap<GroupId, SavedGroup>,
     outbox: Outbox,
     next_batch: u64,
     synced: u64,
@@ -104,6 +109,7 @@ impl<S: StateMachine> Engine<S> {
             identity_changed: true,
             make: Box::new(make),
             joining: None,
+            loaded: BTreeMap::new(),
             outbox: Outbox::default(),
             next_batch: 1,
             synced: 0,

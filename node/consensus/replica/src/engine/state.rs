@@ -144,7 +144,7 @@ impl<S: StateMachine> Group<S> {
 const ONCE: u32 = 1;
 const MACHINE: u32 = 2;
 
-fn join(once: &OnceWire, machine: Pieces) -> Pieces {
+pub(super) fn join(once: &OnceWire, machine: Pieces) -> Pieces {
     let mut state = Pieces::default();
     let mut field = |tag, content: Pieces| {
         let mut head = BytesMut::new();

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quartet_raft::{MemberId, Role, Standing};
+use quartet_raft::{Index, MemberId, Role, Standing};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -17,7 +17,9 @@ use super::transport::Peers;
 use super::writer::{Queue, Synced};
 use super::{INPUTS_MAX, RuntimeSettings, new_identity};
 use crate::GroupId;
-use crate::engine::{CommandResult, Engine, Event, MemberCommand, Output, Report, Request, RequestId};
+use crate::engine::{
+    CommandResult, Engine, Event, MemberCommand, Output, Report, Request, RequestId, SavedGroup,
+};
 use crate::state_machine::StateMachine;
 use crate::store::{Identity, Opened};
 use crate::wire::{Failure, PeerMessage};
@@ -47,6 +49,11 @@ pub(super) enum Input {
     },
     Report {
         answer: oneshot::Sender<Report>,
+    },
+    Save {
+        group: GroupId,
+        at_least: Index,
+        answer: oneshot::Sender<Option<SavedGroup>>,
     },
     Reset {
         incarnation: u128,
@@ -239,6 +246,10 @@ impl<S: StateMachine> Loop<S> {
                 Member::Blocked { damage } => _ = answer.send(Err(damage.clone())),
             },
             Input::Report { answer } => _ = answer.send(self.report()),
+            Input::Save { group, at_least, answer } => match &self.member {
+                Member::Active(engine) => _ = answer.send(engine.save(group, at_least)),
+                Member::Blocked { .. } => _ = answer.send(None),
+            },
             Input::Reset { .. } => {}
         }
     }

@@ -23,6 +23,8 @@ pub(super) struct Founding {
     pub(super) ordinal: u16,
     pub(super) peers: BTreeMap<u16, String>,
     pub(super) groups: u16,
+    /// This member creates the cluster alone, from a backup. The others join when it connects to them.
+    pub(super) restores: bool,
     pub(super) data: PathBuf,
     pub(super) identity: watch::Receiver<Identity>,
     pub(super) security: Security,
@@ -101,6 +103,7 @@ impl Founding {
         };
         for answer in &mut answers {
             if answer.cluster.is_none()
+                && !self.restores
                 && let Some((incoming, out)) = &mut answer.connection
             {
                 send_plan(answer.id, &answer.address, incoming, out, &plan).await?;

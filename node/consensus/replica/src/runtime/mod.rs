@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+mod backup;
 mod counters;
 mod driver;
 mod founding;
@@ -144,6 +145,7 @@ fn launch<S: StateMachine, D: Disk>(
             ordinal: settings.ordinal,
             peers: listed.clone(),
             groups: settings.engine.groups,
+            restores: settings.engine.restores,
             data: settings.data.clone(),
             security: settings.security.clone(),
             identity: identity.clone(),

@@ -16,6 +16,7 @@ use crate::engine::{GroupChange, MemberCommand, Report};
 use crate::journal::Journal;
 use crate::wire::Failure;
 
+mod backups;
 mod hanging;
 
 const GROUPS: u16 = 2;

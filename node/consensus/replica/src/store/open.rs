@@ -51,11 +51,15 @@ impl<D: Disk> Store<D> {
         };
         match store.recover(&mut opened) {
             Ok(mut end) => {
-                if opened.identity.as_ref().is_none_or(|identity| identity.cluster.is_none()) {
+                let is_empty = opened.identity.as_ref().is_none_or(|identity| identity.cluster.is_none());
+                if is_empty {
                     store.discard_groups(&mut end);
                     opened.groups.clear();
                 }
                 store.finish_recovery(&end)?;
+                if is_empty {
+                    store.discard_snapshots()?;
+                }
             }
             Err(StoreError::Damaged(damage)) => {
                 store.damage = Some(damage.clone());
@@ -259,6 +263,17 @@ impl<D: Disk> Store<D> {
             segment.highest.clear();
         }
         self.hard_states.clear();
+        end.unlogged.clear();
+    }
+
+    /// Removes the snapshots of an interrupted restore. The log must not mention them any more.
+    fn discard_snapshots(&mut self) -> Result<(), StoreError> {
+        for (group, index) in std::mem::take(&mut self.snapshots) {
+            let name = sealed::snapshot_name(group, index);
+            self.disk.remove(&name).map_err(StoreError::io("remove", &name))?;
+            self.disk.sync_names().map_err(StoreError::io("sync the removal of", &name))?;
+        }
+        Ok(())
     }
 
     fn is_older_snapshot(&self, name: &str) -> bool {

@@ -103,6 +103,9 @@ pub struct Layout {
     /// Files after this key have not been compared with this version yet.
     #[prost(bytes = "vec", optional, tag = "6")]
     pub unbalanced_after: Option<Vec<u8>>,
+    /// The names are from a backup, and the members have not fetched all copies from the bucket yet.
+    #[prost(bool, tag = "7")]
+    pub restoring: bool,
 }
 
 /// Creates a file whose copies are on disk. Missing copies are added to the replication queue.

@@ -101,6 +101,13 @@ impl Table {
         }
         Ok(Self { ledger, resources, early })
     }
+
+    /// For a restore: a lock in a backup may have gone to others since, so its token must never be confirmed again. All
+    /// later tokens are above `token`.
+    pub fn release_all(&mut self, token: u64) {
+        let Ledger { now, granted, .. } = std::mem::take(self).ledger;
+        (self.ledger.now, self.ledger.granted) = (now, granted.max(token));
+    }
 }
 
 fn early_end_state((until, request): &(LogTime, Vec<u8>)) -> EarlyEndState {

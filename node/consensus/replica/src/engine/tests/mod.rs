@@ -11,6 +11,7 @@ use super::*;
 use crate::journal::Journal;
 use crate::wire::Key;
 
+mod backups;
 mod members;
 mod requests;
 mod room;

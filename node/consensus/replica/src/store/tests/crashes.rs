@@ -45,6 +45,29 @@ fn a_wipe_interrupted_by_a_crash_is_completed_or_has_no_effect() {
 }
 
 #[test]
+fn an_interrupted_restore_leaves_an_empty_member() {
+    let empty = Identity { cluster: None, ..identity() };
+    for (cut, cut_again) in (0..40).flat_map(|cut| (0..30).map(move |again| (cut, again))) {
+        let (disk, seed) = (MemoryDisk::new(ROOM), cut * 100 + cut_again);
+        let (mut store, _) = open(&disk);
+        write(&mut store, Batch { identity: Some(empty.clone()), ..Batch::default() });
+        disk.stop_after(cut);
+        let restore =
+            Batch { records: (0..3).map(|group| snapshot(group, 1, 50)).collect(), ..Batch::default() };
+        let _ = store.write(&restore).and_then(|_| store.sync());
+        disk.crash(seed);
+        disk.stop_after(cut_again);
+        let _ = Store::open(disk.clone(), settings());
+        disk.crash(seed);
+        let (mut store, opened) = open(&disk);
+        assert_eq!((opened.damage, opened.identity), (None, Some(empty.clone())), "seed {seed}");
+        write(&mut store, Batch { identity: Some(identity()), ..batch(entries(0, 1..=2)) });
+        let (_, opened) = open(&disk);
+        assert_eq!((indexes(&opened, 0), opened.groups.len()), (vec![1, 2], 1), "seed {seed}");
+    }
+}
+
+#[test]
 fn crashes_lose_no_synced_data_and_invent_none() {
     let mut runs = Runs::default();
     // QUARTET_ALL runs all seeds instead of a sample.

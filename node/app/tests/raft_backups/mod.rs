@@ -1,0 +1,70 @@
+//! Backups and restores of SyncClusters and StorageClusters, as separate processes.
+
+mod members;
+mod model;
+mod storage;
+mod sync;
+mod valve;
+
+use quartet_backup::{Bucket, Folder, Restore, Target};
+use quartet_client::admin::MemberClient;
+
+use crate::bucket::{Server, back_up};
+use crate::processes::until;
+use valve::Valve;
+
+/// The bucket. Members reach it through the valve.
+struct Remote {
+    server: Server,
+    valve: Valve,
+    kind: &'static str,
+}
+
+impl Remote {
+    async fn start(kind: &'static str) -> Self {
+        let server = Server::start().await;
+        Self { valve: Valve::start(server.cluster.s3[0]).await, server, kind }
+    }
+
+    fn s3(&self) -> Bucket {
+        Bucket { endpoint: format!("http://127.0.0.1:{}", self.valve.port), ..self.server.s3.clone() }
+    }
+
+    fn target(&self, cluster: &str) -> Target {
+        Target { s3: self.s3(), ..self.server.target(self.kind, cluster) }
+    }
+
+    fn restore(&self, backup: &str) -> Restore {
+        Restore { s3: self.s3(), ..self.server.restore(self.kind, backup) }
+    }
+
+    fn folder(&self, path: &str) -> Folder {
+        self.server.prefix().child(path)
+    }
+}
+
+fn with_wrong_key(s3: &Bucket) -> Bucket {
+    Bucket { secret_access_key: "wrong".into(), ..s3.clone() }
+}
+
+/// Names have whole seconds, so that of an interrupted backup may come again.
+async fn back_up_again(member: &MemberClient, target: &Target) -> String {
+    let is_taken = |why: &String| why.contains("already exists");
+    let backup = async || Some(back_up(member, target).await).filter(|it| !it.as_ref().is_err_and(is_taken));
+    until("a backup", backup).await.unwrap()
+}
+
+async fn restore_error(member: &MemberClient, words: &[&str]) -> Option<String> {
+    member.backups().await.ok()?.restore?.error.filter(|error| words.iter().all(|word| error.contains(word)))
+}
+
+fn is_long_run() -> bool {
+    std::env::var_os("QUARTET_ALL").is_some()
+}
+
+/// Prints its seed.
+fn random() -> fastrand::Rng {
+    let seed = std::env::var("QUARTET_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+    println!("QUARTET_SEED={seed}");
+    fastrand::Rng::with_seed(seed)
+}

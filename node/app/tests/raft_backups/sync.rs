@@ -1,0 +1,250 @@
+//! SyncCluster: messages come back, and no number is given twice.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quartet_backup::{Restore, Target, catalog};
+use quartet_client::lock::{Acquire, Mode, Renew};
+use quartet_client::queue::{Consume, Publish, Settle};
+use quartet_client::{ClientError, SyncClient};
+use tokio::task::JoinSet;
+
+use super::members::{Founder, Members};
+use super::model::{Model, Values};
+use super::{Remote, back_up_again, is_long_run, random, restore_error, with_wrong_key};
+use crate::bucket::{back_up, choose, set_restore, set_target, start_backup};
+use crate::processes::until;
+
+const ROLE: &[&str] = &["sync", "--partitions", "3"];
+const QUEUES: usize = 6;
+
+/// The highest fencing token, message ID or receipt so far.
+type Highest = Arc<AtomicU64>;
+
+fn client(members: &Members, member: usize) -> SyncClient {
+    SyncClient::new(&members.url(member % members.count())).unwrap()
+}
+
+fn acquire(resource: &str, owner: &str, wait_ms: u64) -> Acquire {
+    let (resource, owner) = (resource.into(), owner.into());
+    Acquire { resource, owner, mode: Mode::Exclusive, ttl_ms: Some(3_600_000), wait_ms: Some(wait_ms) }
+}
+
+fn consume(queue: &str, max: u32, wait_ms: u64) -> Consume {
+    Consume { queue: queue.into(), max: Some(max), wait_ms: Some(wait_ms), visibility_timeout_ms: Some(1000) }
+}
+
+/// Repeats a request with one idempotency key until its outcome is known.
+async fn once<T>(client: &SyncClient, ask: impl AsyncFn(&SyncClient) -> Result<T, ClientError>) -> T {
+    let client = client.keyed(uuid::Uuid::new_v4());
+    let answer =
+        async || Some(ask(&client).await).filter(|it| !it.as_ref().is_err_and(ClientError::is_retryable));
+    until("an answer", answer).await.unwrap()
+}
+
+/// The body of a message is its name, followed by as many spaces as its value.
+fn read(body: &str) -> (String, u64) {
+    (body.trim_end().to_owned(), (body.len() - body.trim_end().len()) as u64)
+}
+
+async fn work(client: SyncClient, queue: String, model: Model, highest: Highest, mut random: fastrand::Rng) {
+    let saw = |number: &str| highest.fetch_max(number.parse().unwrap(), Ordering::SeqCst);
+    for number in (0..).take_while(|_| model.goes_on()) {
+        let (name, spaces) = (format!("{queue}-{number}"), random.usize(..4000));
+        let publish = Publish::one(&queue, name.clone() + &" ".repeat(spaces));
+        if let Some(published) = model.change(&name, Some(spaces as u64), client.publish(&publish)).await {
+            saw(&published.msg_id.unwrap());
+        }
+        if random.u8(..3) == 0 {
+            for message in
+                client.consume(&consume(&queue, 1, 0)).await.map(|it| it.messages).unwrap_or_default()
+            {
+                saw(&message.receipt);
+                // The others stay in flight.
+                if random.bool() {
+                    let (name, _) = read(message.body.as_ref().unwrap());
+                    model.change(&name, None, client.ack(&Settle::all(&queue, &[message]))).await;
+                }
+            }
+        }
+        if let Ok(grant) = client.acquire(&acquire(&name, &queue, 0)).await {
+            saw(&grant.fencing_token.to_string());
+        }
+    }
+}
+
+/// Takes all messages, including those that were in flight. Their order is checked by their IDs.
+async fn drain(members: &Members) -> Values {
+    let mut found = Values::new();
+    for number in 0..QUEUES {
+        let (client, queue) = (client(members, number), format!("q{number}"));
+        let mut ids = Vec::new();
+        let is_drained = async || {
+            let consume = Consume { visibility_timeout_ms: Some(600_000), ..consume(&queue, 100, 0) };
+            let messages = once(&client, async |client| client.consume(&consume).await).await.messages;
+            for message in &messages {
+                let (name, value) = read(message.body.as_ref().unwrap());
+                let place: u64 = name.split_once('-').unwrap().1.parse().unwrap();
+                ids.push((message.msg_id.parse::<u64>().unwrap(), place));
+                assert_eq!(found.insert(name, value), None, "{message:?} came twice");
+            }
+            if !messages.is_empty() {
+                once(&client, async |client| client.ack(&Settle::all(&queue, &messages)).await).await;
+            }
+            client.queue(&queue).await.ok().filter(|now| now.ready + now.in_flight == 0)
+        };
+        until("the queue is empty", is_drained).await;
+        ids.sort_unstable();
+        assert!(ids.is_sorted_by_key(|(_, place)| *place), "{queue}: {ids:?}");
+    }
+    found
+}
+
+/// New numbers of all partitions are above all earlier ones, also for an owner that held its lock in the backup.
+async fn check_numbers(members: &Members, highest: &Highest) {
+    let before = highest.load(Ordering::SeqCst);
+    for number in 0..12 {
+        let (client, name) = (client(members, number), format!("probe-{number}"));
+        let grant = once(&client, async |client| client.acquire(&acquire(&name, "prober", 0)).await).await;
+        once(&client, async |client| client.publish(&Publish::one(&name, "probe")).await).await;
+        let consume = Consume { visibility_timeout_ms: Some(600_000), ..consume(&name, 1, 0) };
+        let messages = once(&client, async |client| client.consume(&consume).await).await.messages;
+        once(&client, async |client| client.ack(&Settle::all(&name, &messages)).await).await;
+        for new in
+            [grant.fencing_token, messages[0].msg_id.parse().unwrap(), messages[0].receipt.parse().unwrap()]
+        {
+            assert!(before < new && new < 1 << 53, "{new} follows {before}");
+            highest.fetch_max(new, Ordering::SeqCst);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbers() {
+    let mut old = Members::start(ROLE, 3, Founder::Peers, None);
+    let (remote, mut random) = (Remote::start("synccluster").await, random());
+    let target = remote.target("old");
+    set_target(old.folder(), &target);
+    old.all_ready().await;
+    let (model, highest, mut clients) = (Model::default(), Highest::default(), JoinSet::new());
+    check_numbers(&old, &highest).await;
+    for number in 0..QUEUES {
+        let (client, queue) = (client(&old, number), format!("q{number}"));
+        clients.spawn(work(client, queue, model.clone(), highest.clone(), random.fork()));
+    }
+    model.changes(200).await;
+
+    remote.valve.close_after(random.usize(10_000..100_000));
+    start_backup(&old.admin(2), &target).await;
+    remote.valve.closed().await;
+    old.restart(2);
+    remote.valve.open();
+    old.all_ready().await;
+    assert!(
+        catalog::list(&remote.folder("old")).await.unwrap().is_empty(),
+        "an incomplete backup is offered"
+    );
+
+    let first = client(&old, 0);
+    let held = once(&first, async |client| client.acquire(&acquire("held", "a", 0)).await).await;
+    let (waiter, poller) = (first.clone(), first.clone());
+    tokio::spawn(async move { waiter.acquire(&acquire("held", "b", 600_000)).await });
+    tokio::spawn(async move { poller.consume(&consume("idle", 1, 600_000)).await });
+    until("a client waits", async || first.lock("held").await.ok().filter(|it| it.waiters.len() == 1)).await;
+    until("a consumer waits", async || first.queue("idle").await.ok().filter(|it| it.waiting == 1)).await;
+    let admin = old.admin(random.usize(..3));
+    let (name, allowed) = model.during(back_up_again(&admin, &target)).await;
+    model.changes(50).await;
+    model.end(clients).await;
+    drop(old);
+
+    let restore = remote.restore("latest");
+    let mut new = Members::start(ROLE, if is_long_run() { 5 } else { 3 }, Founder::Operator, Some(&restore));
+    new.found().await;
+    let chosen = new.choose(&restore).await;
+    assert_eq!(chosen.chosen.as_ref().unwrap().backup, name);
+    remote.valve.close_after(random.usize(10_000..100_000));
+    new.restart(0);
+    remote.valve.closed().await;
+    assert!(!new.found().await && new.ready_members().await == 0);
+    new.restart(0);
+    remote.valve.open();
+    until("the cluster is created", async || new.found().await.then_some(())).await;
+    new.restart(random.usize(..3));
+    new.all_ready().await;
+
+    let first = client(&new, 0);
+    let renew =
+        Renew { resource: "held".into(), owner: "a".into(), fencing_token: held.fencing_token, ttl_ms: None };
+    let lost = async || first.renew(&renew).await.err().filter(|error| !error.is_retryable());
+    assert_eq!(until("the old token is refused", lost).await.code(), Some("lost"));
+    assert!(once(&first, async |client| client.locks("").await).await.locks.is_empty());
+    assert_eq!(once(&first, async |client| client.queue("idle").await).await.waiting, 0);
+    check_numbers(&new, &highest).await;
+    let target = remote.target("new");
+    set_target(new.folder(), &target);
+    back_up(&new.admin(1), &target).await.unwrap();
+    let restored = drain(&new).await;
+    allowed.check(&restored);
+
+    (0..new.count()).for_each(|member| new.restart(member));
+    new.all_ready().await;
+    assert_eq!(drain(&new).await, Values::new(), "it was restored again");
+    drop(new);
+
+    for (restore, count) in [(chosen, 1), (remote.restore("new"), 3)] {
+        let again = Members::start(ROLE, count, Founder::Peers, Some(&restore));
+        if restore.chosen.is_none() {
+            again.choose(&restore).await;
+        }
+        again.all_ready().await;
+        check_numbers(&again, &highest).await;
+        assert_eq!(drain(&again).await, restored);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
+    let old = Members::start(ROLE, 1, Founder::Peers, None);
+    let remote = Remote::start("synccluster").await;
+    let target = remote.target("old");
+    let wrong = Target { s3: with_wrong_key(&target.s3), revision: "0".into(), ..target.clone() };
+    set_target(old.folder(), &wrong);
+    old.all_ready().await;
+    once(&client(&old, 0), async |client| client.publish(&Publish::one("q0", "q0-0")).await).await;
+    let error = back_up(&old.admin(0), &wrong).await.unwrap_err();
+    assert!(error.contains("SignatureDoesNotMatch"), "{error}");
+    set_target(old.folder(), &target);
+    let name = back_up(&old.admin(0), &target).await.unwrap();
+
+    let restore = remote.restore(&name);
+    let other = Members::start(&["sync", "--partitions", "2"], 1, Founder::Peers, Some(&restore));
+    let error = choose(&other.admin(0), other.folder(), &restore).await.unwrap_err();
+    assert!(error.starts_with("spec.partitions is 2, but must be 3"), "{error}");
+    assert!(!other.found().await);
+
+    let mut new = Members::start(ROLE, 1, Founder::Operator, Some(&restore));
+    let chosen = new.choose(&restore).await;
+    let (backup, piece) = (remote.folder("old").child(&name), "group-2/00000000");
+    let good = backup.get(piece).await.unwrap();
+    // A restart forgets what was loaded, and ends the pause after a failure.
+    let fails = async |new: &mut Members, words: &[&str]| {
+        new.restart(0);
+        let admin = new.admin(0);
+        until(&format!("an error with {words:?}"), async || restore_error(&admin, words).await).await;
+        new.found().await;
+        assert!(!new.found().await && new.ready_members().await == 0);
+    };
+    backup.delete(vec![piece.into()]).await.unwrap();
+    fails(&mut new, &[piece, "is missing"]).await;
+    let mut damaged = good.to_vec();
+    damaged[random().usize(..good.len())] ^= 1;
+    backup.put(piece, damaged).await.unwrap();
+    fails(&mut new, &[piece, "is damaged"]).await;
+    backup.put(piece, good).await.unwrap();
+    set_restore(new.folder(), &Restore { s3: with_wrong_key(&chosen.s3), ..chosen.clone() });
+    fails(&mut new, &["SignatureDoesNotMatch"]).await;
+    set_restore(new.folder(), &chosen);
+    new.all_ready().await;
+    assert_eq!(drain(&new).await, [("q0-0".to_owned(), 0)].into());
+}

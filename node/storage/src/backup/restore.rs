@@ -1,0 +1,100 @@
+//! A restored cluster starts with all names and no copies. Rebalancing queues the copies as for new members, and the
+//! repair fetches them from the bucket. The cluster serves clients when the queue is empty.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use quartet_backup::{Backups, Error, Folder, Restore};
+use quartet_client::backup::{RESTORE_FILE, parse_name};
+use quartet_serve::Refusal;
+use tokio::sync::Semaphore;
+use uuid::Uuid;
+
+use super::pool::Pool;
+use crate::naming::File;
+use crate::storage::Storage;
+
+pub(crate) struct Fetcher {
+    memory: Arc<Semaphore>,
+    /// With the settings that it was opened with.
+    pool: Mutex<Option<(Restore, Pool)>>,
+    /// The file whose error the operator shows.
+    failed: Mutex<Option<Uuid>>,
+}
+
+impl Fetcher {
+    pub(super) fn new(memory: Arc<Semaphore>) -> Self {
+        Self { memory, pool: Mutex::default(), failed: Mutex::default() }
+    }
+
+    pub(crate) async fn fetch(&self, storage: &Storage, file: &File) -> Result<(), String> {
+        let backups = storage.settings.member.backups.clone().unwrap_or_default();
+        let fetched = async { self.pool(&backups)?.fetch(storage, file).await }.await;
+        let fetched = fetched.map_err(|error| error.to_string());
+        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(why) = &fetched {
+            *failed = Some(file.key);
+            backups.set_restore_error(Some(format!(
+                "cannot restore {:?} ({}): {why}",
+                file.title(),
+                file.key
+            )));
+        } else if failed.take_if(|key| *key == file.key).is_some() {
+            backups.set_restore_error(None);
+        }
+        fetched
+    }
+
+    fn pool(&self, backups: &Backups) -> Result<Pool, Error> {
+        let missing = || Error::new(format!("this member has no {RESTORE_FILE} with the chosen backup"));
+        let restore = backups.restore().ok_or_else(missing)?;
+        let mut known = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, pool)) = known.as_ref().filter(|(opened, _)| *opened == restore) {
+            return Ok(pool.clone());
+        }
+        let (cluster, _) =
+            restore.chosen.as_ref().and_then(|it| parse_name(&it.backup)).ok_or_else(missing)?;
+        let pool = Pool::new(&Folder::open(&restore.s3)?.child(cluster), Arc::clone(&self.memory));
+        *known = Some((restore, pool.clone()));
+        Ok(pool)
+    }
+}
+
+/// The file that failed may have been deleted, or copied from another member.
+pub(crate) async fn clear_error_at_end(storage: &Storage) {
+    let Some(backups) = &storage.settings.member.backups else { return };
+    storage.view.restoring(true).await;
+    storage.view.restoring(false).await;
+    tracing::info!("the restore is complete");
+    backups.set_restore_error(None);
+}
+
+/// Copies are placed only then. Otherwise the first member would get them all.
+pub(crate) fn has_all_members(storage: &Storage) -> bool {
+    let listed = storage.settings.member.peers.as_ref().map(std::collections::BTreeMap::len);
+    let wanted = storage.view.layout().members.map(|members| members as usize).or(listed);
+    wanted.is_some_and(|wanted| storage.view.nodes().len() >= wanted)
+}
+
+/// Deletions are allowed: they let a restore finish without the files that the bucket has lost.
+pub(crate) fn refusal(storage: &Storage, method: &Method) -> Result<(), Refusal> {
+    if storage.view.layout().restoring && method != Method::DELETE {
+        return Err(Refusal::unavailable("restoring", "the cluster is being restored from a backup"));
+    }
+    Ok(())
+}
+
+/// For the routes of files. The others show how far the restore is.
+pub(crate) async fn refuse_while_restoring(
+    State(storage): State<Arc<Storage>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    if ["/files", "/blocks", "/lost-files"].iter().any(|route| request.uri().path().starts_with(route)) {
+        refusal(&storage, request.method())?;
+    }
+    Ok(next.run(request).await)
+}
