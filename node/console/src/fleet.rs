@@ -27,11 +27,35 @@ pub struct Resource {
     pub members: String,
     pub version: String,
     pub created_at: Option<Timestamp>,
+    /// None without `spec.backup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Backups>,
     /// None if the resource has no S3, or the console has no key.
     #[serde(skip)]
     pub s3: Option<S3Login>,
     #[serde(flatten)]
     pub detail: Detail,
+}
+
+/// The condition BackedUp, and the backups that can be restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Backups {
+    pub backed_up: bool,
+    pub reason: String,
+    pub message: String,
+    /// The latest time that can be restored, if the kind restores to a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restorable_until: Option<Timestamp>,
+    /// Newest first.
+    pub stored: Vec<Backup>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Backup {
+    pub name: String,
+    pub started_at: Timestamp,
+    /// What it added to the bucket.
+    pub bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

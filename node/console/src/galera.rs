@@ -15,6 +15,7 @@ use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use serde::Serialize;
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
+use crate::backups::WithBackups;
 use crate::fleet::{Database, Galera, GaleraMember, Resource};
 use crate::live::Search;
 use crate::page::{self, Frame, TableRow, number, state, table};
@@ -65,9 +66,9 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/galera/{namespace}/{name}/products/{id}", put(products::change).delete(products::delete))
 }
 
-async fn seen(State(api): Shared, resource: Resource) -> Result<Json<PageData>, Failure> {
-    let path = resource.path();
-    Ok(Json(load(&api, &path, &detail!(resource, GaleraCluster)).await?))
+async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
+    let (path, backups) = (resource.path(), resource.backups.clone());
+    Ok(Json(WithBackups { page: load(&api, &path, &detail!(resource, GaleraCluster)).await?, backups }))
 }
 
 async fn connect(galera: &Galera) -> Result<Conn, Failure> {

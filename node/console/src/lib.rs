@@ -6,12 +6,14 @@
 //! | `access` | authentication |
 //! | `live` | live updates of pages |
 //! | `page`, `overview` | the layout of all pages, and the overview |
+//! | `backups` | the backups of a resource of any kind |
 //! | `sync`, `storage`, `galera`, `sharded` | the page of each kind and its part of `/api` |
 //!
 //! `assets/` has one style sheet and one script; nothing is loaded from other sites. Contains no Kubernetes client and no state.
 
 mod access;
 mod api;
+mod backups;
 pub mod fleet;
 mod galera;
 mod live;

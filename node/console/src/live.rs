@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use crate::api::{Api, Failure, Shared};
 use crate::fleet::{Fleet, Kind};
-use crate::{galera, overview, page, sharded, storage, sync};
+use crate::{backups, galera, overview, page, sharded, storage, sync};
 
 const EVERY: Duration = Duration::from_secs(2);
 
@@ -52,13 +52,14 @@ impl View {
         };
         let resource = api.find(*kind, namespace, name)?;
         let head = page::problems(&resource, api.fleet.borrow().problem.as_deref());
+        let backups = resource.backups.as_ref().map(backups::section).unwrap_or_default();
         let content = match kind {
             Kind::Sync => sync::content(api, resource, search).await?,
             Kind::Storage => storage::content(api, resource, search).await?,
             Kind::Galera => galera::content(api, resource, search).await?,
             Kind::Sharded => sharded::content(api, resource, search).await?,
         };
-        Ok(maud::html! { (head) (content) })
+        Ok(maud::html! { (head) (content) (backups) })
     }
 
     async fn page(&self, api: &Api, search: &Search) -> Result<Markup, Failure> {

@@ -17,6 +17,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
+use crate::backups::WithBackups;
 use crate::fleet::{Database, Detail, Resource, Shard, Sharded, Table};
 use crate::live::Search;
 use crate::page::{Frame, TableRow, bytes, state, table};
@@ -55,8 +56,9 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/sharded/{namespace}/{name}/rows", get(seen).post(write))
 }
 
-async fn seen(State(api): Shared, resource: Resource) -> Result<Json<PageData>, Failure> {
-    Ok(Json(load(&api, detail!(resource, ShardedDatabase)).await))
+async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
+    let backups = resource.backups.clone();
+    Ok(Json(WithBackups { page: load(&api, detail!(resource, ShardedDatabase)).await, backups }))
 }
 
 async fn load(api: &Api, sharded: Sharded) -> PageData {

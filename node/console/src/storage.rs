@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::api::{Api, Failure, Shared, detail};
+use crate::backups::WithBackups;
 use crate::fleet::Resource;
 use crate::live::Search;
 use crate::page::{self, Frame, TableRow, bytes, number, state, table};
@@ -55,8 +56,9 @@ async fn seen(
     State(api): Shared,
     resource: Resource,
     Query(search): Query<Search>,
-) -> Result<Json<PageData>, Failure> {
-    Ok(Json(load(&api, resource, &search).await?))
+) -> Result<Json<WithBackups<PageData>>, Failure> {
+    let backups = resource.backups.clone();
+    Ok(Json(WithBackups { page: load(&api, resource, &search).await?, backups }))
 }
 
 /// The first member that is ready. Every member knows all files.

@@ -21,6 +21,7 @@ use quartet_client::status::Status;
 use serde::Serialize;
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
+use crate::backups::WithBackups;
 use crate::fleet::{Member, Members, Resource};
 use crate::live::Search;
 use crate::page::{self, TableRow, figures, number, state, table};
@@ -61,8 +62,9 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/sync/{namespace}/{name}/{*path}", any(forward))
 }
 
-async fn seen(State(api): Shared, resource: Resource) -> Result<Json<PageData>, Failure> {
-    Ok(Json(load(&api, &detail!(resource, SyncCluster)).await))
+async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
+    let backups = resource.backups.clone();
+    Ok(Json(WithBackups { page: load(&api, &detail!(resource, SyncCluster)).await, backups }))
 }
 
 /// Forwards a form's request to a member.
@@ -319,6 +321,7 @@ mod tests {
             members: String::new(),
             version: String::new(),
             created_at: None,
+            backups: None,
             detail: Detail::SyncCluster(Members {
                 clients: String::new(),
                 members,

@@ -5,14 +5,17 @@ use std::fmt::Debug;
 use kube::{Api, Client, Resource, ResourceExt, api::ListParams, core::NamespaceResourceScope};
 use quartet_client::{Credentials, storage::s3};
 use quartet_console::fleet::{
-    Database, Detail, Galera, GaleraMember, Instance, Kind, Member, Members, Resource as Shown, S3Login,
-    Shard, Sharded, Table,
+    Backup, Backups, Database, Detail, Galera, GaleraMember, Instance, Kind, Member, Members,
+    Resource as Shown, S3Login, Shard, Sharded, Table,
 };
 use quartet_crds::{
-    common::Auth, galera_cluster::GaleraCluster, sharded_database::ShardedDatabase,
-    storage_cluster::StorageCluster, sync_cluster::SyncCluster,
+    common::{Auth, BackupStatus, StoredBackup},
+    galera_cluster::GaleraCluster,
+    sharded_database::ShardedDatabase,
+    storage_cluster::StorageCluster,
+    sync_cluster::SyncCluster,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::access::{DATABASE, Key, USER};
@@ -58,8 +61,7 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
     // All kinds have these status fields, but in different types.
     let resource = serde_json::to_value(obj).unwrap_or_default();
     let status = &resource["status"];
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let ready = status["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "Ready");
+    let ready = condition(status, "Ready");
     Shown {
         namespace: obj.namespace().unwrap_or_default(),
         name: obj.name_any(),
@@ -69,9 +71,34 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
         members: text(&status["memberSummary"]),
         version: text(&status["version"]),
         created_at: obj.creation_timestamp().map(|created| created.0),
+        backups: backups(status),
         s3: None,
         detail,
     }
+}
+
+fn condition<'a>(status: &'a Value, r#type: &str) -> Option<&'a Value> {
+    status["conditions"].as_array()?.iter().find(|it| it["type"] == r#type)
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn backups(status: &Value) -> Option<Backups> {
+    let (backed_up, known) = (condition(status, "BackedUp")?, BackupStatus::deserialize(status).ok()?);
+    let backup = |StoredBackup { name, started_at, bytes, .. }| Backup {
+        name,
+        started_at: started_at.0,
+        bytes: u64::try_from(bytes).unwrap_or(0),
+    };
+    Some(Backups {
+        backed_up: backed_up["status"] == "True",
+        reason: text(&backed_up["reason"]),
+        message: text(&backed_up["message"]),
+        restorable_until: known.restorable_until.map(|time| time.0),
+        stored: known.backups.into_iter().map(backup).collect(),
+    })
 }
 
 /// `status.tls.ca`, which all kinds have. None without TLS.
@@ -193,4 +220,29 @@ fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
             .and_then(|name| database(obj, Kind::Sharded, sharded_database::POSTGRES_PORT, name, key)),
     };
     shown(obj, Detail::ShardedDatabase(detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_backups_in_a_status_are_listed() {
+        let (started, completed) = ("2027-01-31T03:00:00Z", "2027-01-31T03:01:00Z");
+        let mut status =
+            json!({"conditions": [{"type": "Ready", "status": "False"}], "memberSummary": "0/3"});
+        assert_eq!(backups(&status), None);
+        status["conditions"] =
+            json!([{"type": "BackedUp", "status": "True", "reason": "why", "message": "text"}]);
+        status["backups"] =
+            json!([{"name": "one", "startedAt": started, "completedAt": completed, "bytes": 7}]);
+        status["restorableUntil"] = json!(completed);
+        let wanted = json!({
+            "backed_up": true, "reason": "why", "message": "text", "restorable_until": completed,
+            "stored": [{"name": "one", "started_at": started, "bytes": 7}],
+        });
+        assert_eq!(json!(backups(&status)), wanted);
+    }
 }

@@ -187,6 +187,7 @@ impl Shown {
             members: format!("{ready}/{}", self.members),
             version: env!("CARGO_PKG_VERSION").into(),
             created_at: Some(self.created_at),
+            backups: None,
             s3: self.s3.clone(),
             detail,
         }
