@@ -1,5 +1,6 @@
 //! `cargo e2e bench NAME`: the list of benchmarks. Each writes its result to target/bench/ as JSON and PNG.
 
+mod backup;
 mod chart;
 mod galeracluster;
 mod http;
@@ -41,6 +42,8 @@ macro_rules! benchmarks {
 }
 
 const BENCHMARKS: &[Benchmark] = benchmarks! {
+    "backup" = backup::run:
+        "time to back up 1 GiB of each kind to MinIO, and to restore it (QUARTET_BACKUP_KINDS, QUARTET_BACKUP_MIB)";
     "galeracluster" = galeracluster::run:
         "inserts per second compared with MariaDB without Galera; time without writes after servers are killed";
     "operator" = operator::run:

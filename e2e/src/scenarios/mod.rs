@@ -20,6 +20,7 @@ macro_rules! scenarios {
 }
 
 mod admission;
+pub mod backup;
 mod chart;
 mod console;
 mod convergence;
@@ -102,7 +103,7 @@ impl Scenario {
 
 /// All scenarios. A kind with a folder has its list there.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    [ALL, file_layout::SCENARIOS, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS]
+    [ALL, backup::SCENARIOS, file_layout::SCENARIOS, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS]
         .into_iter()
         .flatten()
 }

@@ -1,7 +1,7 @@
 //! Benchmarks of StorageCluster: S3 compared with other stores, and the cost of many files.
 
 mod many;
-mod stores;
+pub(super) mod stores;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Runs three servers of each store as local processes, with the bucket `bench`.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -18,15 +18,15 @@ const START_DEADLINE: Duration = Duration::from_mins(2);
 const SERVERS: usize = 3;
 
 /// Garage accepts only keys of this form.
-pub(super) fn key() -> S3Key {
+pub fn key() -> S3Key {
     let (access_key_id, secret_access_key) = (format!("GK{}", "a".repeat(24)), "b".repeat(64));
     S3Key { access_key_id, secret_access_key, buckets: None, read_only: false }
 }
 
 /// Killed when dropped.
-pub(super) struct Store {
+pub struct Store {
     pub(super) name: &'static str,
-    pub(super) s3: Vec<SocketAddr>,
+    pub s3: Vec<SocketAddr>,
     /// Of Quartet's `/files`.
     pub(super) http: Vec<SocketAddr>,
     program: PathBuf,
@@ -63,6 +63,15 @@ impl Store {
             store.start(&format!("server --quiet --address {address} {drives}"))?;
         }
         store.s3 = s3;
+        store.serving().await
+    }
+
+    /// One server, at another address of this machine than loopback.
+    pub async fn single_minio(program: &Path, data: &Path, address: IpAddr) -> Result<Self> {
+        let mut store = Self::new("MinIO", program, data)?;
+        let address = TcpListener::bind((address, 0))?.local_addr()?;
+        store.start(&format!("server --quiet --address {address} {}/0", store.folder.display()))?;
+        store.s3 = vec![address];
         store.serving().await
     }
 

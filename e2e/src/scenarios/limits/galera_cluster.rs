@@ -15,8 +15,8 @@ use crate::wait::until;
 
 const MEMBERS: u16 = 3;
 const TABLES: [&str; 2] = ["kept", "dropped"];
-const ROW_BYTES: usize = 64 << 10;
-const BATCH: usize = 16;
+pub const ROW_BYTES: usize = 64 << 10;
+pub const BATCH: usize = 16;
 /// About half of the volume.
 const DATA_BYTES_MIN: usize = 450 << 20;
 /// `ER_OPTION_PREVENTS_STATEMENT`.
@@ -95,7 +95,7 @@ async fn fill(account: &Account, table: &str) -> Result<usize> {
 }
 
 /// False if the server is read-only. Each batch has its own connection, which may lead to any member.
-async fn insert(account: &Account, table: &str, first: usize) -> Result<bool> {
+pub async fn insert(account: &Account, table: &str, first: usize) -> Result<bool> {
     let rows: Vec<_> =
         (first..first + BATCH).map(|id| format!("({id}, {})", body(&id.to_string()))).collect();
     let insert = format!("INSERT INTO {table} VALUES {}", rows.join(", "));
@@ -115,7 +115,7 @@ async fn insert(account: &Account, table: &str, first: usize) -> Result<bool> {
 }
 
 /// Checks that the first `rows` rows are there, unchanged.
-async fn count(account: &Account, table: &str, rows: usize) -> Result<()> {
+pub async fn count(account: &Account, table: &str, rows: usize) -> Result<()> {
     let query = format!("SELECT COUNT(*) FROM {table} WHERE id < {rows} AND body = {}", body("id"));
     until(&format!("all rows of {table}"), SOON, async || {
         let found: usize = account.connect().await?.query_first(&query).await?.context("no answer")?;

@@ -3,10 +3,10 @@
 //!
 //! A kind implements [`Filled`] in its own file and has an entry in [`SCENARIOS`].
 
-mod galera_cluster;
+pub(super) mod galera_cluster;
 mod sharded_database;
 mod storage_cluster;
-mod sync_cluster;
+pub(super) mod sync_cluster;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -14,9 +14,9 @@ use super::Filled;
 use crate::sync_cluster::{Cluster, exclusive, name_in};
 use crate::wait::until;
 
-const QUEUES: usize = 8;
-const MESSAGE_BYTES: usize = 16 << 10;
-const BATCH: usize = 32;
+pub const QUEUES: usize = 8;
+pub const MESSAGE_BYTES: usize = 16 << 10;
+pub const BATCH: usize = 32;
 /// The default of `queue.maxBytes`, less what locks and the overhead of messages take.
 const BACKLOG_BYTES_MIN: usize = 240 << 20;
 /// Two segments of the log, and the file system's own data.
@@ -98,7 +98,7 @@ async fn fill(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
 }
 
 /// False if the batch was refused for lack of room.
-async fn publish(client: &SyncClient, queue: usize, first: usize) -> Result<bool> {
+pub async fn publish(client: &SyncClient, queue: usize, first: usize) -> Result<bool> {
     let messages = (first..first + BATCH).map(|number| NewMessage::text(body(number))).collect();
     let (client, batch) = (client.keyed(uuid::Uuid::new_v4()), Publish::batch(name(queue), messages));
     until("an answer to a publish", SOON, async || match client.publish(&batch).await {
@@ -110,7 +110,7 @@ async fn publish(client: &SyncClient, queue: usize, first: usize) -> Result<bool
 }
 
 /// Returns the numbers of the messages, after checking their bodies.
-async fn drain(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
+pub async fn drain(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
     let consume =
         Consume { queue: name(queue), max: Some(100), wait_ms: None, visibility_timeout_ms: Some(600_000) };
     let mut numbers = BTreeSet::new();

@@ -1,0 +1,188 @@
+//! Transfers from accounts on shard 0 to accounts on shard 1, and random rows on both.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+use quartet_crds::sharded_database::ShardedDatabase;
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use serde_json::{Value, json};
+
+use super::steps::{self, BACKUP_DEADLINE};
+use super::{SOON, Saved};
+use crate::sharded_database::{Client, Cluster};
+use crate::wait::until;
+
+const SCHEMA: &str = "CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL);
+    CREATE TABLE transfers (id bigint PRIMARY KEY, amount bigint NOT NULL);
+    CREATE TABLE noise (id bigint PRIMARY KEY, value bytea)";
+const NOISE: &str = "SELECT count(*), sum(hashtext(md5(value))) FROM noise";
+/// On each shard.
+const ACCOUNTS: u64 = 10;
+const ROW_BYTES: usize = 1024;
+const BATCH: usize = 256;
+/// Between two looks at the status.
+const TRANSFERS: usize = 25;
+
+#[derive(Default)]
+pub(super) struct Transfers {
+    last: u64,
+    /// A restore has these, and none after `last_before_time`.
+    confirmed: BTreeSet<u64>,
+    last_before_time: u64,
+    rows: usize,
+    noise: Vec<String>,
+}
+
+impl Saved for Transfers {
+    type Kind = ShardedDatabase;
+    const CREDENTIAL: (&str, &str) = ("demo-app", "password");
+    const TAKERS: &str = "demo-router";
+    const RESTORER: &str = "demo-shard-0-0";
+    const HTTPS: bool = true;
+
+    fn spec(replicas: u16) -> Value {
+        let range = json!([{"shard": 0, "to": ACCOUNTS}, {"shard": 1, "from": ACCOUNTS}]);
+        json!({
+            "shards": 2, "replicasPerShard": u16::from(replicas > 1), "router": {"replicas": replicas},
+            "tls": {"enabled": true},
+            "databases": [{"name": "app", "initSql": SCHEMA}],
+            "sharding": [
+                {"table": "accounts", "column": "id", "range": range},
+                {"table": "transfers", "column": "id", "hash": {}},
+                {"table": "noise", "column": "id", "hash": {}},
+            ],
+            "users": [{"name": "app", "database": "app"}],
+        })
+    }
+
+    async fn write(&mut self, cluster: &Cluster, mebibytes: usize) -> Result<()> {
+        let mut client = client(cluster).await?;
+        if self.last == 0 {
+            let accounts: Vec<_> = (0..2 * ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
+            client
+                .rows(&format!("INSERT INTO accounts (id, balance) VALUES {}", accounts.join(", ")))
+                .await?;
+        }
+        for _ in 0..(mebibytes << 20) / (BATCH * ROW_BYTES) {
+            let rows = (self.rows..self.rows + BATCH).map(noise).collect::<Result<Vec<_>>>()?;
+            let inserted =
+                client.rows(&format!("INSERT INTO noise (id, value) VALUES {}", rows.join(", "))).await;
+            // Without the statement, which is too long for a message.
+            inserted.map_err(|error| anyhow::anyhow!("insert rows: {}", error.root_cause()))?;
+            self.rows += BATCH;
+        }
+        let confirmed = self.transfer(&mut client).await?;
+        self.confirmed.extend(confirmed);
+        (self.noise, self.last_before_time) = (client.rows(NOISE).await?, self.last);
+        Ok(())
+    }
+
+    /// The time is that of a restore point amid transfers. A later backup has further ones.
+    async fn write_late(&mut self, cluster: &Cluster) -> Result<Option<String>> {
+        let mut client = client(cluster).await?;
+        let confirmed = self.transfer(&mut client).await?;
+        self.confirmed.extend(confirmed);
+        let since = Timestamp::now();
+        let point = until("a restore point", BACKUP_DEADLINE, async || {
+            self.transfer(&mut client).await?;
+            let until = steps::backups(&cluster.status().await?)?.restorable_until.map(|time| time.0);
+            until.filter(|until| *until > since).with_context(|| format!("restorable until {until:?}"))
+        })
+        .await?;
+        // The status has whole seconds.
+        let time = point + SignedDuration::from_secs(1);
+        until("the time to pass", SOON, async || (Timestamp::now() > time).then_some(()).context("not yet"))
+            .await?;
+        self.last_before_time = self.last;
+        self.transfer(&mut client).await?;
+        steps::back_up(cluster).await?;
+        Ok(Some(time.to_string()))
+    }
+
+    async fn check(&self, cluster: &Cluster) -> Result<()> {
+        let mut client = client(cluster).await?;
+        let ids = client.rows("SELECT id FROM transfers").await?;
+        let ids = ids.iter().map(|id| id.parse()).collect::<Result<BTreeSet<u64>, _>>()?;
+        let missing: Vec<_> = self.confirmed.difference(&ids).collect();
+        ensure!(missing.is_empty(), "the confirmed transfers {missing:?} are missing");
+        let last = self.last_before_time;
+        ensure!(
+            ids.last() <= Some(&last),
+            "transfer {:?} is restored, and {last} was the last in time",
+            ids.last()
+        );
+
+        let received =
+            |account| ids.iter().filter(|id| *id % ACCOUNTS == account).copied().map(amount).sum::<u64>();
+        let mut wanted = Vec::new();
+        for (first, sign) in [(0, -1), (ACCOUNTS, 1)] {
+            let row = |account| format!("{}|{}", first + account, sign * i128::from(received(account)));
+            wanted.extend((0..ACCOUNTS).map(row));
+        }
+        let balances = client.rows("SELECT id, balance FROM accounts ORDER BY id").await?;
+        ensure!(balances == wanted, "the balances are {balances:?}, and the transfers give {wanted:?}");
+        println!("    {} of {} transfers are restored, and the balances add up", ids.len(), self.last);
+
+        let noise = client.rows(NOISE).await?;
+        ensure!(noise == self.noise, "{NOISE} returns {noise:?}, not {:?}", self.noise);
+        until("a transfer after the restore", SOON, async || commit(&mut client, self.last + 1).await).await
+    }
+}
+
+impl Transfers {
+    /// Returns the confirmed ones. One with an unknown outcome is not repeated.
+    async fn transfer(&mut self, client: &mut Client) -> Result<Vec<u64>> {
+        let mut confirmed = Vec::new();
+        for _ in 0..TRANSFERS {
+            let next = async || {
+                self.last += 1;
+                commit(client, self.last).await.map(|()| self.last)
+            };
+            confirmed.push(until("a transfer", SOON, next).await?);
+        }
+        Ok(confirmed)
+    }
+}
+
+fn amount(transfer: u64) -> u64 {
+    transfer % 97 + 1
+}
+
+/// Dropping the future leaves its transaction open, so the first statement ends such a one.
+async fn commit(client: &mut Client, id: u64) -> Result<()> {
+    let (source, target, amount) = (id % ACCOUNTS, ACCOUNTS + id % ACCOUNTS, amount(id));
+    for statement in [
+        "ROLLBACK",
+        "BEGIN",
+        &format!("UPDATE accounts SET balance = balance - {amount} WHERE id = {source}"),
+        &format!("UPDATE accounts SET balance = balance + {amount} WHERE id = {target}"),
+        &format!("INSERT INTO transfers (id, amount) VALUES ({id}, {amount})"),
+        "COMMIT",
+    ] {
+        client.rows(statement).await?;
+    }
+    Ok(())
+}
+
+/// A row that cannot be compressed.
+fn noise(id: usize) -> Result<String> {
+    let (mut random, mut row) = (Xoshiro256PlusPlus::seed_from_u64(id as u64), format!("({id}, '\\x"));
+    for _ in 0..ROW_BYTES / 8 {
+        write!(row, "{:016x}", random.next_u64())?;
+    }
+    Ok(row + "')")
+}
+
+/// Waits until the tables can be read.
+async fn client(cluster: &Cluster) -> Result<Client> {
+    until("the tables to be read", SOON, async || {
+        let mut client = cluster.client(&cluster.name).await?;
+        client.rows("SELECT count(*) FROM accounts").await?;
+        Ok(client.waiting(Duration::from_mins(2)))
+    })
+    .await
+}
