@@ -22,6 +22,10 @@ spec:
   databases: [{name: app}]
   users: [{name: app, database: app}]
   tls: {enabled: true, required: true}
+  backup:
+    s3: {bucket: quartet-backups, prefix: prod, secretRef: {name: backup-bucket}}
+    schedule: "30 3 * * *" # UTC
+    keep: 7
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

@@ -28,6 +28,11 @@ spec:
   auth:
     # Each gets a Secret: files-token-app, files-token-reports.
     tokens: [{name: app}, {name: reports, readOnly: true}]
+  backup:
+    # Outside of this cluster: the bucket `backups` above cannot hold its own backups.
+    s3: {bucket: quartet-backups, prefix: prod, secretRef: {name: backup-bucket}}
+    schedule: "20 3 * * *" # UTC
+    keep: 7
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.

@@ -18,6 +18,10 @@ spec:
   auth:
     # Each gets a Secret: demo-token-app, demo-token-reports.
     tokens: [{name: app}, {name: reports, readOnly: true}]
+  backup:
+    s3: {bucket: quartet-backups, prefix: prod, secretRef: {name: backup-bucket}}
+    schedule: "0 3 * * *" # UTC
+    keep: 7
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
