@@ -7,7 +7,7 @@ use quartet_client::storage::{QueueStatus, StorageClient};
 use quartet_crds::storage_cluster::MemberState;
 use serde_json::{Value, json};
 
-use super::monitoring;
+use super::{backup, monitoring};
 use crate::faults::process;
 use crate::stage::Stage;
 use crate::storage_cluster::{Cluster, Uploaded};
@@ -29,15 +29,17 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     // The first attempts may come before the bucket exists.
     until("an object to be stored", SOON, async || cluster.s3("app", OBJECT, Some(CONTENT)).await).await?;
     object_reads_back(&cluster).await?;
+    let s3 = json!({"bucket": "backups", "prefix": "sync", "secretRef": {"name": "files-s3-app"}});
+    let sync = backup::short::create(&stage, &s3).await?;
     monitoring::exported(&stage, "storagecluster").await?;
 
     killed(&cluster, &client, &mut files).await.context("a member killed")?;
     wiped(&cluster, &client, &files).await.context("a volume wiped")?;
 
-    let started = Instant::now();
-    Cluster::apply(&stage, "files", spec(5)).await?;
-    cluster.ready(RECOVERY_DEADLINE).await.context("scale to 5 members")?;
-    println!("    3 to 5 members: {:.1?}", started.elapsed());
+    let restored = Box::pin(backup::short::back_up_and_restore(&sync, &s3));
+    tokio::try_join!(grown(&cluster), async {
+        restored.await.context("a SyncCluster restored from the bucket")
+    })?;
     files.upload(&client, "grown").await?;
     files.read_back(&client).await?;
     object_reads_back(&cluster).await?;
@@ -112,6 +114,14 @@ async fn wiped(cluster: &Cluster, client: &StorageClient, files: &Files) -> Resu
     all_copies(client).await?;
     println!("    volume wiped: all copies restored after {:.1?}", started.elapsed());
     files.read_back(client).await
+}
+
+async fn grown(cluster: &Cluster) -> Result<()> {
+    let started = Instant::now();
+    Cluster::apply(&cluster.stage, "files", spec(5)).await?;
+    cluster.ready(RECOVERY_DEADLINE).await.context("scale to 5 members")?;
+    println!("    3 to 5 members: {:.1?}", started.elapsed());
+    Ok(())
 }
 
 async fn all_copies(client: &StorageClient) -> Result<()> {

@@ -142,7 +142,7 @@ const ALL: &[Scenario] = scenarios! {
     "files-faults" = file_faults::killed_and_flipped, on_kind:
         "each member killed during uploads, a byte flipped in a copy: every member returns all acknowledged files";
     "files-whole-life" = files::whole_life, on_kind, by_default:
-        "files and an object survive a killed member, a wiped volume, growth and recreation, and soon have all copies again";
+        "files and an object survive a killed member, a wiped volume, growth and recreation; a SyncCluster is restored from it";
     "sharded-whole-life" = sharded::whole_life, on_kind, by_default:
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = sharded::primaries_lost, on_kind, exclusive, by_default:

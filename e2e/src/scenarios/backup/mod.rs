@@ -7,6 +7,7 @@ mod galera_cluster;
 mod life;
 mod refusals;
 mod sharded_database;
+pub(super) mod short;
 mod steps;
 mod storage_cluster;
 mod sync_cluster;
