@@ -12,7 +12,7 @@ use crate::router::Router;
 use crate::security::Login;
 use crate::storage::Storage;
 use crate::sync::Sync;
-use crate::{cache, queue};
+use crate::{cache, lock, queue};
 
 /// Members of Quartet's data systems.
 #[derive(Debug, Parser)]
@@ -39,6 +39,8 @@ pub(crate) enum Command {
     Storage(Storage),
     /// Runs whole clusters in one process, without Kubernetes
     Dev(Dev),
+    /// Runs a command while holding a lock of a SyncCluster
+    Lock(To<lock::Command>),
     /// Publishes and consumes messages of a SyncCluster
     Queue(To<queue::Command>),
     /// Reads and writes the cache of a SyncCluster

@@ -5,6 +5,7 @@ mod cache;
 mod dev;
 mod files;
 mod galera;
+mod lock;
 mod member;
 mod postgres;
 mod process;
@@ -29,6 +30,10 @@ async fn main() -> ExitCode {
         args::Command::Sync(sync) => sync::run(sync).await,
         args::Command::Storage(storage) => storage::run(storage).await,
         args::Command::Dev(dev) => dev::run(dev).await,
+        args::Command::Lock(lock) => match lock::run(lock).await {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         args::Command::Queue(queue) => queue::run(queue).await,
         args::Command::Cache(cache) => cache::run(cache).await,
         args::Command::Files(files) => files::run(files).await,

@@ -1,6 +1,6 @@
 //! S3 of a StorageCluster with real clients: boto3, the AWS CLI, rclone and restic, each with its defaults.
 
-mod tools;
+pub(crate) mod tools;
 
 use std::process::Command;
 

@@ -57,7 +57,7 @@ fn round_trip(tool: &str, port: u16, home: &Path, round: usize) {
 }
 
 /// Sends each connection to the next member that is not `away`.
-async fn service(ports: Vec<u16>, away: Arc<AtomicUsize>) -> u16 {
+pub(crate) async fn service(ports: Vec<u16>, away: Arc<AtomicUsize>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {

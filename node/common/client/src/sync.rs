@@ -51,6 +51,14 @@ impl SyncClient {
         Self { key: Some(key.into()), ..self.clone() }
     }
 
+    pub(crate) fn is_keyed(&self) -> bool {
+        self.key.is_some()
+    }
+
+    pub(crate) fn unkeyed(&self) -> Self {
+        Self { key: None, ..self.clone() }
+    }
+
     pub async fn acquire(&self, acquire: &Acquire) -> Result<Grant, ClientError> {
         self.post(&["lock", "acquire"], acquire, acquire.wait_ms).await
     }

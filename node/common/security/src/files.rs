@@ -92,6 +92,10 @@ impl State {
         self.tokens.iter().flatten().find(|known| bool::from(known.token.as_bytes().ct_eq(given)))
     }
 
+    pub fn token_named(&self, name: &str) -> Option<&Token> {
+        self.tokens.iter().flatten().find(|known| known.name == name)
+    }
+
     /// When the first of the member's own certificates expires.
     pub fn expires(&self) -> Option<Timestamp> {
         let pem = self.pem.as_ref()?;

@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use quartet_backup::Backups;
 use quartet_client::admin::MemberReport;
 use quartet_replica::engine::Report;
-use quartet_security::Port;
+use quartet_security::{Port, Security};
 use quartet_serve::server::Bounded;
 
 use crate::{Shell, Snapshots};
@@ -17,6 +17,12 @@ use crate::{Shell, Snapshots};
 pub trait Role: Send + Sync + 'static {
     /// The role's own routes. `/status`, `/raft/status`, `/metrics`, `/healthz`, `/readyz` and `/openapi.json` exist already.
     fn routes(self: Arc<Self>) -> Router;
+
+    /// Routes for requests with the header `X-Amz-Target`, which are signed and have no bearer token. These routes must check
+    /// TLS and the signature themselves.
+    fn signed_routes(self: Arc<Self>, _security: &Security) -> Option<Router> {
+        None
+    }
 
     /// `Members` if some of these routes are only for members.
     fn port(&self) -> Port {

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
 use quartet_security::Security;
 use quartet_serve::access::{Audience, guard};
 use quartet_serve::{Refusal, routes};
+use tower::ServiceExt;
 
 use crate::metrics::Metrics;
 use crate::{Role, Shell, status, traffic};
@@ -35,11 +37,26 @@ impl Served {
     pub(crate) fn router(self: &Arc<Self>) -> Router {
         let common = common().with_state(Arc::clone(self));
         let all = self.measured(routes::only(common.merge(Arc::clone(&self.role).routes())));
-        guard(all, &self.security, Audience::Clients)
+        let all = guard(all, &self.security, Audience::Clients);
+        match Arc::clone(&self.role).signed_routes(&self.security) {
+            Some(signed) => {
+                all.layer(middleware::from_fn_with_state(self.measured(routes::only(signed)), divert))
+            }
+            None => all,
+        }
     }
 
     pub(crate) fn measured(self: &Arc<Self>, router: Router) -> Router {
         router.layer(middleware::from_fn_with_state(Arc::clone(self), traffic::measure))
+    }
+}
+
+/// See [`Role::signed_routes`].
+async fn divert(State(signed): State<Router>, request: Request, next: Next) -> Response {
+    if request.headers().contains_key("x-amz-target") {
+        signed.oneshot(request).await.into_response()
+    } else {
+        next.run(request).await
     }
 }
 

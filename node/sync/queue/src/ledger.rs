@@ -1,6 +1,6 @@
 //! State across queues: counters, deadlines and sizes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quartet_raft::{Index, LogTime};
@@ -11,8 +11,16 @@ pub(crate) type Name = Arc<str>;
 /// At equal times, messages become ready before waits end: a consumer whose timeout coincides gets the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
-    Message { id: u64 },
-    Wait { ticket: Index },
+    /// Of the oldest message of a declared queue.
+    Retention {
+        id: u64,
+    },
+    Message {
+        id: u64,
+    },
+    Wait {
+        ticket: Index,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -29,6 +37,10 @@ pub(crate) struct Ledger {
     pub(crate) messages: u64,
     /// Number of groups with messages.
     pub(crate) groups: u64,
+    /// Memory of all declarations.
+    pub(crate) declared_bytes: u64,
+    /// Declared queues with dead letters that wait for their move to the target.
+    pub(crate) redriving: BTreeSet<Name>,
     /// Deadlines with their queue.
     due: BTreeMap<(LogTime, Due), Name>,
     waits: BTreeMap<Index, Name>,

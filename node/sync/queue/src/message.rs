@@ -79,6 +79,9 @@ pub struct NewMessage {
     pub deduplication_id: Option<String>,
     #[prost(string, optional, tag = "5")]
     pub group: Option<String>,
+    /// So many bytes at the end of `body` are attributes. Only for declared queues.
+    #[prost(uint32, tag = "20")]
+    pub attribute_bytes: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -154,7 +157,7 @@ pub struct CancelWait {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 20, 21, 22")]
     pub kind: Option<query::Kind>,
 }
 
@@ -170,6 +173,14 @@ pub mod query {
         Peek(Peek),
         #[prost(message, tag = "3")]
         List(List),
+        /// The declaration of the queue with this name.
+        #[prost(string, tag = "20")]
+        Declaration(String),
+        #[prost(message, tag = "21")]
+        Find(crate::declared::Find),
+        /// The declared queues with dead letters that wait for their move to the target.
+        #[prost(message, tag = "22")]
+        Redriving(()),
     }
 }
 
@@ -196,7 +207,7 @@ pub struct List {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Answer {
-    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 22")]
     pub kind: Option<answer::Kind>,
 }
 
@@ -226,7 +237,7 @@ pub mod answer {
         Full(String),
         #[prost(message, tag = "8")]
         Invalid(String),
-        /// Answers a CancelWait: whether the wait still existed.
+        /// Answers a CancelWait: whether the wait still existed. Answers a Declare: whether the revision matched.
         #[prost(message, tag = "9")]
         Done(bool),
         #[prost(message, tag = "10")]
@@ -235,6 +246,12 @@ pub mod answer {
         Peeked(Delivered),
         #[prost(message, tag = "12")]
         Listed(Listed),
+        #[prost(message, tag = "20")]
+        Declaration(crate::declared::Declaration),
+        #[prost(message, tag = "21")]
+        NotDeclared(()),
+        #[prost(message, tag = "22")]
+        Names(crate::declared::Names),
     }
 }
 
@@ -304,6 +321,8 @@ pub struct Message {
     pub group: Option<String>,
     #[prost(enumeration = "Place", tag = "8")]
     pub place: i32,
+    #[prost(bytes = "bytes", tag = "20")]
+    pub attributes: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,11 +1,16 @@
 //! Compares the table with a naive model of the rules on random histories. A second table is snapshotted and restored
 //! in between and must behave the same.
 
+mod declared;
+
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 use prost::Message as _;
 use quartet_client::queue::dead_letter_queue;
 
 use super::answer::Kind as Reply;
+use super::declared::Declaration;
 use super::tests::{Bench, text};
 use super::*;
 
@@ -23,8 +28,10 @@ struct ModelMessage {
     queue: String,
     id: u64,
     group: Option<String>,
+    added: u64,
     attempts: u32,
     receipt: u64,
+    deliveries_max: u32,
     state: State,
 }
 
@@ -37,6 +44,7 @@ struct Model {
     messages: Vec<ModelMessage>,
     waits: Vec<(u64, u64, Consume)>,
     deduplication_ids: Vec<(String, String, u64, u64)>,
+    declared: BTreeMap<String, Declaration>,
     answers: Vec<(u64, Reply)>,
 }
 
@@ -64,23 +72,27 @@ impl Model {
     }
 
     fn lease(&mut self, asked: &Consume) -> Reply {
-        let mut leases = Vec::new();
+        let (mut leases, mut follower) = (Vec::new(), None);
         while leases.len() < asked.max as usize
-            && let Some(at) = self.next_ready(&asked.queue)
+            && let Some(at) = follower.or_else(|| self.next_ready(&asked.queue))
         {
             self.receipts += 1;
             let message = &mut self.messages[at];
             message.attempts += 1;
+            message.deliveries_max = asked.deliveries_max;
             message.receipt = self.receipts;
             message.state = State::InFlight(self.now + TIMEOUT_MS);
             leases.push(Lease { id: message.id, receipt: self.receipts, attempt: message.attempts });
+            follower = self.follower(at);
         }
         Reply::Leased(Leased { queue: asked.queue.clone(), leases })
     }
 
-    fn serve(&mut self) {
-        while let Some(at) =
-            self.waits.iter().position(|(_, _, asked)| self.next_ready(&asked.queue).is_some())
+    fn serve(&mut self, is_due: impl Fn(&str) -> bool) {
+        while let Some(at) = self
+            .waits
+            .iter()
+            .position(|(_, _, asked)| is_due(&asked.queue) && self.next_ready(&asked.queue).is_some())
         {
             let (ticket, _, asked) = self.waits.remove(at);
             let leased = self.lease(&asked);
@@ -94,9 +106,12 @@ impl Model {
         let was_delivered = matches!(message.state, State::InFlight(_));
         message.state = state;
         let dead_letters = dead_letter_queue(&message.queue);
-        if let Some(queue) = dead_letters.filter(|_| was_delivered && message.attempts >= DELIVERIES_MAX) {
-            message.queue = queue;
+        let max =
+            self.declared.get(&message.queue).map_or(message.deliveries_max, |it| it.settings.deliveries_max);
+        if let Some(queue) = dead_letters.filter(|_| was_delivered && max > 0 && message.attempts >= max) {
+            message.queue.clone_from(&queue);
             (message.attempts, message.receipt, message.state) = (0, 0, State::Ready);
+            self.serve(|name| name == queue);
         }
     }
 
@@ -109,13 +124,17 @@ impl Model {
                 State::Delayed(until) | State::InFlight(until) => Some((until, 0, message.id)),
             });
             let wait = self.waits.iter().map(|(ticket, until, _)| (*until, 1, *ticket));
-            let Some((time, kind, id)) = message.chain(wait).min() else { return };
+            let expired =
+                self.messages.iter().filter_map(|message| Some((self.expiry(message)?, -1, message.id)));
+            let Some((time, kind, id)) = message.chain(wait).chain(expired).min() else { return };
             if time > self.now {
                 return;
             }
-            if kind == 0 {
+            if kind == -1 {
+                self.expire(id);
+            } else if kind == 0 {
                 self.free(id, State::Ready);
-                self.serve();
+                self.serve(|_| true);
             } else {
                 let at = self.waits.iter().position(|(ticket, ..)| *ticket == id).unwrap();
                 let (_, _, asked) = self.waits.remove(at);
@@ -147,7 +166,9 @@ impl Model {
                         queue: publish.queue.clone(),
                         id: self.ids,
                         group: message.group,
+                        added: self.now,
                         attempts: 0,
+                        deliveries_max: 0,
                         receipt: 0,
                         state: if delay == 0 { State::Ready } else { State::Delayed(self.now + delay) },
                     });
@@ -180,7 +201,7 @@ impl Model {
             }
             command::Kind::CancelWait(_) => unreachable!("not drawn"),
         }
-        self.serve();
+        self.serve(|_| true);
     }
 
     fn settle(&mut self, ticket: u64, queue: &str, deliveries: &[Delivery], new_state: Option<State>) {
@@ -197,11 +218,11 @@ impl Model {
                 (Some(at), None) => {
                     self.messages.remove(at);
                 }
-                (Some(at), Some(State::InFlight(until))) => self.messages[at].state = State::InFlight(until),
+                (Some(at), Some(State::InFlight(until))) => self.extend(at, until),
                 (Some(at), Some(new_state)) => {
                     self.messages[at].receipt = 0;
                     self.free(delivery.id, new_state);
-                    self.serve();
+                    self.serve(|_| true);
                 }
             }
         }
@@ -258,7 +279,7 @@ fn draw(random: &mut Rng, leases: &[(String, Delivery)]) -> command::Kind {
 
 #[test]
 fn random_histories_match_the_model_and_survive_snapshots() {
-    for seed in 0..200 {
+    for seed in 0..400 {
         let mut random = Rng::with_seed(seed);
         let (mut model, mut bench, mut restored) = (Model::default(), Bench::new(), Bench::new());
         let mut leases = Vec::new();
@@ -270,10 +291,26 @@ fn random_histories_match_the_model_and_survive_snapshots() {
             assert_eq!(passed, restored.pass(ms));
 
             let command = draw(&mut random, &leases);
-            let (ticket, answers) = bench.run(command.clone());
-            model.apply(ticket, command.clone());
-            assert_eq!(answers, std::mem::take(&mut model.answers), "seed {seed} step {step}: {command:?}");
-            assert_eq!((ticket, answers.clone()), restored.run(command));
+            // Half of the histories have no declared queues.
+            let declared = (seed % 2 == 1).then(|| model.draw_declared(&mut random, &command)).flatten();
+            let run = |bench: &mut Bench| match declared.clone() {
+                Some(declared) => {
+                    bench.step(|table, at, answers| table.apply_declared(at, declared.into(), answers))
+                }
+                None => bench.run(command.clone()),
+            };
+            let (ticket, answers) = run(&mut bench);
+            match declared.clone() {
+                Some(declared) => model.apply_declared(ticket, declared),
+                None => model.apply(ticket, command.clone()),
+            }
+            assert_eq!(
+                answers,
+                std::mem::take(&mut model.answers),
+                "seed {seed} step {step}: {command:?} {declared:?}"
+            );
+            assert_eq!((ticket, answers.clone()), run(&mut restored));
+            assert_eq!([bench.table.redriving(), restored.table.redriving()], [model.redriving(); 2]);
             for (_, answer) in passed.into_iter().chain(answers) {
                 if let Reply::Leased(Leased { queue, leases: new }) = answer {
                     let delivery = |lease: Lease| Delivery { id: lease.id, receipt: lease.receipt };
@@ -286,6 +323,7 @@ fn random_histories_match_the_model_and_survive_snapshots() {
                 let snapshot = Snapshot::decode(snapshot.as_slice()).unwrap();
                 restored.table = Table::restored(snapshot);
                 assert_eq!(restored.table.bytes(), bench.table.bytes());
+                assert_eq!(restored.table.size().backlog_bytes, bench.table.size().backlog_bytes);
             }
         }
     }

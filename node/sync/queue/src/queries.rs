@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use quartet_client::queue::dead_letter_queue;
 
+use super::declared::Names;
 use super::message::{Delivered, Leased, List, Listed, Peek, Query, Status, answer, query};
 use super::queue::Queue;
 use super::table::Table;
@@ -18,6 +19,15 @@ impl Table {
                 answer::Kind::Peeked(Delivered { messages })
             }
             Some(query::Kind::List(list)) => answer::Kind::Listed(Listed { queues: self.list(list) }),
+            Some(query::Kind::Declaration(name)) => self
+                .declaration(name)
+                .cloned()
+                .map_or(answer::Kind::NotDeclared(()), answer::Kind::Declaration),
+            Some(query::Kind::Find(find)) => answer::Kind::Names(self.find(find)),
+            Some(query::Kind::Redriving(())) => {
+                let queues = self.ledger.redriving.iter().map(ToString::to_string).collect();
+                answer::Kind::Names(Names { queues })
+            }
             None => answer::Kind::Invalid("this version does not support the query about queues".into()),
         }
     }

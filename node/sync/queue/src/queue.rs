@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quartet_client::queue::dead_letter_queue;
 use quartet_raft::{Index, LogTime};
 
+use super::declared::Declaration;
 use super::ledger::{Due, Ledger, Name};
 use super::message::{Consume, Delivery, Lease, Message, Place, Status};
 use super::{DELIVERY_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
@@ -15,6 +16,9 @@ pub(crate) struct Queue {
     pub(crate) name: Name,
     /// The dead-letter queue; None if this is one itself.
     pub(crate) dead_letters: Option<Name>,
+    pub(crate) declaration: Option<Declaration>,
+    /// The end of a retention that is among the deadlines, and its message.
+    pub(crate) expiry: Option<(LogTime, u64)>,
     pub(crate) messages: BTreeMap<u64, Stored>,
     /// Messages that can be delivered now; at most one of each group.
     ready: BTreeSet<u64>,
@@ -29,7 +33,11 @@ pub(crate) struct Queue {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
+    /// Ends with the attributes.
     pub(crate) body: Bytes,
+    pub(crate) attribute_bytes: u32,
+    /// Replicated time at which it was added to a declared queue; otherwise 0.
+    pub(crate) added_ms: u64,
     pub(crate) binary: bool,
     pub(crate) group: Option<Name>,
     pub(crate) published_at_ms: u64,
@@ -79,6 +87,8 @@ impl Queue {
         Self {
             dead_letters: dead_letter_queue(&name).map(Into::into),
             name,
+            declaration: None,
+            expiry: None,
             messages: BTreeMap::new(),
             ready: BTreeSet::new(),
             groups: BTreeMap::new(),
@@ -91,7 +101,10 @@ impl Queue {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.messages.is_empty() && self.waits.is_empty() && self.deduplication_ids.is_empty()
+        self.declaration.is_none()
+            && self.messages.is_empty()
+            && self.waits.is_empty()
+            && self.deduplication_ids.is_empty()
     }
 
     pub(crate) fn has_ready(&self) -> bool {
@@ -193,9 +206,9 @@ impl Queue {
     pub(crate) fn lease(&mut self, consume: &Consume, ledger: &mut Ledger) -> Vec<Lease> {
         let until = ledger.after(consume.visibility_timeout_ms);
         let state = State::InFlight { until, deliveries_max: consume.deliveries_max };
-        let (mut leases, mut bytes) = (Vec::new(), 0);
+        let (mut leases, mut bytes, mut follower) = (Vec::new(), 0, None);
         while leases.len() < consume.max.max(1) as usize
-            && let Some(id) = self.ready.first().copied()
+            && let Some(id) = follower.or_else(|| self.ready.first().copied())
             && let Some(message) = self.messages.get_mut(&id)
         {
             bytes += message.body.len();
@@ -207,8 +220,21 @@ impl Queue {
             message.receipt = ledger.delivered;
             leases.push(Lease { id, receipt: message.receipt, attempt: message.attempts });
             self.set_state(id, state, ledger);
+            follower = self.follower(id);
         }
         leases
+    }
+
+    /// In a declared queue: the next message of the same group, if it is ready.
+    fn follower(&self, id: u64) -> Option<u64> {
+        self.declaration.as_ref()?;
+        let group = self.groups.get(self.messages.get(&id)?.group.as_ref()?)?;
+        let next = *group.ids.range(id + 1..).next()?;
+        (self.messages.get(&next)?.state == State::Ready).then_some(next)
+    }
+
+    pub(crate) fn is_in_flight(&self, id: u64) -> bool {
+        self.messages.get(&id).is_some_and(|message| matches!(message.state, State::InFlight { .. }))
     }
 
     /// Whether the message has reached its maximum number of deliveries.
@@ -221,7 +247,9 @@ impl Queue {
     /// The limit of a message in flight. 0 if there is none, or if the message is not in flight.
     pub(crate) fn deliveries_max(&self, id: u64) -> u32 {
         match self.messages.get(&id).map(|message| message.state) {
-            Some(State::InFlight { deliveries_max, .. }) => deliveries_max,
+            Some(State::InFlight { deliveries_max, .. }) => {
+                self.declaration.as_ref().map_or(deliveries_max, |it| it.settings.deliveries_max)
+            }
             _ => 0,
         }
     }
@@ -283,10 +311,13 @@ impl Stored {
             State::Delayed { .. } => Place::Delayed,
             State::InFlight { .. } => Place::InFlight,
         };
+        let mut body = self.body.clone();
+        let attributes = body.split_off(body.len().saturating_sub(self.attribute_bytes as usize));
         Message {
             id,
             receipt: 0,
-            body: self.body.clone(),
+            body,
+            attributes,
             binary: self.binary,
             attempt: self.attempts,
             published_at_ms: self.published_at_ms,

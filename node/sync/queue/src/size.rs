@@ -2,7 +2,8 @@
 
 use quartet_replica::Size;
 
-use super::message::{Command, NewMessage, command};
+use super::declared;
+use super::message::{Command, NewMessage, Publish, command};
 use super::table::Table;
 
 // Bytes in addition to what counts towards the limit of the partition. Nodes of a B-tree are often half empty.
@@ -21,6 +22,7 @@ impl Table {
         let ledger = &self.ledger;
         Size {
             backlog_bytes: ledger.bytes
+                + ledger.declared_bytes
                 + ledger.messages * MESSAGE_BYTES
                 + ledger.groups * GROUP_BYTES
                 + ledger.deduplication_ids.len() as u64 * DEDUPLICATION_BYTES
@@ -31,7 +33,19 @@ impl Table {
 
     /// Whether the command publishes a message that is not a duplicate.
     pub fn adds_backlog(&self, command: &Command) -> bool {
-        let Some(command::Kind::Publish(publish)) = &command.kind else { return false };
+        matches!(&command.kind, Some(command::Kind::Publish(publish)) if self.adds_messages(publish))
+    }
+
+    /// The same, or whether it declares a new queue.
+    pub fn declared_adds_backlog(&self, command: &declared::Command) -> bool {
+        match &command.kind {
+            Some(declared::Kind::Send(publish)) => self.adds_messages(publish),
+            Some(declared::Kind::Declare(declare)) => declare.replaces == 0,
+            _ => false,
+        }
+    }
+
+    fn adds_messages(&self, publish: &Publish) -> bool {
         let known = self.queues.get(publish.queue.as_str()).map(|queue| &queue.deduplication_ids);
         let is_duplicate = |message: &NewMessage| {
             known.zip(message.deduplication_id.as_deref()).is_some_and(|(known, id)| known.contains_key(id))

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
 use quartet_replica::EarlyEnds;
 
+use super::declared::Declaration;
 use super::ledger::{Ledger, Name};
 use super::message::Consume;
 use super::queue::{Deduplication, Queue, State, Stored, Wait};
@@ -44,6 +45,8 @@ struct QueueState {
     known: Vec<KnownState>,
     #[prost(message, repeated, tag = "4")]
     waits: Vec<WaitState>,
+    #[prost(message, optional, tag = "20")]
+    declaration: Option<Declaration>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -69,6 +72,10 @@ struct MessageState {
     in_flight_until_ms: Option<u64>,
     #[prost(uint32, tag = "10")]
     deliveries_max: u32,
+    #[prost(uint32, tag = "20")]
+    attribute_bytes: u32,
+    #[prost(uint64, tag = "21")]
+    added_ms: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -122,7 +129,12 @@ impl Table {
         for EarlyEndState { until_ms, request } in snapshot.early_ends {
             early.insert(LogTime(until_ms), request);
         }
-        Self { ledger, queues, early }
+        let names: Vec<Name> = queues.keys().cloned().collect();
+        let mut table = Self { ledger, queues, early };
+        for name in names {
+            table.reindex(&name);
+        }
+        table
     }
 }
 
@@ -142,6 +154,7 @@ fn queue_state(queue: &Queue) -> QueueState {
         messages: queue.messages.iter().map(|(id, message)| message_state(*id, message)).collect(),
         known: queue.deduplication_ids.iter().map(known_state).collect(),
         waits: queue.waits.iter().map(wait_state).collect(),
+        declaration: queue.declaration.clone(),
     }
 }
 
@@ -154,6 +167,8 @@ fn message_state(id: u64, message: &Stored) -> MessageState {
     MessageState {
         id,
         body: message.body.clone(),
+        attribute_bytes: message.attribute_bytes,
+        added_ms: message.added_ms,
         binary: message.binary,
         group: message.group.as_ref().map(ToString::to_string),
         published_at_ms: message.published_at_ms,
@@ -168,6 +183,8 @@ fn message_state(id: u64, message: &Stored) -> MessageState {
 fn restored_queue(state: QueueState, ledger: &mut Ledger) -> Queue {
     let name: Name = state.name.into();
     let mut queue = Queue::new(name.clone());
+    ledger.declared_bytes += state.declaration.as_ref().map_or(0, Declaration::bytes);
+    queue.declaration = state.declaration;
     for message in state.messages {
         let (id, message) = restored_message(message);
         queue.insert(id, message, ledger);
@@ -195,6 +212,8 @@ fn restored_message(state: MessageState) -> (u64, Stored) {
     let message = Stored {
         // A reference would keep the whole buffer of the snapshot in memory.
         body: Bytes::copy_from_slice(&state.body),
+        attribute_bytes: state.attribute_bytes,
+        added_ms: state.added_ms,
         binary: state.binary,
         group: state.group.map(Into::into),
         published_at_ms: state.published_at_ms,

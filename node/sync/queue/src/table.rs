@@ -30,7 +30,7 @@ pub type Answers = Vec<(Index, answer::Kind)>;
 #[derive(Debug, Default)]
 pub struct Table {
     pub(crate) ledger: Ledger,
-    /// Only queues with messages, waiting consumers or deduplication IDs.
+    /// Only queues with a declaration, messages, waiting consumers or deduplication IDs.
     pub(crate) queues: BTreeMap<Name, Queue>,
     pub(crate) early: EarlyEnds,
 }
@@ -43,6 +43,7 @@ impl Table {
         // Terminates: a new delivery is due later than now, because a visibility timeout has at least one millisecond.
         while let Some((due, name)) = self.ledger.pop_due() {
             match due {
+                Due::Retention { .. } => self.expire_messages(&name, answers),
                 Due::Message { id } => self.end_delivery(id, &name, State::Ready, answers),
                 Due::Wait { ticket } => {
                     if self.end_wait(&name, ticket) {
@@ -126,7 +127,7 @@ impl Table {
         self.ledger.bytes
     }
 
-    fn publish(&mut self, ticket: Index, publish: Publish, answers: &mut Answers) {
+    pub(crate) fn publish(&mut self, ticket: Index, publish: Publish, answers: &mut Answers) {
         let Publish { queue: name, messages, published_at_ms, bytes_max } = publish;
         if let Err(why) = check(&name, &messages).and_then(|()| self.check_queue_limit(&name)) {
             return answers.push((ticket, why));
@@ -163,6 +164,8 @@ impl Table {
         let id = self.ledger.published;
         let stored = Stored {
             body: message.body,
+            attribute_bytes: message.attribute_bytes,
+            added_ms: if queue.declaration.is_some() { self.ledger.now.0 } else { 0 },
             binary: message.binary,
             group: message.group.map(Into::into),
             published_at_ms,
@@ -253,7 +256,7 @@ impl Table {
         self.serve(name, answers);
     }
 
-    fn delete(&mut self, ticket: Index, name: &str, answers: &mut Answers) {
+    pub(crate) fn delete(&mut self, ticket: Index, name: &str, answers: &mut Answers) {
         let mut deleted = 0;
         if let Some(queue) = self.queues.get_mut(name) {
             for id in queue.messages.keys().copied().collect::<Vec<_>>() {
@@ -285,7 +288,7 @@ impl Table {
 
     /// Ends the delivery or delay of a message. Moves it to the dead-letter queue if it has reached its maximum number
     /// of deliveries.
-    fn end_delivery(&mut self, id: u64, name: &str, state: State, answers: &mut Answers) {
+    pub(crate) fn end_delivery(&mut self, id: u64, name: &str, state: State, answers: &mut Answers) {
         let Some(queue) = self.queues.get_mut(name) else { return };
         match queue.dead_letters.clone().filter(|_| queue.is_exhausted(id)) {
             None => queue.set_state(id, state, &mut self.ledger),
@@ -313,7 +316,7 @@ impl Table {
     }
 
     /// Delivers ready messages to waiting consumers, in order of arrival.
-    fn serve(&mut self, name: &str, answers: &mut Answers) {
+    pub(crate) fn serve(&mut self, name: &str, answers: &mut Answers) {
         if let Some(queue) = self.queues.get_mut(name) {
             while queue.has_ready()
                 && let Some(wait) = queue.waits.pop_front()
@@ -323,6 +326,7 @@ impl Table {
                 answers.push((wait.ticket, leased(name, leases)));
             }
         }
+        self.reindex(name);
         self.drop_if_idle(name);
     }
 
@@ -348,7 +352,7 @@ impl Table {
         }
     }
 
-    fn check_queue_limit(&self, queue: &str) -> Result<(), answer::Kind> {
+    pub(crate) fn check_queue_limit(&self, queue: &str) -> Result<(), answer::Kind> {
         if self.queues.len() < QUEUES_MAX || self.queues.contains_key(queue) {
             return Ok(());
         }
@@ -356,7 +360,7 @@ impl Table {
     }
 }
 
-fn check(queue: &str, messages: &[NewMessage]) -> Result<(), answer::Kind> {
+pub(crate) fn check(queue: &str, messages: &[NewMessage]) -> Result<(), answer::Kind> {
     let fits = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
     if !fits(queue) {
         return Err(invalid(&format!("queue must have 1 to {NAME_BYTES_MAX} bytes")));
@@ -387,6 +391,6 @@ fn leased(queue: &str, leases: Vec<Lease>) -> answer::Kind {
 
 /// This answer is final, so its text is part of the replicated state: members of versions with different texts would
 /// diverge.
-fn invalid(message: &str) -> answer::Kind {
+pub(crate) fn invalid(message: &str) -> answer::Kind {
     answer::Kind::Invalid(message.into())
 }

@@ -28,11 +28,18 @@ impl Bench {
 
     /// Returns the command's ticket and all answers that it caused.
     pub(crate) fn run(&mut self, command: impl Into<Command>) -> (u64, Vec<(u64, Reply)>) {
+        self.step(|table, at, answers| table.apply(at, command.into(), answers))
+    }
+
+    pub(crate) fn step(
+        &mut self,
+        apply: impl FnOnce(&mut Table, At, &mut Answers),
+    ) -> (u64, Vec<(u64, Reply)>) {
         self.index += 1;
         let at = At { index: Index(self.index), time: LogTime(self.now) };
         let mut answers = Answers::new();
         self.table.advance(at.time, &mut answers);
-        self.table.apply(at, command.into(), &mut answers);
+        apply(&mut self.table, at, &mut answers);
         (self.index, with_raw_tickets(answers))
     }
 

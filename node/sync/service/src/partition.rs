@@ -18,7 +18,7 @@ use crate::lock;
 /// New kinds of state get new tags.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5, 40")]
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5, 20, 40")]
     pub kind: Option<command::Kind>,
 }
 
@@ -35,6 +35,8 @@ pub mod command {
         /// entry every member refuses them, as one of an older version does, so that all keep the same state.
         #[prost(uint32, tag = "5")]
         Level(u32),
+        #[prost(message, tag = "20")]
+        Declared(quartet_queue::declared::Command),
         #[prost(message, tag = "40")]
         Durable(quartet_redis::durable::Command),
     }
@@ -138,6 +140,8 @@ pub struct Gauges {
     pub locks_waiting: AtomicU64,
     pub queues_in_flight: AtomicU64,
     pub queues_bytes: AtomicU64,
+    /// Declared queues with dead letters to move.
+    pub queues_redriving: AtomicU64,
     /// See [`command::Kind::Level`].
     pub level: AtomicU64,
     pub durable_bytes: AtomicU64,
@@ -186,6 +190,7 @@ impl Partition {
         self.gauges.locks_waiting.store(self.locks.waiting() as u64, Ordering::Relaxed);
         self.gauges.queues_in_flight.store(self.queues.in_flight(), Ordering::Relaxed);
         self.gauges.queues_bytes.store(self.queues.bytes(), Ordering::Relaxed);
+        self.gauges.queues_redriving.store(self.queues.redriving(), Ordering::Relaxed);
         self.gauges.level.store(self.level.into(), Ordering::Relaxed);
     }
 }
@@ -213,12 +218,17 @@ impl StateMachine for Partition {
             Ok(Some(command::Kind::Queue(command))) if self.level > 0 => {
                 self.queue(settled, |queues, answers| queues.apply(at, command, answers));
             }
+            Ok(Some(command::Kind::Declared(command))) if self.level > 1 => {
+                self.queue(settled, |queues, answers| queues.apply_declared(at, command, answers));
+            }
             Ok(Some(command::Kind::Level(level))) => {
                 self.level = self.level.max(level);
                 settled.settle(at.index, Bytes::new());
             }
             // It is in the log anyway, so every member must give the same answer.
-            Ok(None | Some(command::Kind::Queue(_) | command::Kind::Durable(_))) => {
+            Ok(
+                None | Some(command::Kind::Queue(_) | command::Kind::Declared(_) | command::Kind::Durable(_)),
+            ) => {
                 settled.refuse(at.index, unsupported(UNKNOWN_COMMAND));
             }
             Err(error) => {
@@ -254,8 +264,11 @@ impl StateMachine for Partition {
     }
 
     fn adds_backlog(&self, command: &[u8]) -> bool {
-        let kind = Command::decode(command).map(|command| command.kind);
-        matches!(kind, Ok(Some(command::Kind::Queue(command))) if self.queues.adds_backlog(&command))
+        match Command::decode(command).map(|command| command.kind) {
+            Ok(Some(command::Kind::Queue(command))) => self.queues.adds_backlog(&command),
+            Ok(Some(command::Kind::Declared(command))) => self.queues.declared_adds_backlog(&command),
+            _ => false,
+        }
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
@@ -264,6 +277,7 @@ impl StateMachine for Partition {
             Ok(Some(command::Kind::Durable(command))) => self.durable.may_grow(&command),
             Ok(Some(command::Kind::Reserve(Reserve { urgent }))) => !urgent,
             Ok(Some(command::Kind::Queue(command))) => self.queues.may_grow(&command),
+            Ok(Some(command::Kind::Declared(command))) => command.may_grow(),
             Ok(Some(command::Kind::Level(_))) => false,
             Ok(None) | Err(_) => true,
         }

@@ -1,9 +1,9 @@
 //! Buckets and keys of a StorageCluster: the JSON file of `storage --s3-settings`.
 
-use hmac::{Hmac, Mac};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+
+use crate::signature::{ALGORITHM, signature};
 
 pub const PORT: u16 = 9000;
 /// Requests may be signed for any region.
@@ -50,23 +50,12 @@ impl S3Key {
         let (time, (path, query)) =
             (now.strftime("%Y%m%dT%H%M%SZ").to_string(), target.split_once('?').unwrap_or((target, "")));
         let headers = format!("host:{host}\nx-amz-content-sha256:{payload}\nx-amz-date:{time}\n");
-        let request = Sha256::digest(format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{payload}"));
+        let request = format!("{method}\n{path}\n{query}\n{headers}\n{SIGNED}\n{payload}");
         let scope = format!("{}/{REGION}/s3/aws4_request", &time[..8]);
-        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request:x}");
-        // HMAC accepts keys of any length.
-        let sign = |key: Vec<u8>, part: &str| {
-            Hmac::<Sha256>::new_from_slice(&key)
-                .map(|mac| mac.chain_update(part).finalize().into_bytes().to_vec())
-                .unwrap_or_default()
-        };
-        let signature = scope
-            .split('/')
-            .chain([text.as_str()])
-            .fold(format!("AWS4{}", self.secret_access_key).into_bytes(), sign);
         let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={SIGNED}, Signature={}",
+            "{ALGORITHM} Credential={}/{scope}, SignedHeaders={SIGNED}, Signature={}",
             self.access_key_id,
-            hex::encode(signature)
+            signature(&self.secret_access_key, &time, &scope, request.as_bytes())
         );
         [
             ("host", host.into()),
@@ -79,6 +68,8 @@ impl S3Key {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest, Sha256};
+
     use super::*;
 
     /// The example "Get Bucket (List Objects)" in Amazon's description of the signature.

@@ -40,8 +40,14 @@ fn queue_commands_are_refused_until_all_members_support_them() {
     assert_eq!(apply(&mut partition, 1, publish()), refused);
     // The format of version 1.
     assert!(partition.snapshot().joined().starts_with(&[8, 1]));
-    apply(&mut partition, 2, command::Kind::Level(LEVEL));
+    apply(&mut partition, 2, command::Kind::Level(1));
     assert!(apply(&mut partition, 3, publish()).0);
+    let declare = queue::declared::Declare { queue: "q".into(), ..queue::declared::Declare::default() };
+    let declare = command::Kind::Declared(queue::declared::Kind::Declare(declare).into());
+    assert_eq!(apply(&mut partition, 4, declare.clone()), refused);
+    assert!(partition.snapshot().joined().starts_with(&[8, 2]));
+    apply(&mut partition, 5, command::Kind::Level(2));
+    assert!(apply(&mut partition, 6, declare).0);
     assert!(partition.snapshot().joined().starts_with(&[8, 3]));
 }
 

@@ -12,6 +12,7 @@ mod queues;
 mod redis;
 mod replicated;
 mod request;
+mod sqs;
 #[cfg(test)]
 mod tests;
 mod uploads;
@@ -25,6 +26,7 @@ use axum::extract::State;
 use prometheus_client::registry::Registry;
 use quartet_member::{Role, Shell};
 use quartet_replica::engine::Report;
+use quartet_security::Security;
 
 use metrics::Metrics;
 pub use queues::Settings as QueueSettings;
@@ -56,6 +58,7 @@ pub struct Service {
     metrics: Metrics,
     cache: cache::Runtime,
     redis: redis::Clients,
+    uploads: Arc<Uploads>,
 }
 
 /// How handlers receive the service.
@@ -67,15 +70,22 @@ impl Service {
         let replicated = Replicated { shell: shell.clone() };
         let cache = cache::Runtime::new(shell, settings.cache, gauges.clone());
         let redis = redis::Clients::new(settings.upload_bytes_max);
-        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis })
+        let uploads = Uploads::new(settings.upload_bytes_max);
+        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis, uploads })
     }
 }
 
 #[async_trait]
 impl Role for Service {
     fn routes(self: Arc<Self>) -> Router {
-        let uploads = Uploads::new(self.settings.upload_bytes_max);
-        locks::routes().merge(queues::routes(&uploads)).merge(cache::routes(&uploads)).with_state(self)
+        locks::routes()
+            .merge(queues::routes(&self.uploads))
+            .merge(cache::routes(&self.uploads))
+            .with_state(self)
+    }
+
+    fn signed_routes(self: Arc<Self>, security: &Security) -> Option<Router> {
+        Some(sqs::routes(&self.uploads, security).with_state(self))
     }
 
     fn openapi(&self) -> Option<&'static str> {
@@ -101,6 +111,7 @@ impl Role for Service {
             "/cache/put" => "cache_put",
             "/cache/get" => "cache_get",
             "/cache/delete" => "cache_delete",
+            "/" | sqs::QUEUE_PATH => "sqs",
             _ => return None,
         })
     }
@@ -119,6 +130,7 @@ impl Role for Service {
             self.cache.clone().work(),
             self.end_deadlocks(),
             self.raise_levels(),
+            self.redrive(),
             self.serve_redis()
         );
     }

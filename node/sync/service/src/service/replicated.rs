@@ -23,6 +23,7 @@ fn is_urgent(command: &command::Kind) -> bool {
         command::Kind::Durable(command) => command.put.is_none(),
         command::Kind::Reserve(Reserve { urgent }) => *urgent,
         command::Kind::Queue(command) => !command.may_grow(),
+        command::Kind::Declared(command) => !command.may_grow(),
         command::Kind::Level(_) => true,
     }
 }

@@ -58,19 +58,28 @@ pub(super) fn routes(uploads: &Arc<Uploads>) -> Router<Arc<Service>> {
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl Replicated {
-    fn group_of_queue(&self, queue: &str) -> Result<GroupId, NotExecuted> {
+    pub(super) fn group_of_queue(&self, queue: &str) -> Result<GroupId, NotExecuted> {
         Ok(GroupId(partition_of_queue(queue, self.partitions()?)))
     }
 
-    async fn queue(
+    pub(super) async fn queue(
         &self,
         group: GroupId,
         command: command::Kind,
         key: Option<Key>,
         timeout: Duration,
     ) -> Result<reply::Kind, NotExecuted> {
+        self.when_supported(group, partition::command::Kind::Queue(command.into()), key, timeout).await
+    }
+
+    pub(super) async fn when_supported(
+        &self,
+        group: GroupId,
+        command: partition::command::Kind,
+        key: Option<Key>,
+        timeout: Duration,
+    ) -> Result<reply::Kind, NotExecuted> {
         let deadline = Instant::now() + timeout;
-        let command = partition::command::Kind::Queue(command.into());
         loop {
             let answer = self.execute(group, command.clone(), key.clone(), timeout).await;
             match answer {
@@ -87,7 +96,11 @@ impl Replicated {
         }
     }
 
-    async fn query_queues(&self, group: GroupId, query: query::Kind) -> Result<reply::Kind, NotExecuted> {
+    pub(super) async fn query_queues(
+        &self,
+        group: GroupId,
+        query: query::Kind,
+    ) -> Result<reply::Kind, NotExecuted> {
         let query = quartet_queue::Query { kind: Some(query) };
         queue_answer(self.query(group, partition::query::Kind::Queue(query)).await?)
     }
@@ -140,7 +153,7 @@ async fn consume(
 
     let group = service.replicated.group_of_queue(&queue)?;
     let deliveries_max = settings.deliveries_max;
-    let mut asked = quartet_queue::Consume {
+    let asked = quartet_queue::Consume {
         queue,
         max,
         wait_ms,
@@ -148,9 +161,25 @@ async fn consume(
         deliveries_max,
         request: Vec::new(),
     };
+    match receive(&service, group, asked, key).await? {
+        reply::Kind::Delivered(delivered) => Ok(Json(answer::consumed(delivered))),
+        // The member is draining. An empty answer makes the client reconnect to another member.
+        reply::Kind::Cancelled(()) => Ok(Json(Consumed::default())),
+        other => Err(answer::refusal(other)),
+    }
+}
+
+/// The answer is `Cancelled` only while this member drains.
+pub(super) async fn receive(
+    service: &Service,
+    group: GroupId,
+    mut asked: quartet_queue::Consume,
+    key: Option<Key>,
+) -> Result<reply::Kind, NotExecuted> {
+    let wait_ms = asked.wait_ms;
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let answer = loop {
-        let answer = consume_once(&service, group, asked.clone(), key.clone()).await;
+        let answer = consume_once(service, group, asked.clone(), key.clone()).await;
         // The leader cancels the waits of members that it suspects to be lost.
         if !matches!(answer, Ok(reply::Kind::Cancelled(()))) || service.replicated.shell.is_draining() {
             break answer;
@@ -159,12 +188,7 @@ async fn consume(
         asked.wait_ms = u64::try_from(left.as_millis()).unwrap_or(wait_ms);
     };
     service.metrics.consumed(&answer);
-    match answer? {
-        reply::Kind::Delivered(delivered) => Ok(Json(answer::consumed(delivered))),
-        // The member is draining. An empty answer makes the client reconnect to another member.
-        reply::Kind::Cancelled(()) => Ok(Json(Consumed::default())),
-        other => Err(answer::refusal(other)),
-    }
+    answer
 }
 
 async fn consume_once(

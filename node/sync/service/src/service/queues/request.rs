@@ -84,7 +84,14 @@ fn message(at: &str, given: NewMessage) -> Result<quartet_queue::NewMessage, Ref
         }
     }
     let delay_ms = delay_ms(&format!("{at}delay_ms"), delay)?;
-    Ok(quartet_queue::NewMessage { body, binary, delay_ms, deduplication_id: dedup_id, group })
+    Ok(quartet_queue::NewMessage {
+        body,
+        binary,
+        delay_ms,
+        deduplication_id: dedup_id,
+        group,
+        attribute_bytes: 0,
+    })
 }
 
 /// Takes the delivery or the batch of deliveries out of the request.
