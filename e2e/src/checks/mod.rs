@@ -47,6 +47,7 @@ pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Ou
         packages::STORAGE_TOOLS,
         packages::MARIADB_CLIENT,
         packages::REDIS_TOOLS,
+        packages::GALERA,
     ] {
         if let Err(error) = packages::install(paths, programs).await {
             progress.note(&format!("{error:#}"));

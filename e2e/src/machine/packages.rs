@@ -30,6 +30,9 @@ pub const POSTGRES: &[Program] =
     &[("pg_lsclusters", "postgresql"), ("pgbackrest", "pgbackrest"), ("xz", "xz-utils")];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
+/// For the tests of GaleraCluster that run as local processes.
+pub const GALERA: &[Program] =
+    &[("wsrep_sst_rsync", "mariadb-server"), ("mariadb-backup", "mariadb-backup"), ("unshare", "util-linux")];
 /// For the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];

@@ -42,6 +42,9 @@ pub(crate) struct Galera {
     /// File with the token for the operator
     #[arg(long, env = "QUARTET_ADMIN_TOKEN_FILE", default_value = "/etc/quartet/admin/token")]
     pub(crate) admin_token_file: PathBuf,
+    /// Folder that may contain backup.json and restore.json; changes are applied
+    #[arg(long, env = "QUARTET_BACKUPS", default_value = "/etc/quartet/admin")]
+    pub(crate) backups: PathBuf,
     /// How long to wait for clients to disconnect on shutdown
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     pub(crate) drain_timeout: Duration,
@@ -132,6 +135,7 @@ pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
     let options = quartet_galera::Options {
         ordinal: galera.id,
         security: galera.tls.follow(None)?,
+        backups: quartet_backup::Backups::follow(&galera.backups).context("--backups")?,
         address: galera.pod_ip,
         data: galera.data,
         settings: galera.settings,

@@ -6,6 +6,7 @@ mod bucket;
 mod certificates;
 mod cluster;
 mod dev;
+mod galera;
 mod installed;
 mod lock_run;
 mod managed;

@@ -30,12 +30,14 @@ pub fn router(
     published: watch::Receiver<Arc<Published>>,
     commands: mpsc::Sender<Command>,
     peers: Peers,
+    backups: Router,
 ) -> Router {
     let routes = Router::new()
         .route("/v1/member", get(member))
         .route("/v1/bootstrap", post(bootstrap))
         .route("/v1/drain", post(drain))
-        .with_state(Arc::new(Admin { published, commands, peers }));
+        .with_state(Arc::new(Admin { published, commands, peers }))
+        .merge(backups);
     token::required(routes::only(routes), token_file)
 }
 
@@ -106,6 +108,7 @@ mod tests {
                     published,
                     commands,
                     Peers::new(0, quartet_security::Security::default()).unwrap(),
+                    Router::new(),
                 ),
                 token,
                 commands: received,

@@ -13,11 +13,13 @@
 //! | [`peers`] | polls the other members, and detects dead servers |
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
+//! | `backup` | backups with `mariadb-backup`, and the restore |
 //! | [`manager`] | the task that owns the state |
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |
 
 pub mod admin;
+mod backup;
 pub mod decide;
 mod error;
 pub mod examine;

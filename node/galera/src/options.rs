@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quartet_backup::Backups;
 use quartet_security::Security;
 
 #[derive(Clone, Debug)]
@@ -27,6 +28,7 @@ pub struct Options {
     pub admin: SocketAddr,
     pub admin_token_file: PathBuf,
     pub security: Security,
+    pub backups: Backups,
     /// After a stop request, clients are served for at most this time.
     pub drain_timeout: Duration,
     pub gcache_bytes: u64,

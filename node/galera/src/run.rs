@@ -9,6 +9,7 @@ use quartet_serve::server::{Bounded, ListenError, Server};
 use quartet_supervise::files::FileError;
 use tokio::sync::{mpsc, watch};
 
+use crate::backup::Databases;
 use crate::inputs;
 use crate::manager::{Manager, Parts};
 use crate::options::Options;
@@ -69,6 +70,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
     let (options, proxies) = (Arc::new(options), Proxies::default());
     tracing::info!(ordinal = options.ordinal, incarnation = %identity.incarnation, "managing a member");
+    let version = installed.version.clone();
     let (manager, published) = Manager::new(Parts {
         options: Arc::clone(&options),
         volume: Arc::new(volume),
@@ -83,7 +85,14 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         stops,
     });
     let (applied, revision) = watch::channel(String::new());
-    let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers);
+    let backups = options.backups.routes(Databases {
+        options: Arc::clone(&options),
+        children: children.clone(),
+        version,
+        published: published.clone(),
+        commands: commands.clone(),
+    });
+    let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups);
     let serving = [
         operators.serve_with(admin, move || revision.borrow().clone()),
         Server::start(http, service::router(published, proxies, security.clone())),

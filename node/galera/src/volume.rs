@@ -56,6 +56,15 @@ impl Joining {
     }
 }
 
+/// Content of the marker of a cluster's creation, if it is created from a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Restored {
+    Partly,
+    /// All data is on the disk, and a server was started to give it this history.
+    As(Uuid),
+}
+
 #[derive(Debug)]
 pub struct Volume {
     data: PathBuf,
@@ -130,6 +139,15 @@ impl Volume {
 
     pub fn begin_founding(&self) -> Result<(), VolumeError> {
         self.write(FOUNDING, &())
+    }
+
+    /// Like [`Self::begin_founding`]. [`Self::end_founding`] removes the marker.
+    pub fn note_restored(&self, restored: Restored) -> Result<(), VolumeError> {
+        self.write(FOUNDING, &restored)
+    }
+
+    pub fn restored(&self) -> Result<Option<Restored>, VolumeError> {
+        Ok(self.read::<Option<Restored>>(FOUNDING)?.flatten())
     }
 
     pub fn end_founding(&self) -> Result<(), VolumeError> {

@@ -42,6 +42,8 @@ pub(crate) struct Galera {
     writer: Option<u16>,
     /// Ticks after the start of a drain until the last client disconnects.
     pub(crate) drain_ticks: u32,
+    /// Ticks that the creation of the cluster takes, because it restores a backup.
+    pub(crate) restore_ticks: u32,
     /// Free space of each volume of 2 GiB.
     pub(crate) free_bytes: u64,
     pub(crate) flow_control: BTreeMap<u16, FlowControl>,
@@ -81,6 +83,8 @@ pub(crate) struct Process {
     granted: Option<Uuid>,
     /// Its server is starting a new history with this data. Until then, the volume keeps the old position.
     starting: Option<Point>,
+    /// Ticks until its restore is complete.
+    restoring: Option<u32>,
     /// Ticks since the last drain command.
     draining: Option<u32>,
     clients: u32,
@@ -122,6 +126,7 @@ pub(crate) fn cluster() -> Cluster {
         random: fastrand::Rng::with_seed(0),
         writer: None,
         drain_ticks: 2,
+        restore_ticks: 0,
         free_bytes: 1 << 30,
         flow_control: BTreeMap::new(),
         local_tables: BTreeMap::new(),

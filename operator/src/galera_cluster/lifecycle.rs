@@ -1,6 +1,7 @@
 //! Checks that a simulated cluster reaches the desired state from any situation, also if the operator is killed between
 //! any two actions. The model checks the safety rules all the time.
 
+mod backups;
 mod lost_hosts;
 mod manual_recovery;
 mod rollouts;

@@ -24,6 +24,7 @@ use crate::{
     children::Parent,
     failure::Failure,
     kube::Context,
+    members::Members,
     names,
     plan::{ObjectKind, Plan},
     reconcile::{Fault, Inputs, Kind, Verdict},
@@ -97,6 +98,10 @@ impl Kind for GaleraClusters {
             connection_secrets: spec.users.iter().map(|user| names::user(&parent.name, &user.name)).collect(),
             parent,
         })
+    }
+
+    fn backup_members<'a>(_: &'a GaleraCluster, seen: &'a LiveCluster) -> Option<(&'a Members, Option<u16>)> {
+        Some((&seen.members, seen.member_for_backup()))
     }
 
     async fn call(ctx: &Context, _: &GaleraCluster, seen: &LiveCluster, call: &Call) -> Result<(), Failure> {

@@ -8,7 +8,10 @@ use k8s_openapi::api::{
     core::v1::{Pod, Secret},
     policy::v1::PodDisruptionBudget,
 };
-use quartet_client::{galera::MemberReport, manager::ManagerClient};
+use quartet_client::{
+    galera::{MemberReport, MemberState},
+    manager::ManagerClient,
+};
 use quartet_crds::{
     galera_cluster::{GaleraCluster, GaleraClusterSpec},
     storage_cluster::StorageCluster,
@@ -51,6 +54,16 @@ impl LiveCluster {
     /// All reports, by ordinal.
     pub fn reports(&self) -> impl Iterator<Item = &MemberReport> {
         self.reports.values()
+    }
+
+    /// A backup pauses its member for a moment, so the writer takes one only if it is the only member. Joiners prefer
+    /// the highest ordinal as their donor, so this is the lowest.
+    pub fn member_for_backup(&self) -> Option<u16> {
+        let is_single = self.members.live_replicas() == Some(1);
+        let can = |report: &&MemberReport| {
+            report.state == MemberState::Synced && !report.draining && (is_single || !report.writes)
+        };
+        self.reports().find(can).map(|report| report.ordinal)
     }
 
     pub fn ready_proxies(&self) -> u16 {

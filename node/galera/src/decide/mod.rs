@@ -88,7 +88,7 @@ pub enum Action {
 /// How a server is started. All except `Join` bootstrap a Primary component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Creates the cluster, on an empty volume.
+    /// Creates the cluster, on an empty volume: from a backup if the member has settings for a restore.
     Found,
     Bootstrap(Position),
     /// Starts a new history with the data at this position of the old one.

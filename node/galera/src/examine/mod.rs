@@ -10,7 +10,7 @@ use quartet_client::galera::{Position, Sst};
 
 use crate::server::installed::VersionError;
 use crate::server::{Recovery, RecoveryError};
-use crate::volume::{Joining, TRANSFER_MARKER, Volume, VolumeError};
+use crate::volume::{Joining, Restored, TRANSFER_MARKER, Volume, VolumeError};
 use recovered::NoHistory;
 use saved::Saved;
 
@@ -134,6 +134,9 @@ pub async fn examine(volume: &Volume, recovery: &Recovery) -> Result<Found, Exam
         volume.end_joining()?;
         return Ok(Found::Empty);
     }
+    if let Some(restored) = volume.restored()? {
+        return interrupted_restore(volume, restored, recovery).await;
+    }
     let signs = signs(volume)?;
     match assess(&signs) {
         Assessment::Recover => evaluate(volume, &signs, recovery.run().await),
@@ -144,6 +147,26 @@ pub async fn examine(volume: &Volume, recovery: &Recovery) -> Result<Found, Exam
             Ok(Found::Unusable { why: why.into(), position: None, gone })
         }
     }
+}
+
+/// Restored data is kept only if it has its new history. Before that, no client and no other member has seen it.
+async fn interrupted_restore(
+    volume: &Volume,
+    restored: Restored,
+    recovery: &Recovery,
+) -> Result<Found, ExamineError> {
+    if let Restored::As(history) = restored
+        && let Ok(position) = recovery.run().await?
+        && position.cluster == history
+    {
+        return evaluate(volume, &Signs::default(), Ok(Ok(position)));
+    }
+    tracing::info!("the restore was interrupted, starting again");
+    volume.note_restored(Restored::Partly)?;
+    volume.clear()?;
+    volume.forget_bootstrap()?;
+    volume.end_founding()?;
+    Ok(Found::Empty)
 }
 
 /// A transaction had another result here than on other members, or an IST was incomplete. The storage engine knows

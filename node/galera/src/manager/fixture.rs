@@ -90,6 +90,7 @@ impl Published {
     pub(super) fn example_options() -> Options {
         Options {
             security: quartet_security::Security::default(),
+            backups: quartet_backup::Backups::default(),
             ordinal: 2,
             address: std::net::Ipv4Addr::LOCALHOST.into(),
             data: "/data".into(),

@@ -61,11 +61,13 @@ use state::State;
 use step::StepError;
 use tables::Tables;
 
-/// Commands from the operator.
+/// Commands from the operator, and news from a backup.
 #[derive(Debug)]
 pub enum Command {
     Bootstrap(Bootstrap, oneshot::Sender<Answer>),
     Drain(Drain, oneshot::Sender<Answer>),
+    /// Repeated while `mariadb-backup` runs.
+    BackupRuns,
 }
 
 /// Results of steps.
@@ -276,6 +278,12 @@ impl Manager {
         match command {
             Command::Bootstrap(grant, reply) => self.handle_bootstrap(grant, reply),
             Command::Drain(drain, reply) => self.handle_drain(&drain, reply),
+            Command::BackupRuns => {
+                if let Some(running) = self.state.running_mut().filter(|running| running.is_start_complete())
+                {
+                    running.backup_seen = Some(Instant::now());
+                }
+            }
         }
     }
 

@@ -187,6 +187,7 @@ impl Manager {
             State::Starting { founding: true } => MemberState::Initialising,
             State::Starting { founding: false } => MemberState::Joining,
             State::Running(running) if response.is_none() && running.was_primary => MemberState::NonPrimary,
+            State::Running(running) if running.is_paused_by_backup(now) => MemberState::Synced,
             State::Running(running) => {
                 let status =
                     response.map(|response| &response.status).filter(|_| running.is_start_complete());

@@ -79,7 +79,7 @@ impl Manager {
         let alone = is_donor && !self.any_peer(|report| report.state == MemberState::Synced);
         // If no other member serves, wait for the status: the member may remain usable as a donor.
         let desynced = another_serves && running.has_just_desynced();
-        if !serves(&response.status, desynced, alone) {
+        if !serves(&response.status, desynced, alone) && !running.is_paused_by_backup(now) {
             let answers = response.status.is_primary() && response.status.is_ready();
             let drain = drain_duration(running.server.is_ist_donor(), self.proxies.all_know(now));
             running.unsynced_for(now).map_or(Route::No, |unsynced| desynced_route(unsynced, answers, drain))
@@ -202,6 +202,40 @@ mod tests {
         assert_eq!(route("WSREP: something else", true), Route::Serve);
         assert_eq!(route(SHIFTS, true), Route::Drain);
         assert_eq!(route(SHIFTS, false), Route::Serve, "no other member serves");
+    }
+
+    #[tokio::test]
+    async fn a_pause_keeps_clients_only_if_it_is_short_and_caused_by_a_backup() {
+        const DONATES: &str = "WSREP: Running: 'wsrep_sst_rsync --role 'donor'";
+        let is_kept = |backup: bool, logged: &str, status: (&str, &str), after_s: u64| {
+            let mut it = Fixture::new();
+            it.start_server(&Start::Found).cleanup = StartCleanup::Done;
+            it.report_status(&[], Duration::ZERO, 0);
+            it.manager.peers.add_report(PeerReport {
+                serves: true,
+                prompt: true,
+                state: MemberState::Synced,
+                ..report(1, None, true)
+            });
+            if backup {
+                it.manager.on_command(super::super::Command::BackupRuns);
+            }
+            for line in [SHIFTS, logged] {
+                it.manager.state.running().unwrap().server.writes(line);
+            }
+            it.report_status(&[DONOR, status], Duration::ZERO, 0);
+            let later = Instant::now() + Duration::from_secs(after_s);
+            let published = it.manager.to_publish(Instant::now());
+            let is_synced = published.member.state == MemberState::Synced;
+            assert_eq!(published.route == Route::Serve, is_synced);
+            is_synced && it.manager.state.running().unwrap().is_paused_by_backup(later)
+        };
+        assert!(is_kept(true, "", DONOR, 5));
+        assert!(is_kept(true, "", ("wsrep_local_state", "3"), 5));
+        assert!(!is_kept(true, "", DONOR, 20));
+        assert!(!is_kept(false, "", DONOR, 0));
+        assert!(!is_kept(true, DONATES, DONOR, 0));
+        assert!(!is_kept(true, "", NON_PRIMARY, 0));
     }
 
     #[tokio::test]

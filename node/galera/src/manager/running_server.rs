@@ -21,6 +21,10 @@ use crate::server::status::Status;
 
 /// A server that was Synced and has not responded for this long hangs.
 pub(super) const HUNG_AFTER: Duration = Duration::from_mins(1);
+/// A backup pauses the server for about a second. Up to this limit, its clients wait instead of being disconnected.
+const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// A running backup reports itself more often.
+const BACKUP_SEEN_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GroupStatus {
@@ -69,6 +73,8 @@ pub(super) struct RunningServer {
     pub(super) stop_requested: Option<Instant>,
     pub(super) transfer: Transfer,
     pub(super) read_only: ReadOnly,
+    /// When a backup last reported that it runs.
+    pub(super) backup_seen: Option<Instant>,
 }
 
 impl RunningServer {
@@ -104,6 +110,7 @@ impl RunningServer {
             stop_requested: None,
             transfer: Transfer::default(),
             read_only: ReadOnly::Is(false),
+            backup_seen: None,
         }
     }
 
@@ -188,6 +195,18 @@ impl RunningServer {
         response
             .as_ref()
             .is_some_and(|response| self.server.desynced().is_some_and(|at| at >= response.asked))
+    }
+
+    /// It is not Synced only because a backup has paused it, or it is applying what it received meanwhile. It then
+    /// counts as Synced for clients, peers and the operator.
+    pub(super) fn is_paused_by_backup(&self, now: Instant) -> bool {
+        // The status may show the pause before the log does.
+        let since = self.server.desynced().filter(|_| !self.server.is_synced_again()).or(self.last_synced);
+        let Some((since, backup)) = since.zip(self.backup_seen) else { return false };
+        since <= backup + BACKUP_SEEN_EVERY
+            && self.unsynced_for(now).is_some_and(|unsynced| unsynced < BACKUP_PAUSE_MAX)
+            && (!self.server.is_donor() || self.server.is_synced_again())
+            && self.status(|status| status.is_primary() && status.is_ready()) == Some(true)
     }
 
     /// How long ago it was last known to be Synced.

@@ -19,8 +19,8 @@ use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
-use crate::tls;
 use crate::volume::{Identity, Volume, VolumeError};
+use crate::{backup, tls};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StepError {
@@ -135,11 +135,11 @@ pub(super) async fn start(
     children.end_orphans().await;
     let group_name = group_name(&start, inputs);
     write_config(volume, options, inputs, group_name)?;
-    if start == Start::Found {
-        volume.begin_founding()?;
-        server::install(children, volume.data(), &options.run_dir).await?;
-    }
-    let (prepared, wanted, sst) = (Arc::clone(volume), start.clone(), inputs.settings.sst);
+    let effective = match &start {
+        Start::Found => found(volume, children, options, inputs).await?,
+        other => other.clone(),
+    };
+    let (prepared, wanted, sst) = (Arc::clone(volume), effective.clone(), inputs.settings.sst);
     // This syncs several files, so it must not block the async runtime.
     let preparing = move || {
         prepare(&prepared, &wanted, sst)?;
@@ -147,7 +147,7 @@ pub(super) async fn start(
         prepared.forget_expelled()
     };
     tokio::task::spawn_blocking(preparing).await.map_err(|_| StepError::Interrupted)??;
-    let mut arguments = arguments(&start);
+    let mut arguments = arguments(&effective);
     if let Start::Join(Join { donors, .. }) = &start {
         arguments.push(format!("--wsrep-sst-donor={}", donor_names(inputs, donors)));
     }
@@ -155,6 +155,21 @@ pub(super) async fn start(
     let sql = Sql::new(&options.run_dir.join(server::config::SOCKET));
     let poller = StatusPoller::start(&sql, server.process);
     Ok((Box::new(RunningServer::new(server, sql, &start, Some(group_name.to_owned()), poller)), ended))
+}
+
+/// Fills the empty volume on which the cluster is created. Returns how to start its server.
+async fn found(
+    volume: &Arc<Volume>,
+    children: &Children,
+    options: &Options,
+    inputs: &Inputs,
+) -> Result<Start, StepError> {
+    if options.backups.restore().is_some() {
+        return Ok(Start::Bootstrap(backup::restore(volume, children, options, &inputs.settings).await));
+    }
+    volume.begin_founding()?;
+    server::install(children, volume.data(), &options.run_dir).await?;
+    Ok(Start::Found)
 }
 
 /// The comma at the end allows any other member as donor if none of these is available.

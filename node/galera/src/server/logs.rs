@@ -54,6 +54,8 @@ pub(super) struct Log {
     pub(super) desynced: Option<Instant>,
     /// It has become Synced again since then.
     pub(super) synced_again: bool,
+    /// It has become a donor since then.
+    pub(super) donates: bool,
     /// It has become the donor of an IST since then.
     pub(super) donates_ist: bool,
     catch_up: CatchUp,
@@ -112,10 +114,11 @@ impl Tail {
         if let Some(text) = galera_message(&line).filter(|_| starts_message) {
             if text.starts_with(DESYNCED) {
                 log.desynced = Some(Instant::now());
-                log.donates_ist = false;
+                (log.donates, log.donates_ist) = (false, false);
                 log.synced_again = false;
             }
             log.synced_again |= text.starts_with(SYNCED);
+            log.donates |= text.starts_with(SST_SCRIPT);
             log.donates_ist |= text.starts_with(SST_SCRIPT) && text.contains(BYPASS);
             log.catch_up = log.catch_up.after(text);
             log.node = node(text).or(log.node);

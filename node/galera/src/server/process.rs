@@ -92,6 +92,11 @@ impl Server {
         self.tail.read(|log| log.synced_again)
     }
 
+    /// It has been a donor since it was last Synced.
+    pub fn is_donor(&self) -> bool {
+        self.tail.read(|log| log.donates)
+    }
+
     /// It is not Synced because it is the donor of an IST, which takes only a moment.
     pub fn is_ist_donor(&self) -> bool {
         self.tail.read(|log| log.donates_ist)

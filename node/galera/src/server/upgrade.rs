@@ -58,6 +58,8 @@ pub async fn upgrade(
     if version_of(data).is_some_and(|tables| tables.series() == version.series()) {
         return Ok(());
     }
+    // Tables that have a version come from a backup.
+    let founded = founded && version_of(data).is_none();
     tracing::info!(%version, founded, "upgrading the system tables");
     let mut command = Command::new("bash");
     command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());

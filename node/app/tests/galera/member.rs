@@ -1,0 +1,222 @@
+//! Runs members of a GaleraCluster with the installed MariaDB, and does the operator's part.
+//!
+//! Each member has its own loopback address. As in a pod, its manager is the first process of a PID namespace, and its
+//! user has the name `mysql`.
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use mysql_async::{Conn, OptsBuilder, SslOpts};
+use quartet_client::admin::{self, AdminClient, MemberClient};
+use quartet_client::galera::{Bootstrap, CHECK_PORT, MemberReport, MemberState, passwords};
+use quartet_client::manager::ManagerClient;
+use quartet_security::{Mode, Security, Sources};
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::certificates::Certificates;
+use crate::processes::{pause, signal, until};
+
+const TOKEN: &str = "token-of-the-test";
+/// A start can include a state transfer and the loading of time zones.
+const START_PATIENCE: Duration = Duration::from_mins(5);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    pub(super) members: usize,
+    pub(super) sst: &'static str,
+    pub(super) tls: Mode,
+}
+
+pub(super) struct Spec {
+    pub(super) init_sql: &'static str,
+    pub(super) users: &'static [&'static str],
+    /// Of all users.
+    pub(super) password: &'static str,
+    pub(super) revision: u64,
+}
+
+pub(super) struct Cluster {
+    shape: Shape,
+    addresses: Vec<Ipv4Addr>,
+    processes: Vec<Option<Child>>,
+    admin: AdminClient,
+    root: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Starts no member.
+    pub(super) async fn new(shape: Shape, spec: &Spec) -> Self {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let [own, ..] = std::process::id().to_le_bytes();
+        let address = |_| Ipv4Addr::new(127, 77, own, NEXT.fetch_add(1, Ordering::Relaxed));
+        let addresses: Vec<_> = (0..shape.members).map(address).collect();
+        // In memory if there is room: a new server syncs thousands of times.
+        let has_room = rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 4 << 30);
+        let root = if has_room { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() }.unwrap();
+        let users: Vec<_> = spec.users.iter().map(|name| json!({"name": name, "database": "shop"})).collect();
+        let settings = json!({
+            "name": "shop", "namespace": "default", "clusterName": Uuid::new_v4().simple().to_string(),
+            "members": addresses, "sst": shape.sst, "schema": "1", "users": users, "proxy": {"balance": "roundrobin"},
+            "databases": [{"name": "shop", "initSql": spec.init_sql}, {"name": "other", "initSql": null}],
+        });
+        let (settings, revision) = (settings.to_string(), spec.revision.to_string());
+        let files = [
+            ("settings.json", &*settings),
+            ("token", TOKEN),
+            (passwords::SCHEMA, "1"),
+            (passwords::REVISION, &revision),
+        ];
+        for (name, text) in files.into_iter().chain(spec.users.iter().map(|name| (*name, spec.password))) {
+            fs::write(root.path().join(name), text).unwrap();
+        }
+        let mut certificates = Certificates::new(root.path(), shape.tls);
+        let names = addresses.iter().map(ToString::to_string).chain(["localhost".to_owned()]).collect();
+        let (now, day) = (jiff::Timestamp::now(), jiff::SignedDuration::from_hours(24));
+        certificates.own = certificates.trusted[0].issue(&names, now, day).unwrap();
+        certificates.apply(&[]).await;
+        let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
+        let (http, scheme) = Security::follow(sources).unwrap().now().http();
+        let admin = AdminClient::with(http, scheme, crate::processes::PATIENCE).unwrap();
+        Self { shape, processes: addresses.iter().map(|_| None).collect(), addresses, admin, root }
+    }
+
+    /// Where the members read the settings of backups.
+    pub(super) fn folder(&self) -> &Path {
+        self.root.path()
+    }
+
+    pub(super) fn data(&self, member: usize) -> PathBuf {
+        self.folder().join(format!("{member}/mysql"))
+    }
+
+    pub(super) fn start(&mut self, member: usize) {
+        let (address, root) = (self.addresses[member], self.folder());
+        let run = root.join(format!("{member}.run"));
+        fs::create_dir_all(&run).unwrap();
+        // Replaces the manager's options of Galera, with which it would listen on all addresses.
+        let listen = if self.shape.tls == Mode::Off {
+            format!("tcp://{address}:4567")
+        } else {
+            let files =
+                "socket.ssl_ca=RUN/ca.crt;socket.ssl_cert=RUN/member.pem;socket.ssl_key=RUN/member.pem";
+            format!("ssl://{address}:4567;socket.ssl=YES;{}", files.replace("RUN", run.to_str().unwrap()))
+        };
+        let config = format!(
+            "bind_address = {address}\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
+             ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n"
+        );
+        let log = File::options().create(true).append(true).open(root.join(format!("{member}.log"))).unwrap();
+        let process = Command::new("unshare")
+            .args([
+                "--user",
+                "--map-user=mysql",
+                "--map-group=mysql",
+                "--pid",
+                "--mount-proc",
+                "--kill-child",
+            ])
+            .args([env!("CARGO_BIN_EXE_quartet-node"), "galera", "--server-config", &config])
+            .args([format!("--id={member}"), format!("--pod-ip={address}")])
+            .args([format!("--http={address}:{CHECK_PORT}"), format!("--admin={address}:{}", admin::PORT)])
+            .envs([
+                ("QUARTET_DATA", root.join(member.to_string())),
+                ("QUARTET_RUN_DIR", run),
+                ("QUARTET_SETTINGS", root.join("settings.json")),
+                ("QUARTET_PASSWORDS", root.to_owned()),
+                ("QUARTET_ADMIN_TOKEN_FILE", root.join("token")),
+                ("QUARTET_TLS", root.join("tls")),
+                ("QUARTET_BACKUPS", root.to_owned()),
+            ])
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn();
+        self.processes[member] = Some(process.expect("cannot run unshare"));
+    }
+
+    /// Kills the manager, and waits until all its processes have ended.
+    pub(super) fn kill(&mut self, member: usize) {
+        let Some(mut process) = self.processes[member].take() else { return };
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", process.id()));
+        match children.unwrap_or_default().trim().parse() {
+            Ok(manager) => signal(manager, "KILL"),
+            Err(_) => process.kill().unwrap(),
+        }
+        process.wait().unwrap();
+    }
+
+    pub(super) fn admin(&self, member: usize) -> MemberClient {
+        self.admin.member((self.addresses[member], admin::PORT).into(), TOKEN)
+    }
+
+    pub(super) async fn report(&self, member: usize) -> Option<MemberReport> {
+        ManagerClient::new(self.admin(member)).report().await.ok()
+    }
+
+    pub(super) async fn reaches(&self, member: usize, state: MemberState) -> MemberReport {
+        let reached = async {
+            loop {
+                match self.report(member).await {
+                    Some(report) if report.state == state => return report,
+                    _ => pause().await,
+                }
+            }
+        };
+        let reached = tokio::time::timeout(START_PATIENCE, reached).await;
+        reached.unwrap_or_else(|_| panic!("member {member} does not become {state:?}"))
+    }
+
+    /// Gives member 0 the permission to bootstrap, when it is in this state.
+    pub(super) async fn grant(&self, state: MemberState) {
+        let MemberReport { incarnation, run, position, .. } = self.reaches(0, state).await;
+        let grant = Bootstrap { operation: Uuid::new_v4(), incarnation, run, position, new_history: false };
+        let manager = ManagerClient::new(self.admin(0));
+        until("the permission is accepted", async || manager.bootstrap(&grant).await.ok()).await;
+    }
+
+    /// Waits until all members are Synced, and databases and users are applied.
+    pub(super) async fn settle(&self) {
+        for member in 0..self.shape.members {
+            self.reaches(member, MemberState::Synced).await;
+        }
+        let schema = until("the schema is applied", async || self.report(0).await?.schema).await;
+        assert_eq!(schema.faults, []);
+    }
+
+    pub(super) async fn connect(
+        &self,
+        member: usize,
+        user: &str,
+        password: &str,
+    ) -> mysql_async::Result<Conn> {
+        let tls = SslOpts::default()
+            .with_danger_accept_invalid_certs(true)
+            .with_danger_skip_domain_validation(true);
+        let options = OptsBuilder::default()
+            .ip_or_hostname(self.addresses[member].to_string())
+            .prefer_socket(false)
+            .ssl_opts((self.shape.tls != Mode::Off).then_some(tls))
+            .user(Some(user))
+            .pass(Some(password))
+            .db_name(Some("shop"));
+        Conn::new(options).await
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for member in 0..self.shape.members {
+            self.kill(member);
+            if std::thread::panicking() {
+                let log = fs::read(self.folder().join(format!("{member}.log"))).unwrap_or_default();
+                let end = String::from_utf8_lossy(&log[log.len().saturating_sub(8000)..]);
+                println!("--- member {member} of {:?}\n{end}", self.shape);
+            }
+        }
+    }
+}

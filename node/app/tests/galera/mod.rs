@@ -1,0 +1,283 @@
+//! Backup and restore of a GaleraCluster, with the installed MariaDB. `QUARTET_ALL` adds faults and state transfers.
+#![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
+
+mod gate;
+mod member;
+
+use std::collections::BTreeMap;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use quartet_backup::{Reader, Restore, Target, Writer};
+use quartet_client::backup::{self, LATEST};
+use quartet_client::galera::{MemberState, Position};
+use quartet_security::Mode;
+use serde_json::json;
+
+use crate::bucket::{self, Server};
+use crate::processes::{PATIENCE, until};
+use gate::Gate;
+use member::{Cluster, Shape, Spec};
+
+const KIND: &str = "galeracluster";
+const MIB: u64 = 1 << 20;
+const OLD: Spec = Spec {
+    init_sql: "CREATE TABLE items (id INT PRIMARY KEY, amount INT, KEY (amount)); CREATE TABLE t0 (id INT PRIMARY KEY); \
+               CREATE TABLE bulk (id INT PRIMARY KEY, content BLOB)",
+    users: &["app", "former"],
+    password: "old",
+    revision: 9,
+};
+/// Its `initSql` must not run, and its revision is lower.
+const NEW: Spec = Spec { init_sql: "DELETE FROM items", users: &["app"], password: "new", revision: 1 };
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_cluster_has_the_tables_of_the_position_of_its_backup() {
+    let shapes = [
+        Shape { members: 1, sst: "rsync", tls: Mode::Required },
+        Shape { members: 2, sst: "mariabackup", tls: Mode::Required },
+        Shape { members: 2, sst: "rsync", tls: Mode::Off },
+    ];
+    let faults = std::env::var_os("QUARTET_ALL").is_some();
+    for shape in shapes.into_iter().take(if faults { shapes.len() } else { 1 }) {
+        let server = Server::start().await;
+        let gate = Gate::before(&server.s3.endpoint).await;
+        let (mut target, mut restore) = (server.target(KIND, "shop-1"), server.restore(KIND, LATEST));
+        target.s3.endpoint.clone_from(&gate.endpoint);
+        restore.s3.endpoint.clone_from(&gate.endpoint);
+        let life = Life { shape, faults, server, gate, target, restore };
+        let (backup, tables) = Box::pin(life.back_up()).await;
+        Box::pin(life.restore(&backup, &tables)).await;
+    }
+}
+
+struct Life {
+    shape: Shape,
+    faults: bool,
+    server: Server,
+    gate: Gate,
+    target: Target,
+    restore: Restore,
+}
+
+impl Life {
+    /// Returns the backup, and the tables that the cluster had at its position.
+    async fn back_up(&self) -> (Reader, Tables) {
+        let (mut cluster, last) = (Cluster::new(self.shape, &OLD).await, self.shape.members - 1);
+        bucket::set_target(cluster.folder(), &self.target);
+        cluster.start(0);
+        cluster.grant(MemberState::Empty).await;
+        cluster.reaches(0, MemberState::Synced).await;
+        (1..=last).for_each(|member| cluster.start(member));
+        cluster.settle().await;
+        let mut load = Load::new(&cluster).await;
+        for batch in 0..if self.faults { 8 } else { 1 } {
+            let fill = format!(
+                "INSERT INTO bulk SELECT {batch}000 + seq, REPEAT(MD5(RAND()), 1500) FROM seq_1_to_100"
+            );
+            load.connection.query_drop(fill).await.unwrap();
+        }
+        let bulk = checksums(&mut load.connection, "bulk").await;
+        load.step().await;
+        let mut client = cluster.connect(last, "app", OLD.password).await.unwrap();
+        client.query_drop("START TRANSACTION").await.unwrap();
+        let (admin, done) = (cluster.admin(last), std::cell::Cell::new(false));
+        let backing_up = async {
+            let name = bucket::back_up(&admin, &self.target).await.unwrap();
+            done.set(true);
+            name
+        };
+        let writing = async {
+            while !done.get() {
+                load.step().await;
+            }
+        };
+        let watching = until("the backup ends", async || {
+            let state = cluster.report(last).await?.state;
+            assert!(
+                ![MemberState::Donor, MemberState::Joining].contains(&state),
+                "the pause shows as {state:?}"
+            );
+            done.get().then_some(())
+        });
+        let (name, (), ()) = tokio::join!(backing_up, writing, watching);
+        client.query_drop("COMMIT").await.expect("the backup has closed a connection");
+        load.step().await;
+        let backup = Reader::open(self.server.prefix().child(&self.target.cluster), &name).await.unwrap();
+        let (_, tables) = load.history.range(..=position(&backup).seqno).next_back().unwrap();
+        let tables = [tables.clone(), bulk].concat();
+        if self.faults {
+            self.interrupt_backups(&mut cluster, &mut load, backup.manifest().summary.bytes).await;
+        }
+        (backup, tables)
+    }
+
+    /// None of these backups may become the latest one.
+    async fn interrupt_backups(&self, cluster: &mut Cluster, load: &mut Load, bytes: u64) {
+        let last = self.shape.members - 1;
+        let admin = cluster.admin(last);
+        // The definitions of tables are copied while the member is paused. This stands for very many of them.
+        let definitions = cluster.data(last).join("shop/many.opt");
+        std::fs::File::create(&definitions).unwrap().set_len(200 * MIB).unwrap();
+        self.gate.allow(bytes + 32 * MIB);
+        bucket::start_backup(&admin, &self.target).await;
+        self.gate.stalls().await;
+        let mut paused = cluster.connect(last, "app", OLD.password).await.unwrap();
+        let write = paused.query_drop("INSERT INTO items VALUES (-1, 0)");
+        tokio::time::timeout(PATIENCE, write).await.expect("the backup still blocks writes").unwrap();
+        self.gate.allow(u64::MAX);
+        let ended = async || admin.backups().await.ok().filter(|it| it.running.is_none())?.ended;
+        let error = until("the backup ends", ended).await.error.unwrap();
+        assert!(error.contains("waited for the bucket"), "{error}");
+        std::fs::remove_file(definitions).unwrap();
+
+        self.gate.allow(MIB);
+        bucket::start_backup(&admin, &self.target).await;
+        self.gate.stalls().await;
+        for _ in 0..100 {
+            tokio::time::timeout(PATIENCE, load.step()).await.expect("the backup blocks writes");
+        }
+        cluster.kill(last);
+        self.gate.allow(u64::MAX);
+    }
+
+    async fn restore(&self, backup: &Reader, tables: &Tables) {
+        let (mut cluster, last) = (Cluster::new(self.shape, &NEW).await, self.shape.members - 1);
+        bucket::set_restore(cluster.folder(), &self.restore);
+        (0..=last).for_each(|member| cluster.start(member));
+        let chosen = bucket::choose(&cluster.admin(0), cluster.folder(), &self.restore).await.unwrap();
+        assert_eq!(chosen.backup, backup.manifest().summary.name);
+        if self.faults {
+            self.interrupt_restores(&mut cluster, backup).await;
+        } else {
+            cluster.grant(MemberState::Empty).await;
+        }
+        let first_login = until("the new password works", async || {
+            for (user, password) in [("former", OLD.password), ("former", ""), ("app", OLD.password)] {
+                assert!(cluster.connect(0, user, password).await.is_err(), "{user} logs in");
+            }
+            cluster.connect(0, "app", NEW.password).await.ok()
+        });
+        let mut connection = first_login.await;
+        cluster.settle().await;
+        let history = cluster.reaches(0, MemberState::Synced).await.position.unwrap().cluster;
+        assert_ne!(history, position(backup).cluster);
+        for member in 0..=last {
+            let mut connection = cluster.connect(member, "app", NEW.password).await.unwrap();
+            let found =
+                [small_tables(&mut connection).await, checksums(&mut connection, "bulk").await].concat();
+            assert_eq!(&found, tables, "member {member}");
+        }
+        self.check_other_version(&cluster).await;
+        if self.faults {
+            // The restore is not repeated, although its settings are still there.
+            bucket::set_restore(cluster.folder(), &Restore { chosen: Some(chosen), ..self.restore.clone() });
+            connection.query_drop("INSERT INTO items VALUES (-2, 0)").await.unwrap();
+            let newer = small_tables(&mut connection).await;
+            (0..=last).rev().for_each(|member| cluster.kill(member));
+            if last > 0 {
+                std::fs::remove_dir_all(cluster.data(last)).unwrap();
+            }
+            (0..=last).for_each(|member| cluster.start(member));
+            cluster.grant(MemberState::Waiting).await;
+            cluster.settle().await;
+            assert_eq!(
+                small_tables(&mut cluster.connect(last, "app", NEW.password).await.unwrap()).await,
+                newer
+            );
+        }
+    }
+
+    /// Ends with a restore that is about to succeed.
+    async fn interrupt_restores(&self, cluster: &mut Cluster, backup: &Reader) {
+        // During the download, and after it: as soon as the first server has created its temporary files.
+        for (allowed, file) in [(backup.manifest().summary.bytes * 3 / 4, "ibdata1"), (u64::MAX, "ibtmp1")] {
+            self.gate.allow(allowed);
+            cluster.grant(MemberState::Empty).await;
+            let file = cluster.data(0).join(file);
+            until("the restore has come so far", async || file.exists().then_some(())).await;
+            cluster.kill(0);
+            cluster.start(0);
+        }
+        let (folder, key) = (backup.cluster().child(&backup.manifest().summary.name), "mbstream/00000001");
+        let whole = folder.get(key).await.unwrap();
+        let mut damaged = whole.to_vec();
+        damaged[fastrand::usize(..whole.len())] ^= 1;
+        let fails_with = async |text: &str| {
+            let error =
+                async || cluster.admin(0).backups().await.ok()?.restore?.error.filter(|it| it.contains(text));
+            until(text, error).await;
+            assert_eq!(cluster.report(0).await.unwrap().state, MemberState::Initialising);
+            assert!(matches!(cluster.connect(0, "app", NEW.password).await, Err(mysql_async::Error::Io(_))));
+        };
+        folder.put(key, damaged).await.unwrap();
+        cluster.grant(MemberState::Empty).await;
+        fails_with("00000001 is damaged").await;
+        folder.delete(vec![key.into()]).await.unwrap();
+        fails_with("00000001 is missing").await;
+        folder.put(key, whole).await.unwrap();
+    }
+
+    async fn check_other_version(&self, cluster: &Cluster) {
+        let name = backup::name("shop-2", jiff::Timestamp::now());
+        let other = Writer::begin(self.server.prefix().child("shop-2"), KIND, &name).await.unwrap();
+        other.complete(json!({"version": "10.6"})).await.unwrap();
+        let restore = Restore { revision: "2".into(), backup: name, ..self.restore.clone() };
+        bucket::set_restore(cluster.folder(), &restore);
+        let error = bucket::choose(&cluster.admin(0), cluster.folder(), &restore).await.unwrap_err();
+        assert!(error.contains("is a backup of MariaDB 10.6") && error.contains("spec.version"), "{error}");
+    }
+}
+
+fn position(backup: &Reader) -> Position {
+    backup.manifest().details["position"].as_str().expect("the manifest has no position").parse().unwrap()
+}
+
+/// Names and checksums.
+type Tables = Vec<(String, u64)>;
+
+async fn checksums(connection: &mut Conn, tables: &str) -> Tables {
+    connection.query(format!("CHECKSUM TABLE {tables}")).await.unwrap()
+}
+
+async fn small_tables(connection: &mut Conn) -> Tables {
+    let names: Vec<String> = connection.query("SHOW TABLES WHERE Tables_in_shop <> 'bulk'").await.unwrap();
+    checksums(connection, &names.join(", ")).await
+}
+
+/// The only client that writes. It records the tables after each of its random statements.
+struct Load {
+    connection: Conn,
+    renames: u32,
+    /// By seqno.
+    history: BTreeMap<u64, Tables>,
+}
+
+impl Load {
+    async fn new(cluster: &Cluster) -> Self {
+        let connection = cluster.connect(0, "app", OLD.password).await.unwrap();
+        Self { connection, renames: 0, history: BTreeMap::new() }
+    }
+
+    async fn step(&mut self) {
+        let (id, table) = (fastrand::u32(..300), self.renames);
+        let statement = match fastrand::u8(..20) {
+            0 => format!("RENAME TABLE t{table} TO t{}", table + 1),
+            1 => format!("ALTER TABLE t{table} FORCE"),
+            2..5 => format!("INSERT IGNORE INTO t{table} VALUES ({id})"),
+            5..7 => format!("DELETE FROM items WHERE id = {id}"),
+            7..10 => format!("UPDATE items SET amount = amount + 1 WHERE id < {id}"),
+            _ => format!("REPLACE INTO items VALUES ({id}, {})", fastrand::u16(..)),
+        };
+        match self.connection.query_drop(&statement).await {
+            // A paused member refuses DDL.
+            Err(mysql_async::Error::Server(error)) if error.message.contains("Replication paused") => return,
+            done => done.unwrap(),
+        }
+        self.renames += u32::from(statement.starts_with("RENAME"));
+        let status = self.connection.query_first("SHOW STATUS LIKE 'wsrep_last_committed'").await.unwrap();
+        let (_, seqno): (String, u64) = status.unwrap();
+        let tables = small_tables(&mut self.connection).await;
+        self.history.insert(seqno, tables);
+    }
+}

@@ -1,0 +1,110 @@
+//! Backups with `mariadb-backup`, and the creation of a cluster from one. A backup has one part: the program's stream.
+
+mod program;
+mod pump;
+mod restore;
+
+use std::process::Stdio;
+use std::sync::Arc;
+
+use quartet_backup::{Error, Manifest, Reader, Restore, Source, Writer, async_trait};
+use quartet_client::galera::{MemberState, Position};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, watch};
+
+pub(crate) use restore::restore;
+
+use crate::error::chain;
+use crate::manager::{Command, Published};
+use crate::options::Options;
+use crate::server::config::SST_USER;
+use crate::server::installed::{Version, VersionError};
+use crate::server::status::Status;
+use crate::server::{CONFIG, Children};
+use program::Program;
+
+const PROGRAM: &str = "mariadb-backup";
+const PART: &str = "mbstream";
+
+/// The data of this member.
+pub(crate) struct Databases {
+    pub(crate) options: Arc<Options>,
+    pub(crate) children: Children,
+    pub(crate) version: Result<Version, VersionError>,
+    pub(crate) published: watch::Receiver<Arc<Published>>,
+    pub(crate) commands: mpsc::Sender<Command>,
+}
+
+/// Stored in the manifest.
+#[derive(Debug, Serialize, Deserialize)]
+struct Details {
+    /// The series of MariaDB, like `10.11`.
+    version: String,
+    /// The last transaction in the backup. None if this release of `mariadb-backup` does not report it.
+    position: Option<Position>,
+}
+
+#[async_trait]
+impl Source for Databases {
+    async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error> {
+        let version = self.version.as_ref().map_err(failed)?.to_string();
+        let state = self.published.borrow().member.state;
+        if state != MemberState::Synced {
+            return Err(Error::new(format!("the member is {state:?}, not Synced")));
+        }
+        self.commands
+            .send(Command::BackupRuns)
+            .await
+            .map_err(|_| Error::new("the member is shutting down"))?;
+        let mut program = Program::spawn(&self.children, &mut self.command())?;
+        let output = program.child.stdout.take().ok_or_else(|| Error::new("mariadb-backup has no output"))?;
+        let (to, from) = tokio::io::duplex(pump::CHUNK_BYTES);
+        let is_synced = || {
+            // If the queue is full, the next call is soon enough.
+            let _ = self.commands.try_send(Command::BackupRuns);
+            self.published.borrow().status.as_ref().is_some_and(Status::is_synced)
+        };
+        let pumping = async { pump::pump(output, to, is_synced).await.map_err(|error| failed(&error)) };
+        // The first error drops the program, and the server releases its locks.
+        let (position, (), ()) = tokio::try_join!(program.wait(), pumping, backup.part(PART, from))?;
+        Ok(json!(Details { version, position }))
+    }
+
+    async fn choose(&self, backup: &Reader, _: &Restore) -> Result<Option<String>, Error> {
+        details(backup.manifest(), *self.version.as_ref().map_err(failed)?).map(|_| None)
+    }
+}
+
+impl Databases {
+    fn command(&self) -> tokio::process::Command {
+        let run = &self.options.run_dir;
+        let mut command = tokio::process::Command::new(PROGRAM);
+        command
+            .arg(format!("--defaults-file={}", run.join(CONFIG).display()))
+            .args(["--backup", "--stream=mbstream", "--galera-info"])
+            .arg(format!("--user={SST_USER}"))
+            // It stores nothing there, but the default is in the read-only root.
+            .arg(format!("--target-dir={}", run.join("backup").display()))
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+        command
+    }
+}
+
+/// Fails unless this server can restore the backup. Only the same series can apply its redo log.
+fn details(manifest: &Manifest, server: Version) -> Result<Details, Error> {
+    let details: Details = manifest.details()?;
+    if details.version == server.to_string() {
+        return Ok(details);
+    }
+    let (name, version) = (&manifest.summary.name, details.version);
+    Err(Error::new(format!(
+        "{name} is a backup of MariaDB {version}, and MariaDB {server} cannot restore it: delete this resource and its \
+         volumes, create it with MariaDB {version} (spec.version or spec.image), and upgrade it afterwards"
+    )))
+}
+
+fn failed(error: &impl std::error::Error) -> Error {
+    Error::new(chain(error))
+}

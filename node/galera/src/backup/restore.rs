@@ -1,0 +1,118 @@
+//! Fills the volume from a backup. Only the member that has permission to create the cluster does this.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::{fs, io};
+
+use quartet_backup::{Error, Reader};
+use quartet_client::galera::{Position, Settings};
+use tokio::process::Command;
+use uuid::Uuid;
+
+use super::program::Program;
+use super::{PART, PROGRAM, details, failed};
+use crate::options::Options;
+use crate::schema::restored;
+use crate::server::installed::Version;
+use crate::server::{self, CONFIG, Children};
+use crate::volume::{Restored, Volume, VolumeError};
+
+/// For the redo log of the default size, and temporary tables. The backup contains neither.
+const SERVER_FILES_BYTES: u64 = 128 << 20;
+/// The files that describe the backup. A state transfer would mistake them for its own.
+const DESCRIPTIONS: [&str; 4] = ["xtrabackup_", "mariadb_backup_", "donor_galera_info", "backup-my.cnf"];
+
+/// Repeats the restore until it succeeds. Returns the position to bootstrap from, in a new history.
+pub(crate) async fn restore(
+    volume: &Arc<Volume>,
+    children: &Children,
+    options: &Options,
+    settings: &Settings,
+) -> Position {
+    let attempt = |backup: Reader, _| async move {
+        let version = Version::installed(children).await.map_err(|error| failed(&error))?;
+        let position = details(backup.manifest(), version)?.position;
+        tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");
+        on_volume(volume, |volume| volume.note_restored(Restored::Partly).and_then(|()| volume.clear()))
+            .await?;
+        check_room(volume, options, &backup)?;
+        download(children, &backup, volume.data()).await?;
+        prepare(children, volume.data()).await?;
+        hand_over(children, &options.run_dir, settings).await?;
+        let cluster = Uuid::new_v4();
+        on_volume(volume, move |volume| {
+            let path = volume.data();
+            remove_descriptions(path)
+                .and_then(|()| quartet_supervise::sync_file_system(path))
+                .map_err(|source| VolumeError::Write { path: path.to_owned(), source })?;
+            volume.note_restored(Restored::As(cluster))
+        })
+        .await?;
+        Ok(Position { cluster, seqno: position.map_or(1, |position| position.seqno) })
+    };
+    options.backups.restoring(attempt).await
+}
+
+async fn on_volume(
+    volume: &Arc<Volume>,
+    work: impl FnOnce(&Volume) -> Result<(), VolumeError> + Send + 'static,
+) -> Result<(), Error> {
+    let volume = Arc::clone(volume);
+    let done = tokio::task::spawn_blocking(move || work(&volume)).await;
+    done.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+}
+
+fn check_room(volume: &Volume, options: &Options, backup: &Reader) -> Result<(), Error> {
+    let needed = backup.manifest().part_bytes(PART) + options.gcache_bytes + SERVER_FILES_BYTES;
+    let (free, _) = volume.room().map_err(|error| Error::caused("cannot measure the volume", &error))?;
+    if free >= needed {
+        return Ok(());
+    }
+    Err(Error::new(format!(
+        "the restore needs {} MiB on the volume: increase spec.storage.size",
+        needed >> 20
+    )))
+}
+
+async fn download(children: &Children, backup: &Reader, data: &Path) -> Result<(), Error> {
+    let mut command = Command::new("mbstream");
+    command.arg("--extract").arg("--directory").arg(data).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut program = Program::spawn(children, &mut command)?;
+    let input = program.child.stdin.take().ok_or_else(|| Error::new("mbstream has no input"))?;
+    match tokio::join!(backup.part(PART, input), program.wait()) {
+        // Either one may have caused the other.
+        (Err(Error::Failed(first)), Err(second)) => Err(Error::new(format!("{first}; {second}"))),
+        (downloaded, extracted) => downloaded.and(extracted.map(drop)),
+    }
+}
+
+/// Applies the redo log that was written during the backup.
+async fn prepare(children: &Children, data: &Path) -> Result<(), Error> {
+    let mut command = Command::new(PROGRAM);
+    command.args(["--no-defaults", "--prepare"]).arg(format!("--target-dir={}", data.display()));
+    Program::spawn(children, command.stdin(Stdio::null()).stdout(Stdio::null()))?.wait().await.map(drop)
+}
+
+/// Runs [`restored::script`] in a server that has no network and no Galera.
+async fn hand_over(children: &Children, run: &Path, settings: &Settings) -> Result<(), Error> {
+    let path = run.join("restored.sql");
+    let script = fs::write(&path, restored::script(settings)).and_then(|()| fs::File::open(&path));
+    let script = script.map_err(|error| Error::caused(format!("cannot write {}", path.display()), &error))?;
+    let mut command = Command::new(server::PROGRAM);
+    command.arg(format!("--defaults-file={}", run.join(CONFIG).display()));
+    command.args(["--bootstrap", "--wsrep-on=OFF", "--wsrep-provider=none", "--skip-log-bin"]);
+    Program::spawn(children, command.stdin(script).stdout(Stdio::null()))?.wait().await.map(drop)
+}
+
+fn remove_descriptions(data: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        let is_description = |start: &&str| entry.file_name().to_string_lossy().starts_with(*start);
+        // A directory is a database.
+        if entry.file_type()?.is_file() && DESCRIPTIONS.iter().any(is_description) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
