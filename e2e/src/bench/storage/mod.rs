@@ -49,7 +49,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         }
     }
     Ok(json!({
-        "method": "three servers each; closed-loop clients with a connection each, spread over the servers, with signed \
+        "method": "three servers each, MinIO one with three drives; closed-loop clients with a connection each, spread over the servers, with signed \
             payloads; servers and clients on this machine; medians of alternating rounds",
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "s3": tables,
@@ -105,15 +105,13 @@ impl Peer for Side<'_> {
         let is_large = self.body.bytes.len() > 1 << 20;
         let path =
             if is_large { format!("/bench/large-{number}") } else { format!("/bench/{}", Uuid::new_v4()) };
+        let mut get = None;
         if self.method == "GET" {
-            s3.ask("PUT", &format!("{path}-0"), &self.body.varied()).await?;
+            s3.ask("PUT", &path, &self.body.varied()).await?;
+            get = Some(s3.head("GET", &path, &Body::of(Vec::new())));
         }
-        let objects = match (self.method, is_large) {
-            ("GET", _) => 1,
-            (_, true) => LARGE_OBJECTS,
-            (_, false) => u64::MAX,
-        };
-        Ok(Client { s3, method: self.method, path, objects, done: 0, body: Arc::clone(&self.body) })
+        let objects = if is_large { LARGE_OBJECTS } else { u64::MAX };
+        Ok(Client { s3, get, path, objects, done: 0, body: Arc::clone(&self.body) })
     }
 
     fn cpu_seconds(&self) -> Result<f64> {
@@ -123,7 +121,8 @@ impl Peer for Side<'_> {
 
 struct Client {
     s3: S3,
-    method: &'static str,
+    /// The request of a client that reads. It is signed once, to leave the CPU to the servers.
+    get: Option<Vec<u8>>,
     path: String,
     objects: u64,
     done: u64,
@@ -132,13 +131,18 @@ struct Client {
 
 impl rates::Client for Client {
     async fn operate(&mut self) -> Result<()> {
-        let path = format!("{}-{}", self.path, self.done % self.objects);
-        self.done += 1;
-        if self.method == "PUT" {
+        let Some(get) = &self.get else {
+            self.done += 1;
+            let path = format!("{}-{}", self.path, self.done % self.objects);
             return self.s3.ask("PUT", &path, &self.body.varied()).await.map(drop);
-        }
-        let read = self.s3.ask("GET", &path, &Body::of(Vec::new())).await?;
-        ensure!(read.len() == self.body.bytes.len(), "{path} has {} bytes", read.len());
+        };
+        let (status, read) = self.s3.connection.send(&[get]).await?;
+        ensure!(
+            status == 200 && read.len() == self.body.bytes.len(),
+            "{}: {status}, {} bytes",
+            self.path,
+            read.len()
+        );
         Ok(())
     }
 }
@@ -153,12 +157,15 @@ impl S3 {
         Ok(Self { connection: Connection::open(address).await?, host: address.to_string() })
     }
 
-    async fn ask(&mut self, method: &str, path: &str, body: &Body) -> Result<Vec<u8>> {
+    fn head(&self, method: &str, path: &str, body: &Body) -> Vec<u8> {
         let headers = stores::key().sign(method, &self.host, path, &body.sha256, Timestamp::now());
         let headers = headers.map(|(name, value)| format!("{name}: {value}\r\n")).concat();
-        let mut head =
-            format!("{method} {path} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n", body.bytes.len())
-                .into_bytes();
+        format!("{method} {path} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n", body.bytes.len())
+            .into_bytes()
+    }
+
+    async fn ask(&mut self, method: &str, path: &str, body: &Body) -> Result<Vec<u8>> {
+        let mut head = self.head(method, path, body);
         // A small request is one write.
         let (first, rest) = body.bytes.split_at(body.bytes.len().min(4096));
         head.extend(first);

@@ -53,16 +53,13 @@ impl Store {
         store.serving().await
     }
 
-    /// It has no plain copies: an object is two data parts and one of parity.
+    /// One server with three drives: in a container, servers refuse each other on loopback. An object is two data parts
+    /// and one of parity.
     pub(super) async fn minio(program: &Path, data: &Path) -> Result<Self> {
         let mut store = Self::new("MinIO", program, data)?;
         let [s3] = ports()?;
-        let drive = |(id, address)| format!("http://{address}{}/{id}", store.folder.display());
-        let drives = s3.iter().enumerate().map(drive).collect::<Vec<_>>().join(" ");
-        for address in &s3 {
-            store.start(&format!("server --quiet --address {address} {drives}"))?;
-        }
-        store.s3 = s3;
+        store.start(&format!("server --quiet --address {} 0 1 2", s3[0]))?;
+        store.s3 = vec![s3[0]];
         store.serving().await
     }
 
@@ -109,7 +106,7 @@ impl Store {
         store.serving().await
     }
 
-    /// One master, three volume servers and one filer with S3. The filer asks the volume servers to sync.
+    /// One master, three volume servers, one filer and one S3 gateway. The filer asks the volume servers to sync.
     pub(super) async fn seaweedfs(program: &Path, data: &Path) -> Result<Self> {
         let mut store = Self::new("SeaweedFS", program, data)?;
         let [http, grpc, volumes, volumes_grpc] = ports()?;
@@ -127,12 +124,14 @@ impl Store {
         for (id, (http, grpc)) in volumes.iter().zip(&volumes_grpc).enumerate() {
             store.start(&format!("volume {} {master} -dir={id} -max=32", listen(http, grpc)))?;
         }
-        let s3 = format!(
-            "-s3 -s3.config=s3.json -s3.port={} -s3.port.grpc={} -s3.port.iceberg=0",
+        store.start(&format!("filer {} {master} -defaultStoreDir=.", listen(&http[1], &grpc[1])))?;
+        store.start(&format!(
+            "s3 -filer={}.{} -config=s3.json -ip.bind=127.0.0.1 -port={} -port.grpc={} -port.iceberg=0",
+            http[1],
+            grpc[1].port(),
             http[2].port(),
             grpc[2].port()
-        );
-        store.start(&format!("filer {} {master} -defaultStoreDir=. {s3}", listen(&http[1], &grpc[1])))?;
+        ))?;
         store.s3 = vec![http[2]];
         let store = store.serving().await?;
         let rules =
