@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::blocks::{Block, BlockError, CHUNK_BYTES, Digests, blocking};
+use crate::blocks::{Block, BlockError, CHUNK_BYTES, Digests};
 use crate::exchange::{PeerError, RemoteBlock};
 use crate::naming::{File, KnownNode, NodeSet};
 use crate::scrub::report_damage;
@@ -30,7 +30,8 @@ pub(crate) struct Reader {
 }
 
 enum Source {
-    Local(Arc<Block>),
+    /// With the last chunk, whose buffer is used again.
+    Local(Arc<Block>, Bytes),
     Remote(RemoteBlock),
 }
 
@@ -134,8 +135,7 @@ impl Reader {
 
     async fn open(&self, node: u16) -> Result<Source, ReadError> {
         let source = if node == self.storage.view.node {
-            let (store, key) = (self.storage.store.clone(), self.key);
-            Source::Local(Arc::new(blocking(move || store.read(key)).await?))
+            Source::Local(Arc::new(self.storage.store.read_async(self.key).await?), Bytes::new())
         } else {
             let nodes = self.storage.view.nodes();
             let known: Option<&KnownNode> = nodes.iter().find(|known| known.ordinal == node);
@@ -180,7 +180,7 @@ fn best_first(storage: &Storage, file: &File, except: NodeSet) -> VecDeque<u16> 
 impl Source {
     fn digests(&self) -> &Digests {
         match self {
-            Self::Local(block) => block.digests(),
+            Self::Local(block, _) => block.digests(),
             Self::Remote(block) => block.digests(),
         }
     }
@@ -188,7 +188,11 @@ impl Source {
     /// Returns the chunk after checking it.
     async fn chunk(&mut self, number: u64, length: usize) -> Result<Bytes, ReadError> {
         let chunk = match self {
-            Self::Local(block) => block.chunk(number).await?.into(),
+            Self::Local(block, last) => {
+                let used = std::mem::take(last).try_into_mut().map(Vec::from).unwrap_or_default();
+                *last = block.chunk_into(used, number).await?.into();
+                last.clone()
+            }
             Self::Remote(block) => block.chunk(length).await?,
         };
         if chunk.len() == length && self.digests().matches(number, &chunk) {

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 
-use super::{BlockError, CHUNK_BYTES, Digests, blocking};
+use super::{BlockError, CHUNK_BYTES, Digests, blocking, cached};
 
 /// Ends every block. Another format needs another mark.
 pub(super) const FORMAT_MARK: &[u8; 8] = b"QBLOCK01";
@@ -24,11 +25,29 @@ pub struct Block {
 #[derive(Debug)]
 enum Content {
     InFile(File),
+    /// See [`cached::open`].
+    InCache(File),
     Read(Vec<u8>),
 }
 
 impl Block {
     pub(super) fn open(file: File) -> Result<Self, BlockError> {
+        Self::parse(file, Content::InFile, read_at)
+    }
+
+    /// None if it would have to wait for the disk, and after any error.
+    pub(super) fn open_cached(path: &Path) -> Option<Self> {
+        let read = |file: &File, buffer: &mut [u8], from| {
+            cached::read(file, buffer, from).then_some(()).ok_or(BlockError::NotFound)
+        };
+        Self::parse(cached::open(path)?, Content::InCache, read).ok()
+    }
+
+    fn parse(
+        file: File,
+        large: fn(File) -> Content,
+        read_at: impl Fn(&File, &mut [u8], u64) -> Result<(), BlockError>,
+    ) -> Result<Self, BlockError> {
         let length = file.metadata().map_err(BlockError::io("open"))?.len();
         let size_bytes = size_of_content(length).ok_or(BlockError::Damaged("invalid length"))?;
         let from = if length <= READ_AT_ONCE_BYTES { 0 } else { size_bytes };
@@ -38,7 +57,7 @@ impl Block {
             return Err(BlockError::Damaged("format mark not found"));
         }
         let table = read.split_off(usize::try_from(size_bytes - from).unwrap_or(0));
-        let content = if from == 0 { Content::Read(read) } else { Content::InFile(file) };
+        let content = if from == 0 { Content::Read(read) } else { large(file) };
         Ok(Self { content, size_bytes, digests: Digests::of_bytes(table) })
     }
 
@@ -58,16 +77,29 @@ impl Block {
     /// Returns the chunk unchecked; the caller compares its checksum. The buffer is allocated here and not on the
     /// blocking thread, because the allocator would keep memory for each of hundreds of threads.
     pub async fn chunk(self: &Arc<Self>, number: u64) -> Result<Vec<u8>, BlockError> {
-        if let Content::Read(_) = self.content {
-            return self.read_chunk(number);
+        self.chunk_into(Vec::new(), number).await
+    }
+
+    /// The same with a used buffer, which need not be cleared.
+    pub(crate) async fn chunk_into(
+        self: &Arc<Self>,
+        buffer: Vec<u8>,
+        number: u64,
+    ) -> Result<Vec<u8>, BlockError> {
+        let mut buffer = self.sized(buffer, number);
+        match &self.content {
+            Content::Read(_) => self.fill(buffer, number),
+            Content::InCache(file) if cached::read(file, &mut buffer, offset(number)) => Ok(buffer),
+            Content::InCache(_) | Content::InFile(_) => {
+                let block = Arc::clone(self);
+                blocking(move || block.fill(buffer, number)).await
+            }
         }
-        let (block, buffer) = (Arc::clone(self), self.buffer(number));
-        blocking(move || block.fill(buffer, number)).await
     }
 
     /// The same, but it blocks.
     pub(super) fn read_chunk(&self, number: u64) -> Result<Vec<u8>, BlockError> {
-        self.fill(self.buffer(number), number)
+        self.fill(self.sized(Vec::new(), number), number)
     }
 
     /// Whether all chunks match their checksums. Blocks.
@@ -75,19 +107,24 @@ impl Block {
         self.chunks().all(|number| self.read_chunk(number).is_ok_and(|it| self.digests.matches(number, &it)))
     }
 
-    fn buffer(&self, number: u64) -> Vec<u8> {
-        let length = self.size_bytes.saturating_sub(number.saturating_mul(CHUNK_BYTES as u64));
-        vec![0; usize::try_from(length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES)]
+    fn sized(&self, mut buffer: Vec<u8>, number: u64) -> Vec<u8> {
+        let length = self.size_bytes.saturating_sub(offset(number));
+        buffer.resize(usize::try_from(length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES), 0);
+        buffer
     }
 
     fn fill(&self, mut buffer: Vec<u8>, number: u64) -> Result<Vec<u8>, BlockError> {
         match &self.content {
-            Content::InFile(file) => read_at(file, &mut buffer, number.saturating_mul(CHUNK_BYTES as u64))?,
+            Content::InFile(file) | Content::InCache(file) => read_at(file, &mut buffer, offset(number))?,
             Content::Read(content) if number == 0 => buffer.copy_from_slice(content),
             Content::Read(_) => {}
         }
         Ok(buffer)
     }
+}
+
+fn offset(chunk: u64) -> u64 {
+    chunk.saturating_mul(CHUNK_BYTES as u64)
 }
 
 fn read_at(file: &File, buffer: &mut [u8], from: u64) -> Result<(), BlockError> {

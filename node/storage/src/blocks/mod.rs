@@ -6,6 +6,7 @@
 
 pub(crate) mod batch;
 mod block;
+mod cached;
 mod chunks;
 mod digests;
 mod incoming;

@@ -1,4 +1,4 @@
-//! The directory of blocks. All functions block, so call them on a thread for blocking work.
+//! The directory of blocks. Functions that are not async block, so call them on a thread for blocking work.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -114,6 +114,15 @@ impl BlockStore {
 
     pub fn read(&self, key: Uuid) -> Result<Block, BlockError> {
         Block::open(File::open(self.path(key)).map_err(BlockError::io("open"))?)
+    }
+
+    /// Like [`Self::read`], but for async threads.
+    pub(crate) async fn read_async(&self, key: Uuid) -> Result<Block, BlockError> {
+        if let Some(block) = Block::open_cached(&self.path(key)) {
+            return Ok(block);
+        }
+        let store = self.clone();
+        super::blocking(move || store.read(key)).await
     }
 
     /// Drops the block from the kernel's cache, so that it is read from the disk next time.
