@@ -69,6 +69,8 @@ pub struct Decision {
     pub start: Option<(u16, Start)>,
     /// None without `spec.backup`.
     pub backed_up: Option<Observation>,
+    /// Members are about to get new settings, or are reading the bucket for the first time.
+    is_listing: bool,
     /// The reason and the message of an incomplete restore.
     restoring: Option<(Reason, String)>,
     /// What has changed: whether it is a warning, the reason and the note.
@@ -118,7 +120,7 @@ pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: 
         restore,
     );
     let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
-    if is_running || decision.restoring.is_some() {
+    if is_running || decision.is_listing || decision.restoring.is_some() {
         plan.recheck_after = Some(plan.recheck_after.map_or(WAITING, |planned| planned.min(WAITING)));
     }
     decision

@@ -46,6 +46,8 @@ pub(super) fn next(
         }
     };
     let current = || seen.reports().filter(|(_, it)| it.revision.as_ref() == Some(&target.revision));
+    decision.is_listing = seen.reports().next().is_some()
+        && current().all(|(_, it)| it.catalog.is_none() && it.error.is_none());
     let status = &mut decision.status;
     if let Some(catalog) = current().filter_map(|(_, it)| it.catalog.as_ref()).max_by_key(|it| it.listed_at) {
         status.backups = catalog.backups.iter().map(stored).collect();

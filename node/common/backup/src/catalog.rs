@@ -2,22 +2,27 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use quartet_client::backup::{LATEST, parse_name};
 
-use crate::parts::STARTED;
+use crate::parts::{MANIFEST, STARTED};
 use crate::{Error, Folder, Reader, Restore};
 
 /// The complete backups in a cluster's folder, newest first.
 pub async fn list(cluster: &Folder) -> Result<Vec<Reader>, Error> {
-    let mut complete = Vec::new();
+    Ok(all(cluster).await?.into_iter().filter_map(|(_, backup)| backup.ok()).collect())
+}
+
+/// Also those that are not complete, with the cause.
+async fn all(cluster: &Folder) -> Result<Vec<(String, Result<Reader, Error>)>, Error> {
+    let mut all = Vec::new();
     for name in names(cluster).await? {
         match Reader::open(cluster.clone(), &name).await {
-            Ok(backup) => complete.push(backup),
-            Err(Error::Missing(_) | Error::Damaged(_)) => {}
-            Err(error) => return Err(error),
+            Err(error @ Error::Failed(_)) => return Err(error),
+            backup => all.push((name, backup)),
         }
     }
-    Ok(complete)
+    Ok(all)
 }
 
 /// The backup of this name below the prefix.
@@ -27,36 +32,53 @@ pub async fn open(prefix: &Folder, name: &str) -> Result<Reader, Error> {
     Reader::open(prefix.child(cluster), name).await
 }
 
-/// The backup that a restore asks for. An error lists the choices.
+/// The backup that a restore asks for. It never takes another one in place of a damaged one: the error lists the choices.
 pub async fn find(prefix: &Folder, wanted: &Restore) -> Result<Reader, Error> {
     let (name, kind) = (wanted.backup.as_str(), &wanted.kind);
-    let (named, mut clusters) = (parse_name(name).map(|(cluster, _)| cluster), BTreeMap::new());
-    let folders = prefix.folders().await?;
-    let is_known = folders.iter().any(|folder| folder == named.unwrap_or(name));
-    for folder in folders.into_iter().filter(|folder| !is_known || folder == named.unwrap_or(name)) {
-        if named.is_some() && is_known && names(&prefix.child(&folder)).await?.iter().any(|it| it == name) {
-            return fitting(open(prefix, name).await?, wanted);
-        }
-        let mut backups = list(&prefix.child(&folder)).await?;
-        backups.retain(|backup| backup.manifest().kind == *kind);
-        clusters.extend((!backups.is_empty()).then_some((folder, backups)));
+    let asked = parse_name(name).map_or(name, |(cluster, _)| cluster);
+    let (mut folders, mut clusters) = (prefix.folders().await?, BTreeMap::new());
+    if folders.iter().any(|folder| folder == asked) {
+        folders = vec![asked.to_owned()];
     }
-    let newest = clusters.values().flat_map(|backups| backups.iter().take(3));
-    let choices = newest.map(|backup| backup.manifest().summary.name.as_str()).collect::<Vec<_>>().join(", ");
-    let refused =
-        |why: String| Err(Error::new(format!("spec.restore.backup: {why}. Choose one of: {choices}")));
-    match clusters.values().collect::<Vec<_>>()[..] {
-        [] => {
-            Err(Error::new(format!("spec.restore: {prefix} has no complete backup \"{name}\" of a {kind}")))
+    for folder in folders {
+        let backups = all(&prefix.child(&folder)).await?;
+        if let Some((_, backup)) = backups.iter().find(|(found, _)| found == name) {
+            return fitting(backup.clone()?, wanted);
         }
-        _ if name != LATEST && !clusters.contains_key(name) => refused(format!("\"{name}\" not found")),
-        [backups] => {
-            let is_in_time =
-                |it: &&Reader| wanted.time.is_none_or(|time| it.manifest().summary.completed_at <= time);
-            fitting(backups.iter().find(is_in_time).unwrap_or(&backups[backups.len() - 1]).clone(), wanted)
-        }
-        _ => refused(format!("{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous")),
+        // A cluster without a complete backup may be of this kind.
+        let is_other = backups.iter().flat_map(|(_, it)| it).any(|it| it.manifest().kind != *kind);
+        clusters.extend((!backups.is_empty() && !is_other).then_some((folder, backups)));
     }
+    let newest = clusters.values().flat_map(|backups| backups.iter().filter(|(_, it)| it.is_ok()).take(3));
+    let choices = newest.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+    let refused = |why: String| {
+        let choices = if choices.is_empty() { String::new() } else { format!(". Choose one of: {choices}") };
+        Err(Error::new(format!("spec.restore.backup: {why}{choices}")))
+    };
+    let none = format!("{prefix} has no complete backup of a {kind}");
+    let backups = match clusters.values().collect::<Vec<_>>()[..] {
+        [] => return refused(none),
+        _ if name != LATEST && !clusters.contains_key(name) => {
+            return refused(format!("\"{name}\" not found"));
+        }
+        [backups] => backups,
+        _ => {
+            return refused(format!("{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous"));
+        }
+    };
+    let is_late = |time: Timestamp| wanted.time.is_some_and(|wanted| time > wanted);
+    let mut oldest = None;
+    for (name, backup) in backups {
+        match backup {
+            Ok(backup) if is_late(backup.manifest().summary.completed_at) => oldest = Some(backup),
+            Ok(backup) => return fitting(backup.clone(), wanted),
+            // It was never complete.
+            Err(Error::Missing(object)) if object.ends_with(MANIFEST) => {}
+            Err(_) if parse_name(name).is_some_and(|(_, started)| is_late(started)) => {}
+            Err(error) => return refused(error.to_string()),
+        }
+    }
+    oldest.map_or_else(|| refused(none), |backup| fitting(backup.clone(), wanted))
 }
 
 fn fitting(backup: Reader, wanted: &Restore) -> Result<Reader, Error> {

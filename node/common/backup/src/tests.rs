@@ -100,10 +100,16 @@ async fn latest_is_refused_with_the_choices_if_several_clusters_have_backups() {
     begin(&prefix, "a", 3, b"").await;
     let other_kind = Writer::begin(prefix.child("g"), "galeracluster", &name("g", 5)).await.unwrap();
     other_kind.complete(json!({})).await.unwrap();
-    let second = begin(&prefix, "b", 4, b"").await;
     assert_eq!(found(&prefix, LATEST, None).await, name("a", 2));
     assert_eq!(found(&prefix, LATEST, Some(first.manifest().summary.completed_at)).await, name("a", 1));
     assert!(found(&prefix, LATEST, Some(Timestamp::UNIX_EPOCH)).await.contains("time must be after"));
+    let piece = format!("a/{}/data/00000000", name("a", 2));
+    prefix.delete(vec![piece.clone()]).await.unwrap();
+    let refusal = found(&prefix, LATEST, None).await;
+    assert!(refusal.ends_with(&format!("{piece} is missing. Choose one of: {}", name("a", 1))), "{refusal}");
+    prefix.put(&piece, "").await.unwrap();
+    let second = begin(&prefix, "b", 4, b"").await;
+    assert!(found(&prefix, LATEST, None).await.contains("several clusters"));
     second.complete(json!({})).await.unwrap();
     let refusal = found(&prefix, LATEST, None).await;
     assert!(refusal.contains("several clusters") && refusal.contains(&name("b", 4)), "{refusal}");
