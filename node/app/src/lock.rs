@@ -77,7 +77,7 @@ pub(crate) async fn run(
             return Ok(LOST.into());
         }
         Err(error) => {
-            eprintln!("quartet-node: cannot release the lock {name:?}; it ends with its TTL: {error}")
+            eprintln!("quartet-node: cannot release the lock {name:?}; it ends with its TTL: {error}");
         }
     }
     code.map(Into::into)

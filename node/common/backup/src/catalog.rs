@@ -63,7 +63,9 @@ pub async fn find(prefix: &Folder, wanted: &Restore) -> Result<Reader, Error> {
         }
         [backups] => backups,
         _ => {
-            return refused(format!("{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous"));
+            return refused(format!(
+                "{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous"
+            ));
         }
     };
     let is_late = |time: Timestamp| wanted.time.is_some_and(|wanted| time > wanted);

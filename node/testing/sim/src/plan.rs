@@ -53,6 +53,7 @@ impl Plan {
             ..Settings::default()
         };
         let engine = EngineSettings {
+            restores: false,
             groups,
             raft,
             tick,
