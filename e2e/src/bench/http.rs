@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, bail};
+use quartet_security::{ReadHalf, Security, WriteHalf};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -10,15 +11,22 @@ const BODY_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<ReadHalf>,
+    out: WriteHalf,
     host: SocketAddr,
 }
 
 impl Connection {
     pub(super) async fn open(host: SocketAddr) -> Result<Self> {
+        Self::secured(host, &Security::default()).await
+    }
+
+    /// With TLS if `security` has certificates.
+    pub(super) async fn secured(host: SocketAddr, security: &Security) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream), host })
+        let (stream, out) = security.connect(stream).await?.split();
+        Ok(Self { stream: BufReader::new(stream), out, host })
     }
 
     /// Posts JSON. Returns the status and body of the response.
@@ -41,8 +49,9 @@ impl Connection {
     /// Sends a whole request.
     pub(super) async fn send(&mut self, pieces: &[&[u8]]) -> Result<(u16, Vec<u8>)> {
         for piece in pieces {
-            self.stream.write_all(piece).await?;
+            self.out.write_all(piece).await?;
         }
+        self.out.flush().await?;
         let status = self.line().await?;
         let status: u16 =
             status.split(' ').nth(1).and_then(|code| code.parse().ok()).context("not a status line")?;

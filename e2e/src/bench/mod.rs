@@ -51,7 +51,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "router" = router::run:
         "selects, TPC-B and COPY through the router compared with PgBouncer and direct connections; memory of idle clients";
     "storage" = storage::run:
-        "puts and gets through S3 compared with MinIO, Garage and SeaweedFS";
+        "puts and gets through S3, with and without TLS, compared with MinIO, Garage and SeaweedFS";
     "storage-files" = storage::files:
         "memory, restart, listing and the longest pause with 100,000 and 1,000,000 files";
     "sync-load" = synccluster::load:

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 pub(super) use many::files;
+use quartet_security::Security;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -33,6 +34,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     }
     let stores = [
         Store::quartet(&node, &folder, 3).await?,
+        Store::quartet_with_tls(&node, &folder).await?,
         Store::minio(&tools::path(paths, "minio"), &folder).await?,
         Store::garage(&tools::path(paths, "garage"), &folder).await?,
         Store::seaweedfs(&tools::path(paths, "weed"), &folder).await?,
@@ -101,7 +103,7 @@ impl Peer for Side<'_> {
     }
 
     async fn client(&self, number: usize) -> Result<Client> {
-        let mut s3 = S3::open(self.store.s3[number % self.store.s3.len()]).await?;
+        let mut s3 = S3::open(self.store.s3[number % self.store.s3.len()], &self.store.security).await?;
         let is_large = self.body.bytes.len() > 1 << 20;
         let path =
             if is_large { format!("/bench/large-{number}") } else { format!("/bench/{}", Uuid::new_v4()) };
@@ -153,8 +155,8 @@ struct S3 {
 }
 
 impl S3 {
-    async fn open(address: SocketAddr) -> Result<Self> {
-        Ok(Self { connection: Connection::open(address).await?, host: address.to_string() })
+    async fn open(address: SocketAddr, security: &Security) -> Result<Self> {
+        Ok(Self { connection: Connection::secured(address, security).await?, host: address.to_string() })
     }
 
     fn head(&self, method: &str, path: &str, body: &Body) -> Vec<u8> {

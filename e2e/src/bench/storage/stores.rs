@@ -1,12 +1,16 @@
 //! Runs three servers of each store as local processes, with the bucket `bench`.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+use quartet_client::security::{CA, CERTIFICATE, KEY};
 use quartet_client::storage::s3::{S3Key, S3Settings};
+use quartet_security::{Mode, Security, State, certificate::Pair};
 use serde_json::json;
 use tokio::process::{Child, Command};
 
@@ -29,6 +33,8 @@ pub struct Store {
     pub s3: Vec<SocketAddr>,
     /// Of Quartet's `/files`.
     pub(super) http: Vec<SocketAddr>,
+    /// Of the clients.
+    pub(super) security: Security,
     program: PathBuf,
     folder: PathBuf,
     /// With their arguments.
@@ -37,7 +43,25 @@ pub struct Store {
 
 impl Store {
     pub(super) async fn quartet(program: &Path, data: &Path, copies: u32) -> Result<Self> {
-        let mut store = Self::new("Quartet", program, data)?;
+        Self::members(Self::new("Quartet", program, data)?, &format!("--copies {copies}")).await
+    }
+
+    /// TLS is required, of clients and members.
+    pub(super) async fn quartet_with_tls(program: &Path, data: &Path) -> Result<Self> {
+        let (mut store, now, day) =
+            (Self::new("Quartet-TLS", program, data)?, Timestamp::now(), SignedDuration::from_hours(24));
+        let authority = Pair::authority("bench", now, day)?;
+        let own = authority.issue(&["127.0.0.1".to_owned()].into(), now, day)?;
+        let files =
+            BTreeMap::from([(CA, authority.certificate), (CERTIFICATE, own.certificate), (KEY, own.key)]);
+        files.iter().try_for_each(|(name, text)| std::fs::write(store.folder.join(name), text))?;
+        store.security = State::read(Mode::Required, |name| Ok(files.get(name).cloned()))
+            .map_err(anyhow::Error::msg)?
+            .into();
+        Self::members(store, "--copies 3 --tls . --tls-mode required").await
+    }
+
+    async fn members(mut store: Self, options: &str) -> Result<Self> {
         let ([s3, http, peers], settings) = (ports()?, S3Settings { buckets: Vec::new(), keys: vec![key()] });
         std::fs::write(store.folder.join("s3.json"), serde_json::to_vec(&settings)?)?;
         let all =
@@ -45,7 +69,7 @@ impl Store {
         for id in 0..SERVERS {
             store.start(&format!(
                 "storage --id {id} --peers {all} --listen {} --blocks 127.0.0.1:0 --http {} --s3 {} --s3-settings s3.json \
-                 --copies {copies} --data {id}",
+                 {options} --data {id}",
                 peers[id], http[id], s3[id]
             ))?;
         }
@@ -166,6 +190,7 @@ impl Store {
             name,
             s3: Vec::new(),
             http: Vec::new(),
+            security: Security::default(),
             program: program.to_owned(),
             folder,
             processes: Vec::new(),
@@ -215,8 +240,15 @@ impl Store {
                 START_DEADLINE,
                 async || {
                     // It may exist already.
-                    S3::open(*address).await?.ask("PUT", "/bench", &Body::of(Vec::new())).await.ok();
-                    S3::open(*address).await?.ask("PUT", "/bench/first", &Body::random(1 << 20)).await
+                    S3::open(*address, &self.security)
+                        .await?
+                        .ask("PUT", "/bench", &Body::of(Vec::new()))
+                        .await
+                        .ok();
+                    S3::open(*address, &self.security)
+                        .await?
+                        .ask("PUT", "/bench/first", &Body::random(1 << 20))
+                        .await
                 },
             )
             .await?;
