@@ -119,7 +119,9 @@ fn visit(schema: &Value, path: &str, unbounded: &mut Vec<String>) {
     ];
     let bounded = match schema["type"].as_str() {
         Some("array") => schema["maxItems"].is_u64(),
-        Some("string") => schema["maxLength"].is_u64() || schema["enum"].is_array(),
+        Some("string") => {
+            schema["maxLength"].is_u64() || schema["enum"].is_array() || schema["format"] == "date-time"
+        }
         Some("object") if schema["additionalProperties"].is_object() => schema["maxProperties"].is_u64(),
         _ => true,
     };

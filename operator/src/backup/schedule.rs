@@ -1,6 +1,6 @@
 //! When a backup starts, how the last one ended, and the condition BackedUp.
 
-use cronexpr::Crontab;
+use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
 use quartet_client::backup::{self, Report, Start, Summary, Target};
 use quartet_crds::{
@@ -187,6 +187,11 @@ fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
         "@MONTHLY" => "0 0 1 * *",
         fields => fields,
     };
-    let crontab: Crontab = format!("{fields} UTC").parse().ok()?;
+    // Not by its name: the image has no database of time zones.
+    let mut options = ParseOptions::default();
+    options.fallback_timezone_option = FallbackTimezoneOption::UTC;
+    let crontab = cronexpr::parse_crontab_with(fields, options)
+        .ok()
+        .filter(|_| fields.split_whitespace().count() == 5)?;
     Some(crontab.find_next(since).ok()?.timestamp())
 }
