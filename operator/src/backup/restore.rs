@@ -34,8 +34,11 @@ pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
         (None, _) => Vec::new(),
         (Some(_), None) if view.has_volumes => invalid(
             "spec.restore",
-            "volumes of an earlier resource with this name exist. To restore, delete these PersistentVolumeClaims or use \
-             another name. To use their data instead, remove spec.restore",
+            &format!(
+                "volumes of an earlier resource with this name exist. To restore, use another name, or delete the \
+                 PersistentVolumeClaims with the labels {}. To use their data instead, remove spec.restore",
+                view.parent.query(None)
+            ),
         ),
         (Some(spec), _) if spec.time.is_some() && !view.restores_to_time => invalid(
             "spec.restore.time",

@@ -21,7 +21,8 @@ pub(super) fn fault(view: &View<'_>) -> Option<Fault> {
     let schedule = &view.spec.backup.as_ref()?.schedule;
     after(schedule, Timestamp::UNIX_EPOCH).is_none().then(|| {
         let message =
-            "must be five fields as in cron (minute, hour, day, month, weekday; UTC), like \"0 3 * * *\"";
+            "must name a time that occurs, in five fields as in cron: minute 0-59, hour 0-23, day 1-31, month 1-12, \
+                       weekday 0-7; for example \"0 3 * * *\" (UTC)";
         faults::fault("spec.backup.schedule", Reason::SpecInvalid, message)
     })
 }
