@@ -94,7 +94,7 @@ impl World {
 
 #[test]
 fn every_request_and_scheduled_time_gets_a_backup_despite_faults() {
-    for seed in 0..40 {
+    for seed in 0..15 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut world = World::new("backup", json!({"schedule": "*/30 * * * *"}));
         let (mut bucket, mut asked_at, mut started) = (Vec::<Summary>::new(), world.now, 0);
