@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 
 use super::steps::{self, BACKUP_DEADLINE};
 use super::{SOON, Saved};
+use crate::machine::stamp;
 use crate::sharded_database::{Client, Cluster};
 use crate::wait::until;
 
 const SCHEMA: &str = "CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL);
     CREATE TABLE transfers (id bigint PRIMARY KEY, amount bigint NOT NULL);
     CREATE TABLE noise (id bigint PRIMARY KEY, value bytea)";
-const NOISE: &str = "SELECT count(*), sum(hashtext(md5(value))) FROM noise";
 /// On each shard.
 const ACCOUNTS: u64 = 10;
 const ROW_BYTES: usize = 1024;
@@ -34,7 +34,7 @@ pub(super) struct Transfers {
     confirmed: BTreeSet<u64>,
     last_before_time: u64,
     rows: usize,
-    noise: Vec<String>,
+    noise: String,
 }
 
 impl Saved for Transfers {
@@ -77,7 +77,7 @@ impl Saved for Transfers {
         }
         let confirmed = self.transfer(&mut client).await?;
         self.confirmed.extend(confirmed);
-        (self.noise, self.last_before_time) = (client.rows(NOISE).await?, self.last);
+        (self.noise, self.last_before_time) = (noise_digest(&mut client).await?, self.last);
         Ok(())
     }
 
@@ -127,8 +127,8 @@ impl Saved for Transfers {
         ensure!(balances == wanted, "the balances are {balances:?}, and the transfers give {wanted:?}");
         println!("    {} of {} transfers are restored, and the balances add up", ids.len(), self.last);
 
-        let noise = client.rows(NOISE).await?;
-        ensure!(noise == self.noise, "{NOISE} returns {noise:?}, not {:?}", self.noise);
+        let noise = noise_digest(&mut client).await?;
+        ensure!(noise == self.noise, "the random rows have the digest {noise}, not {}", self.noise);
         until("a transfer after the restore", SOON, async || commit(&mut client, self.last + 1).await).await
     }
 }
@@ -175,6 +175,13 @@ fn noise(id: usize) -> Result<String> {
         write!(row, "{:016x}", random.next_u64())?;
     }
     Ok(row + "')")
+}
+
+/// Not an aggregate in SQL, for which the router would fetch all values.
+async fn noise_digest(client: &mut Client) -> Result<String> {
+    let mut rows = client.rows("SELECT id, md5(value) FROM noise").await?;
+    rows.sort_unstable();
+    Ok(stamp::digest(rows))
 }
 
 /// Waits until the tables can be read.
