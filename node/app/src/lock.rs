@@ -119,11 +119,12 @@ async fn acquire(client: &SyncClient, run: &Run, owner: &str) -> anyhow::Result<
     }
 }
 
-/// Returns the exit code, as a shell reports it. SIGTERM and SIGINT are passed on as SIGTERM.
+/// Returns the exit code, as a shell reports it. Signals that would end this process are passed on.
 async fn execute(words: &[OsString], owner: &str, guard: &LockGuard) -> anyhow::Result<u8> {
     let (program, arguments) = words.split_first().context("the command is missing")?;
     let mut stops = crate::process::stops()?;
-    let mut exits = signal(SignalKind::child()).context("cannot listen for signals")?;
+    let listen = |kind| signal(kind).context("cannot listen for signals");
+    let mut exits = listen(SignalKind::child())?;
     // The command stays in this process group, so that it can use the terminal. Its descendants are found as orphans.
     Children::default().adopt();
     let mut command = std::process::Command::new(program);
@@ -137,12 +138,17 @@ async fn execute(words: &[OsString], owner: &str, guard: &LockGuard) -> anyhow::
             return Ok(CANNOT_START);
         }
     };
+    // Only now, so that the command ignores them if this process did, as with nohup.
+    let (mut hangups, mut quits) = (listen(SignalKind::hangup())?, listen(SignalKind::quit())?);
     loop {
-        tokio::select! {
-            Ok(()) = stops.changed() => {
-                let _ = kill_process(child, Signal::TERM);
-            }
-            _ = exits.recv() => {}
+        let passed_on = tokio::select! {
+            Ok(()) = stops.changed() => Some(Signal::TERM),
+            _ = hangups.recv() => Some(Signal::HUP),
+            _ = quits.recv() => Some(Signal::QUIT),
+            _ = exits.recv() => None,
+        };
+        if let Some(signal) = passed_on {
+            let _ = kill_process(child, signal);
         }
         while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG) {
             if process == child {

@@ -75,10 +75,15 @@ async fn a_command_keeps_its_lock_and_never_outlives_it() {
     client.release_owner(&holders().await[0].owner).await.unwrap();
     assert_eq!((exit_code(command).await, is_running(&id)), (Some(76), false));
 
-    let command = lock_run(&url, folder, "--ttl 3s", STUBBORN);
-    let id = started(folder).await;
-    signal(command.0.id(), "TERM");
-    assert_eq!((exit_code(command).await, is_running(&id), holders().await), (Some(143), false, Vec::new()));
+    // Tests may have been started with nohup, so SIGTERM follows.
+    for name in ["TERM", "HUP"] {
+        let command = lock_run(&url, folder, "--ttl 3s", STUBBORN);
+        let id = started(folder).await;
+        signal(command.0.id(), name);
+        signal(command.0.id(), "TERM");
+        let ended = (exit_code(command).await, is_running(&id), holders().await);
+        assert!(matches!(ended, (Some(129 | 143), false, ref holders) if holders.is_empty()), "{ended:?}");
+    }
 
     // A guard that is dropped releases its lock.
     let (resource, owner) = ("job".into(), "guard".into());
