@@ -100,6 +100,7 @@ for request in [b"*1\r\n$9000000\r\n", b"*70000\r\n", b"*1\r\n:1\r\n", b"POST / 
         [reply] = raw.makefile("rb").readlines()
         assert reply.startswith(b"-ERR Protocol error"), reply
 assert a.info()["role"] == "master" and a.command()["mset"]["step_count"] == 2
+assert redis.Redis("127.0.0.1", PORTS[0], protocol=3).command()["get"]["arity"] == 2
 
 backend = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://127.0.0.1:{PORTS[1]}/2"}
 settings.configure(CACHES={"default": backend})

@@ -135,7 +135,9 @@ impl Command {
         let flag = Reply::Status(if self.writes { "write" } else { "readonly" }.into());
         let (name, arity) = (Reply::bulk(self.name), Reply::Integer(self.arity.into()));
         let keys = [Reply::count(stride.min(1)), Reply::Integer(last), Reply::count(stride)];
-        Reply::array([name, arity, Reply::array([flag])].into_iter().chain(keys))
+        // ACL categories, tips, key specifications and subcommands.
+        let lists = [(); 4].map(|()| Reply::array([]));
+        Reply::array([name, arity, Reply::array([flag])].into_iter().chain(keys).chain(lists))
     }
 
     /// Arguments for each key.

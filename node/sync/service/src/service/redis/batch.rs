@@ -238,7 +238,7 @@ pub(super) async fn update(
         Some(Outcome::Updated(answer)) => Ok(answer),
         Some(other) => Err(failure(&other)),
         None => Err(Reply::Error(
-            "TRYAGAIN not all members support this command yet: retry after the upgrade".into(),
+            "TRYAGAIN this member is catching up, or not all members are upgraded yet".into(),
         )),
     }
 }
