@@ -50,7 +50,9 @@ fn read(body: &str) -> (String, u64) {
 async fn work(client: SyncClient, queue: String, model: Model, highest: Highest, mut random: fastrand::Rng) {
     let saw = |number: &str| highest.fetch_max(number.parse().unwrap(), Ordering::SeqCst);
     for number in (0..).take_while(|_| model.goes_on()) {
-        let (name, spaces) = (format!("{queue}-{number}"), random.usize(..4000));
+        // The large ones stay on disk after a restore.
+        let spaces = if number % 16 == 15 { 600_000 } else { random.usize(..4000) };
+        let name = format!("{queue}-{number}");
         let publish = Publish::one(&queue, name.clone() + &" ".repeat(spaces));
         if let Some(published) = model.change(&name, Some(spaces as u64), client.publish(&publish)).await {
             saw(&published.msg_id.unwrap());

@@ -7,19 +7,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::StreamExt;
 use quartet_backup::{Backups, Chosen, Error, Manifest, Reader, Restore, Source, Writer};
+use quartet_replica::blobs::Content;
 use quartet_replica::engine::{MemberCommand, SavedGroup};
 use quartet_replica::{GroupId, Pieces};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncReadExt, AsyncWrite, DuplexStream};
 use tokio_util::io::StreamReader;
 
 use crate::Shell;
 
 const JOIN_POLL: Duration = Duration::from_millis(100);
 
-/// A backup that has one part for each group.
+/// Of a pack in a backup: far above what a member writes.
+const PACK_BYTES_MAX: u64 = 64 << 20;
+
+/// A backup that has a part for each group, and another for its packs, each after its length (8 bytes).
 #[derive(Clone)]
 pub struct Snapshots {
     pub(crate) shell: Shell,
@@ -37,7 +42,11 @@ struct Details {
 #[async_trait]
 impl Source for Snapshots {
     async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error> {
-        Self::write(backup, self.save().await?).await
+        let mut groups = self.save().await?;
+        for (saved, group) in groups.iter_mut().zip(0..).filter(|(saved, _)| !saved.packs.is_empty()) {
+            self.write_packs(backup, GroupId(group), std::mem::take(&mut saved.packs)).await?;
+        }
+        Self::write(backup, groups).await
     }
 
     async fn choose(&self, backup: &Reader, _: &Restore) -> Result<Option<String>, Error> {
@@ -61,6 +70,20 @@ impl Snapshots {
         Ok(details)
     }
 
+    async fn write_packs(
+        &self,
+        backup: &mut Writer,
+        group: GroupId,
+        packs: Vec<Content>,
+    ) -> Result<(), Error> {
+        let content = futures::stream::iter(packs).then(|pack| async {
+            let mut framed = Pieces::from(pack.bytes().to_be_bytes().to_vec());
+            framed.push(self.shell.read_pack(pack).await.map_err(io::Error::other)?);
+            io::Result::Ok(framed)
+        });
+        backup.part(&packs_part(group), StreamReader::new(content.boxed())).await
+    }
+
     /// The size of the snapshots in a backup that fits this cluster.
     pub fn bytes(&self, backup: &Manifest) -> u64 {
         (0..self.groups).map(|group| backup.part_bytes(&part(GroupId(group)))).sum()
@@ -82,16 +105,41 @@ impl Snapshots {
 
     async fn load(&self, backup: Reader, chosen: Chosen) -> Result<(), Error> {
         self.check(backup.manifest()).await?;
-        // Members without an operator may use the same settings for several restores.
-        let time_us = chosen.at.max(jiff::Timestamp::now()).as_microsecond().try_into().unwrap_or(0);
+        // Not `chosen.at`, because members without an operator may use the same settings for several restores.
+        let now = jiff::Timestamp::now();
+        if now < chosen.at {
+            let at = chosen.at;
+            return Err(Error::new(format!(
+                "chosen.at is {at}, but must not be after this member's time {now}"
+            )));
+        }
+        let time_us = now.as_microsecond().try_into().unwrap_or(0);
         for group in (0..self.groups).map(GroupId) {
             let failed = |why: String| Error::new(format!("cannot restore {} {}: {why}", self.word, group.0));
+            if backup.manifest().part_bytes(&packs_part(group)) > 0 {
+                let (name, (into, from)) = (packs_part(group), tokio::io::duplex(1 << 20));
+                let load = async { self.load_packs(group, from).await.map_err(failed) };
+                // Polled first, so that its error is reported and not the end of the stream.
+                tokio::try_join!(biased; backup.part(&name, into), load)?;
+            }
             let mut content = Gathered::default();
             backup.part(&part(group), &mut content).await?;
             let saved = SavedGroup::decode(content.0).map_err(|corrupt| failed(corrupt.to_string()))?;
             self.shell.command(MemberCommand::Load { group, saved, time_us }).await.map_err(failed)?;
         }
         tracing::info!(backup = chosen.backup, "loaded the backup");
+        Ok(())
+    }
+
+    async fn load_packs(&self, group: GroupId, mut from: DuplexStream) -> Result<(), String> {
+        let mut is_first = true;
+        // A missing pack is found when the snapshot is loaded.
+        while let Ok(bytes) = from.read_u64().await {
+            let mut pack = vec![0; usize::try_from(bytes.min(PACK_BYTES_MAX)).unwrap_or(0)];
+            from.read_exact(&mut pack).await.map_err(|error| error.to_string())?;
+            self.shell.command(MemberCommand::LoadPack { group, pack: pack.into(), is_first }).await?;
+            is_first = false;
+        }
         Ok(())
     }
 
@@ -117,6 +165,10 @@ impl Snapshots {
 
 fn part(group: GroupId) -> String {
     format!("group-{}", group.0)
+}
+
+fn packs_part(group: GroupId) -> String {
+    format!("packs-{}", group.0)
 }
 
 /// In pieces, so that decoding frees the memory as it goes.

@@ -251,7 +251,7 @@ impl<S: StateMachine> Member for Single<S> {
                     .map(|change| (change.group, Err("a change is under way".to_owned())))
                     .collect()),
                 MemberCommand::Found { cluster, .. } if Some(cluster) == state.cluster => Ok(Vec::new()),
-                MemberCommand::Found { .. } | MemberCommand::Load { .. } => {
+                MemberCommand::Found { .. } | MemberCommand::Load { .. } | MemberCommand::LoadPack { .. } => {
                     Err("it already belongs to a cluster".into())
                 }
                 MemberCommand::Handover { cluster, .. } if Some(cluster) != state.cluster => {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quartet_raft::{MemberId, Standing};
 use quartet_replica::GroupId;
+use quartet_replica::blobs::Content;
 use quartet_replica::engine::{CommandResult, MemberCommand, Report, SavedGroup};
 use quartet_replica::runtime::{Counted, Handle, Hears};
 use quartet_replica::wire::{Failure, Key};
@@ -34,6 +35,11 @@ pub trait Member: Send + Sync + 'static {
 
     /// The state of all groups at one point in time during this call, for a backup.
     async fn save(&self) -> Result<Vec<SavedGroup>, String>;
+
+    /// The bytes of a pack of a saved group.
+    async fn read_pack(&self, _pack: Content) -> Result<Bytes, String> {
+        Err("this member has no packs".into())
+    }
 
     /// Changes when the member is reset.
     fn id(&self) -> MemberId;
@@ -84,6 +90,10 @@ impl Member for Handle {
 
     async fn save(&self) -> Result<Vec<SavedGroup>, String> {
         self.save().await
+    }
+
+    async fn read_pack(&self, pack: Content) -> Result<Bytes, String> {
+        self.read_pack(pack).await
     }
 
     fn id(&self) -> MemberId {

@@ -6,6 +6,7 @@
 //!
 //! The meaning of commands, HTTP and Kubernetes belong to other crates.
 
+pub mod blobs;
 pub mod disk;
 mod early_ends;
 pub mod engine;

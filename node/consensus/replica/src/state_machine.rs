@@ -4,9 +4,10 @@ use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
 
 use crate::Pieces;
+use crate::blobs::{Blobs, Reply};
 
 /// A deterministic state machine: the same commands at the same log indexes must give the same state and the same
-/// answers. It has no clock, randomness or IO, and its state is in memory.
+/// answers. It has no clock, randomness or IO, and its state is in memory, except for [`Blobs`].
 pub trait StateMachine: Send + 'static {
     /// Advances replicated time to `at.time` and handles everything that is due. Called before every `apply`, and for
     /// entries that only advance time.
@@ -55,6 +56,20 @@ pub trait StateMachine: Send + 'static {
     /// Answers a query from the current state. `now`: replicated time, which is later than that of the last entry.
     fn query(&self, now: LogTime, query: &[u8]) -> Bytes;
 
+    /// Adds blobs from the disk to the result of `complete` or `query`. Called before the state changes again.
+    fn attach(&self, answer: Bytes) -> Reply {
+        Reply::Ready(answer)
+    }
+
+    /// The blobs that the snapshot leaves out. Their bytes count in `size`, wherever they are.
+    fn blobs(&self) -> Option<&Blobs> {
+        None
+    }
+
+    fn blobs_mut(&mut self) -> Option<&mut Blobs> {
+        None
+    }
+
     /// When `advance` must be called next.
     fn deadline(&self) -> Option<LogTime>;
 
@@ -70,7 +85,7 @@ pub trait StateMachine: Send + 'static {
     }
 }
 
-/// An estimate of the memory that a state uses. At least the size of its snapshot.
+/// An estimate of the memory that a state would use with all its blobs. At least the size of its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
     /// Data that clients can pile up, such as messages.

@@ -253,7 +253,7 @@ impl Table {
     pub(crate) fn expire_messages(&mut self, name: &str, answers: &mut Answers) {
         if let Some(queue) = self.queues.get_mut(name) {
             while let Some((_, id)) = queue.next_expiry().filter(|(at, _)| *at <= self.ledger.now) {
-                queue.remove(id, &mut self.ledger);
+                queue.delete(id, &mut self.ledger);
             }
         }
         self.serve(name, answers);
@@ -290,8 +290,8 @@ impl Queue {
     /// When the retention of the oldest message ends, and its ID.
     fn next_expiry(&self) -> Option<(LogTime, u64)> {
         let declaration = self.declaration.as_ref().filter(|it| it.settings.retention_ms > 0)?;
-        let (id, message) = self.messages.first_key_value()?;
+        let (id, message) = self.messages.iter().next()?;
         let since_ms = message.added_ms.max(declaration.since_ms);
-        Some((LogTime(since_ms.saturating_add(declaration.settings.retention_ms)), *id))
+        Some((LogTime(since_ms.saturating_add(declaration.settings.retention_ms)), id))
     }
 }

@@ -1,9 +1,10 @@
-//! State across queues: counters, deadlines and sizes.
+//! State across queues: bodies, counters, deadlines and sizes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quartet_raft::{Index, LogTime};
+use quartet_replica::blobs::Blobs;
 
 /// The name of a queue, a group or a deduplication ID. Shared between the indexes to save memory.
 pub(crate) type Name = Arc<str>;
@@ -26,6 +27,8 @@ pub(crate) enum Due {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) now: LogTime,
+    /// By the ID of their message. Each ends with the attributes.
+    pub(crate) bodies: Blobs,
     /// Number of messages ever published, which is the latest message ID.
     pub(crate) published: u64,
     /// Number of deliveries ever made, which is the latest receipt.
@@ -55,6 +58,10 @@ impl Ledger {
 
     pub(crate) fn deadline(&self) -> Option<LogTime> {
         self.due.first_key_value().map(|((time, _), _)| *time)
+    }
+
+    pub(crate) fn scheduled(&self) -> usize {
+        self.due.len()
     }
 
     pub(crate) fn schedule(&mut self, at: LogTime, due: Due, queue: &Name) {

@@ -6,7 +6,8 @@
 //! - Consumers receive the oldest ready message. They can wait for one, and are served in order of arrival.
 //! - Only the oldest message of a group can be ready or in flight, so that the order within the group is kept.
 //! - A message that is published again with the same deduplication ID within [`DEDUPLICATION_MS`] is the same message.
-//! - The state contains only messages that are not settled, and [`declared`] queues.
+//! - The state contains only messages that are not settled, and [`declared`] queues. Their bodies are blobs, with the
+//!   message's ID as the key.
 //!
 //! Settings of the cluster (size limits, maximum number of deliveries) are part of each command, so that all members
 //! apply the same values. Not here: HTTP, JSON, clocks, consensus.
@@ -14,6 +15,7 @@
 pub mod declared;
 mod ledger;
 mod message;
+mod messages;
 #[cfg(test)]
 mod model;
 mod queries;

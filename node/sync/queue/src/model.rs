@@ -283,7 +283,12 @@ fn random_histories_match_the_model_and_survive_snapshots() {
         let mut random = Rng::with_seed(seed);
         let (mut model, mut bench, mut restored) = (Model::default(), Bench::new(), Bench::new());
         let mut leases = Vec::new();
+        let apart_from = random.usize(..300);
         for step in 0..150 {
+            if step == apart_from {
+                bench.table.keep_bodies_apart();
+                restored.table.keep_bodies_apart();
+            }
             let ms = if random.u64(..200) == 0 { DEDUPLICATION_MS } else { random.u64(..400) };
             model.pass(ms);
             let passed = bench.pass(ms);
@@ -323,7 +328,8 @@ fn random_histories_match_the_model_and_survive_snapshots() {
                 let snapshot = Snapshot::decode(snapshot.as_slice()).unwrap();
                 restored.table = Table::restored(snapshot);
                 assert_eq!(restored.table.bytes(), bench.table.bytes());
-                assert_eq!(restored.table.size().backlog_bytes, bench.table.size().backlog_bytes);
+                let size = |table: &Table| table.size().backlog_bytes - table.ledger.bodies.overhead_bytes();
+                assert_eq!(size(&restored.table), size(&bench.table));
             }
         }
     }

@@ -2,11 +2,13 @@
 
 use std::ops::Bound;
 
+use bytes::Bytes;
 use quartet_client::queue::dead_letter_queue;
+use quartet_replica::blobs::Reply;
 
 use super::declared::Names;
 use super::message::{Delivered, Leased, List, Listed, Peek, Query, Status, answer, query};
-use super::queue::Queue;
+use super::queue::{Queue, split_body};
 use super::table::Table;
 
 impl Table {
@@ -15,7 +17,8 @@ impl Table {
             Some(query::Kind::Status(name)) => answer::Kind::Status(self.status(name)),
             Some(query::Kind::Peek(Peek { queue, max })) => {
                 let queue = self.queues.get(queue.as_str());
-                let messages = queue.map(|queue| queue.peek(*max as usize)).unwrap_or_default();
+                let messages =
+                    queue.map(|queue| queue.peek(*max as usize, &self.ledger.bodies)).unwrap_or_default();
                 answer::Kind::Peeked(Delivered { messages })
             }
             Some(query::Kind::List(list)) => answer::Kind::Listed(Listed { queues: self.list(list) }),
@@ -36,8 +39,29 @@ impl Table {
     /// without bodies, so that settled messages use no space.
     pub fn deliver(&self, leased: &Leased) -> Delivered {
         let queue = self.queues.get(leased.queue.as_str());
-        let message = |lease| queue.and_then(|queue| queue.message(lease));
+        let message = |lease| queue.and_then(|queue| queue.message(lease, &self.ledger.bodies));
         Delivered { messages: leased.leases.iter().filter_map(message).collect() }
+    }
+
+    /// Reads the bodies on disk into a result of `query` or `deliver`. None if it needs none.
+    pub fn attach(&self, answer: answer::Kind, encode: fn(answer::Kind) -> Bytes) -> Option<Reply> {
+        let (mut delivered, kind): (_, fn(Delivered) -> answer::Kind) = match answer {
+            answer::Kind::Delivered(delivered) => (delivered, answer::Kind::Delivered),
+            answer::Kind::Peeked(peeked) => (peeked, answer::Kind::Peeked),
+            _ => return None,
+        };
+        let messages = delivered.messages.iter().enumerate();
+        let (positions, extents): (Vec<usize>, Vec<_>) =
+            messages.filter_map(|(at, message)| Some((at, self.ledger.bodies.on_disk(message.id)?))).unzip();
+        (!extents.is_empty()).then(|| {
+            Reply::after_reading(extents, move |bodies| {
+                for (at, whole) in positions.into_iter().zip(bodies) {
+                    let message = &mut delivered.messages[at];
+                    (message.body, message.attributes) = split_body(whole, message.attributes.len());
+                }
+                encode(kind(delivered))
+            })
+        })
     }
 
     fn status(&self, name: &str) -> Status {

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use quartet_client::queue::dead_letter_queue;
 use quartet_raft::{Index, LogTime};
+use quartet_replica::blobs::Blobs;
 
 use super::declared::Declaration;
 use super::ledger::{Due, Ledger, Name};
 use super::message::{Consume, Delivery, Lease, Message, Place, Status};
+use super::messages::Messages;
 use super::{DELIVERY_BYTES_MAX, MESSAGE_OVERHEAD_BYTES};
 
 #[derive(Debug)]
@@ -19,7 +21,7 @@ pub(crate) struct Queue {
     pub(crate) declaration: Option<Declaration>,
     /// The end of a retention that is among the deadlines, and its message.
     pub(crate) expiry: Option<(LogTime, u64)>,
-    pub(crate) messages: BTreeMap<u64, Stored>,
+    pub(crate) messages: Messages,
     /// Messages that can be delivered now; at most one of each group.
     ready: BTreeSet<u64>,
     groups: BTreeMap<Name, Group>,
@@ -33,8 +35,8 @@ pub(crate) struct Queue {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
-    /// Ends with the attributes.
-    pub(crate) body: Bytes,
+    /// With the attributes.
+    pub(crate) body_bytes: usize,
     pub(crate) attribute_bytes: u32,
     /// Replicated time at which it was added to a declared queue; otherwise 0.
     pub(crate) added_ms: u64,
@@ -78,7 +80,7 @@ pub(crate) struct Wait {
 impl Stored {
     pub(crate) fn cost(&self) -> u64 {
         let group = self.group.as_ref().map_or(0, |group| group.len());
-        MESSAGE_OVERHEAD_BYTES + (self.body.len() + group) as u64
+        MESSAGE_OVERHEAD_BYTES + (self.body_bytes + group) as u64
     }
 }
 
@@ -89,7 +91,7 @@ impl Queue {
             name,
             declaration: None,
             expiry: None,
-            messages: BTreeMap::new(),
+            messages: Messages::default(),
             ready: BTreeSet::new(),
             groups: BTreeMap::new(),
             waits: VecDeque::new(),
@@ -124,8 +126,15 @@ impl Queue {
         self.index(id, group.as_ref(), state, ledger);
     }
 
+    pub(crate) fn delete(&mut self, id: u64, ledger: &mut Ledger) {
+        if self.remove(id, ledger).is_some() {
+            ledger.bodies.remove(id);
+        }
+    }
+
+    /// Keeps the body, for another queue.
     pub(crate) fn remove(&mut self, id: u64, ledger: &mut Ledger) -> Option<Stored> {
-        let message = self.messages.remove(&id)?;
+        let message = self.messages.remove(id)?;
         self.bytes -= message.cost();
         ledger.bytes -= message.cost();
         ledger.messages -= 1;
@@ -138,7 +147,7 @@ impl Queue {
     }
 
     pub(crate) fn set_state(&mut self, id: u64, state: State, ledger: &mut Ledger) {
-        let Some(message) = self.messages.get_mut(&id) else { return };
+        let Some(message) = self.messages.get_mut(id) else { return };
         let before = std::mem::replace(&mut message.state, state);
         let group = message.group.clone();
         self.unindex(id, group.as_ref(), before, ledger);
@@ -161,7 +170,7 @@ impl Queue {
                 ledger.schedule(until, Due::Message { id }, &self.name);
             }
         }
-        self.update_group(group, i64::from(matches!(state, State::InFlight { .. })));
+        self.update_group(id, group, i64::from(matches!(state, State::InFlight { .. })));
     }
 
     fn unindex(&mut self, id: u64, group: Option<&Name>, state: State, ledger: &mut Ledger) {
@@ -180,16 +189,20 @@ impl Queue {
                 ledger.unschedule(until, Due::Message { id });
             }
         }
-        self.update_group(group, -i64::from(matches!(state, State::InFlight { .. })));
+        self.update_group(id, group, -i64::from(matches!(state, State::InFlight { .. })));
     }
 
     /// Makes the oldest message of the group deliverable, if it is ready and no message of the group is in flight.
-    fn update_group(&mut self, name: Option<&Name>, in_flight: i64) {
+    fn update_group(&mut self, changed: u64, name: Option<&Name>, in_flight: i64) {
         let Some((name, group)) = name.and_then(|name| Some((name, self.groups.get_mut(name)?))) else {
             return;
         };
+        // Saves the search in an encoded page.
+        if in_flight == 0 && group.ids.first().is_some_and(|first| *first < changed) {
+            return;
+        }
         group.in_flight = group.in_flight.saturating_add_signed(in_flight);
-        let is_ready = |id: &u64| self.messages.get(id).is_some_and(|message| message.state == State::Ready);
+        let is_ready = |id: &u64| self.messages.get(*id).is_some_and(|message| message.state == State::Ready);
         let next = group.ids.first().copied().filter(|id| group.in_flight == 0 && is_ready(id));
         if next != group.ready {
             if let Some(before) = std::mem::replace(&mut group.ready, next) {
@@ -209,9 +222,9 @@ impl Queue {
         let (mut leases, mut bytes, mut follower) = (Vec::new(), 0, None);
         while leases.len() < consume.max.max(1) as usize
             && let Some(id) = follower.or_else(|| self.ready.first().copied())
-            && let Some(message) = self.messages.get_mut(&id)
+            && let Some(message) = self.messages.get_mut(id)
         {
-            bytes += message.body.len();
+            bytes += message.body_bytes;
             if bytes > DELIVERY_BYTES_MAX && !leases.is_empty() {
                 break;
             }
@@ -228,25 +241,25 @@ impl Queue {
     /// In a declared queue: the next message of the same group, if it is ready.
     fn follower(&self, id: u64) -> Option<u64> {
         self.declaration.as_ref()?;
-        let group = self.groups.get(self.messages.get(&id)?.group.as_ref()?)?;
+        let group = self.groups.get(self.messages.get(id)?.group.as_ref()?)?;
         let next = *group.ids.range(id + 1..).next()?;
-        (self.messages.get(&next)?.state == State::Ready).then_some(next)
+        (self.messages.get(next)?.state == State::Ready).then_some(next)
     }
 
     pub(crate) fn is_in_flight(&self, id: u64) -> bool {
-        self.messages.get(&id).is_some_and(|message| matches!(message.state, State::InFlight { .. }))
+        self.messages.get(id).is_some_and(|message| matches!(message.state, State::InFlight { .. }))
     }
 
     /// Whether the message has reached its maximum number of deliveries.
     pub(crate) fn is_exhausted(&self, id: u64) -> bool {
         let max = self.deliveries_max(id);
-        let attempts = self.messages.get(&id).map_or(0, |message| message.attempts);
+        let attempts = self.messages.get(id).map_or(0, |message| message.attempts);
         self.dead_letters.is_some() && max > 0 && attempts >= max
     }
 
     /// The limit of a message in flight. 0 if there is none, or if the message is not in flight.
     pub(crate) fn deliveries_max(&self, id: u64) -> u32 {
-        match self.messages.get(&id).map(|message| message.state) {
+        match self.messages.get(id).map(|message| message.state) {
             Some(State::InFlight { deliveries_max, .. }) => {
                 self.declaration.as_ref().map_or(deliveries_max, |it| it.settings.deliveries_max)
             }
@@ -256,29 +269,29 @@ impl Queue {
 
     /// Whether this is the latest delivery of an unsettled message.
     pub(crate) fn is_current(&self, delivery: &Delivery) -> bool {
-        let message = self.messages.get(&delivery.id);
+        let message = self.messages.get(delivery.id);
         message.is_some_and(|message| message.receipt != 0 && message.receipt == delivery.receipt)
     }
 
     /// The message for its consumer; None if it is no longer in flight to this consumer.
-    pub(crate) fn message(&self, lease: &Lease) -> Option<Message> {
-        let stored = self.messages.get(&lease.id)?;
+    pub(crate) fn message(&self, lease: &Lease, bodies: &Blobs) -> Option<Message> {
+        let stored = self.messages.get(lease.id)?;
         let holds = stored.receipt == lease.receipt && matches!(stored.state, State::InFlight { .. });
         holds.then(|| Message {
             receipt: lease.receipt,
             attempt: lease.attempt,
-            ..stored.to_message(lease.id)
+            ..stored.to_message(lease.id, bodies)
         })
     }
 
-    pub(crate) fn peek(&self, max: usize) -> Vec<Message> {
+    pub(crate) fn peek(&self, max: usize, bodies: &Blobs) -> Vec<Message> {
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for (id, stored) in self.messages.iter().take(max) {
-            bytes += stored.body.len();
+            bytes += stored.body_bytes;
             if bytes > DELIVERY_BYTES_MAX && !messages.is_empty() {
                 break;
             }
-            messages.push(stored.to_message(*id));
+            messages.push(stored.to_message(id, bodies));
         }
         messages
     }
@@ -305,14 +318,16 @@ impl Queue {
 }
 
 impl Stored {
-    fn to_message(&self, id: u64) -> Message {
+    /// For a body on disk, only the length of the attributes is right: see [`crate::Table::attach`].
+    fn to_message(&self, id: u64, bodies: &Blobs) -> Message {
         let place = match self.state {
             State::Ready => Place::Ready,
             State::Delayed { .. } => Place::Delayed,
             State::InFlight { .. } => Place::InFlight,
         };
-        let mut body = self.body.clone();
-        let attributes = body.split_off(body.len().saturating_sub(self.attribute_bytes as usize));
+        let attribute_bytes = self.body_bytes.min(self.attribute_bytes as usize);
+        let whole = bodies.in_memory(id).cloned().unwrap_or_else(|| vec![0; attribute_bytes].into());
+        let (body, attributes) = split_body(whole, attribute_bytes);
         Message {
             id,
             receipt: 0,
@@ -325,4 +340,10 @@ impl Stored {
             place: place.into(),
         }
     }
+}
+
+/// The body proper, and the attributes.
+pub(crate) fn split_body(mut whole: Bytes, attribute_bytes: usize) -> (Bytes, Bytes) {
+    let attributes = whole.split_off(whole.len().saturating_sub(attribute_bytes));
+    (whole, attributes)
 }

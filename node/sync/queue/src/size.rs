@@ -8,8 +8,9 @@ use super::table::Table;
 
 // Bytes in addition to what counts towards the limit of the partition. Nodes of a B-tree are often half empty.
 
-/// Its places in the indexes.
-const MESSAGE_BYTES: u64 = 256;
+/// The limit already counts more than its places in the indexes, but open pages need more.
+const MESSAGE_BYTES: u64 = 32;
+const DEADLINE_BYTES: u64 = 96;
 const GROUP_BYTES: u64 = 384;
 const DEDUPLICATION_BYTES: u64 = 128;
 /// Two names, and the first node of each of its maps.
@@ -23,7 +24,9 @@ impl Table {
         Size {
             backlog_bytes: ledger.bytes
                 + ledger.declared_bytes
+                + ledger.scheduled().saturating_sub(ledger.waiting()) as u64 * DEADLINE_BYTES
                 + ledger.messages * MESSAGE_BYTES
+                + ledger.bodies.overhead_bytes()
                 + ledger.groups * GROUP_BYTES
                 + ledger.deduplication_ids.len() as u64 * DEDUPLICATION_BYTES
                 + self.queues.len() as u64 * QUEUE_BYTES,

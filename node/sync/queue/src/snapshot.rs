@@ -1,11 +1,15 @@
 //! The table as protobuf, for snapshots. Equal states have equal encodings. The indexes are not stored but rebuilt.
-//! Bodies are shared with the state until they are encoded.
+//!
+//! Until the bodies are kept apart, each message has its body, which is shared with the state until it is encoded.
+//! From then on, queues have pages of messages without bodies.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use prost::{DecodeError, Message as _};
 use quartet_raft::{Index, LogTime};
 use quartet_replica::EarlyEnds;
+use quartet_replica::blobs::Blobs;
 
 use super::declared::Declaration;
 use super::ledger::{Ledger, Name};
@@ -25,6 +29,8 @@ pub struct Snapshot {
     queues: Vec<QueueState>,
     #[prost(message, repeated, tag = "5")]
     early_ends: Vec<EarlyEndState>,
+    #[prost(bool, tag = "20")]
+    are_bodies_apart: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -47,6 +53,9 @@ struct QueueState {
     waits: Vec<WaitState>,
     #[prost(message, optional, tag = "20")]
     declaration: Option<Declaration>,
+    /// Each has messages, each after its length.
+    #[prost(bytes = "bytes", repeated, tag = "21")]
+    pages: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -76,6 +85,9 @@ struct MessageState {
     attribute_bytes: u32,
     #[prost(uint64, tag = "21")]
     added_ms: u64,
+    /// In a page, instead of the body.
+    #[prost(uint64, tag = "22")]
+    body_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -98,13 +110,37 @@ struct WaitState {
     asked: Consume,
 }
 
+impl Snapshot {
+    /// Decoding a snapshot does not look into its pages.
+    pub fn check(&self) -> Result<(), DecodeError> {
+        let mut pages = self.queues.iter().flat_map(|queue| &queue.pages);
+        pages.try_for_each(|page| states(page).try_for_each(|state| state.map(drop)))
+    }
+}
+
 impl Table {
+    /// From now on, snapshots have no bodies. Earlier versions cannot read them.
+    pub fn keep_bodies_apart(&mut self) {
+        self.are_bodies_apart = true;
+    }
+
+    /// The bodies that snapshots leave out.
+    pub fn blobs(&self) -> Option<&Blobs> {
+        self.are_bodies_apart.then_some(&self.ledger.bodies)
+    }
+
+    pub fn blobs_mut(&mut self) -> Option<&mut Blobs> {
+        self.are_bodies_apart.then_some(&mut self.ledger.bodies)
+    }
+
     pub fn snapshot(&self) -> Snapshot {
+        let bodies = (!self.are_bodies_apart).then_some(&self.ledger.bodies);
         Snapshot {
+            are_bodies_apart: self.are_bodies_apart,
             now_ms: self.ledger.now.0,
             published: self.ledger.published,
             delivered: self.ledger.delivered,
-            queues: self.queues.values().map(queue_state).collect(),
+            queues: self.queues.values().map(|queue| queue_state(queue, bodies)).collect(),
             early_ends: self
                 .early
                 .iter()
@@ -113,7 +149,7 @@ impl Table {
         }
     }
 
-    /// Rebuilds the table. `snapshot` is empty if it is from a version without queues.
+    /// Rebuilds the table from a [checked](Snapshot::check) snapshot, which is empty if it is from a version without queues.
     pub fn restored(snapshot: Snapshot) -> Self {
         let mut ledger = Ledger::default();
         ledger.now = LogTime(snapshot.now_ms);
@@ -130,7 +166,7 @@ impl Table {
             early.insert(LogTime(until_ms), request);
         }
         let names: Vec<Name> = queues.keys().cloned().collect();
-        let mut table = Self { ledger, queues, early };
+        let mut table = Self { ledger, queues, early, are_bodies_apart: snapshot.are_bodies_apart };
         for name in names {
             table.reindex(&name);
         }
@@ -138,7 +174,16 @@ impl Table {
     }
 }
 
-fn queue_state(queue: &Queue) -> QueueState {
+/// `bodies`: None if they are kept apart.
+fn queue_state(queue: &Queue, bodies: Option<&Blobs>) -> QueueState {
+    let with_bodies = |bodies: &Blobs| {
+        let with_body = |(id, message)| MessageState {
+            body: bodies.in_memory(id).cloned().unwrap_or_default(),
+            body_bytes: 0,
+            ..message_state(id, &message)
+        };
+        queue.messages.iter().map(with_body).collect()
+    };
     let known_state = |(deduplication_id, known): (&Name, &Deduplication)| KnownState {
         deduplication_id: deduplication_id.to_string(),
         id: known.id,
@@ -151,11 +196,30 @@ fn queue_state(queue: &Queue) -> QueueState {
     };
     QueueState {
         name: queue.name.to_string(),
-        messages: queue.messages.iter().map(|(id, message)| message_state(*id, message)).collect(),
+        messages: bodies.map(with_bodies).unwrap_or_default(),
+        pages: if bodies.is_none() { queue.messages.encoded_pages() } else { Vec::new() },
         known: queue.deduplication_ids.iter().map(known_state).collect(),
         waits: queue.waits.iter().map(wait_state).collect(),
         declaration: queue.declaration.clone(),
     }
+}
+
+pub(crate) fn encode_page<'a>(messages: impl Iterator<Item = &'a (u64, Stored)>) -> Bytes {
+    let mut page = Vec::new();
+    for (id, message) in messages {
+        // A vector always has room.
+        let _ = message_state(*id, message).encode_length_delimited(&mut page);
+    }
+    page.into_boxed_slice().into()
+}
+
+/// The page is this member's own, or it was checked.
+pub(crate) fn decode_page(page: &[u8]) -> impl Iterator<Item = (u64, Stored)> {
+    states(page).map_while(Result::ok).map(restored_message)
+}
+
+fn states(mut page: &[u8]) -> impl Iterator<Item = Result<MessageState, DecodeError>> {
+    std::iter::from_fn(move || (!page.is_empty()).then(|| MessageState::decode_length_delimited(&mut page)))
 }
 
 fn message_state(id: u64, message: &Stored) -> MessageState {
@@ -166,7 +230,8 @@ fn message_state(id: u64, message: &Stored) -> MessageState {
     };
     MessageState {
         id,
-        body: message.body.clone(),
+        body: Bytes::new(),
+        body_bytes: message.body_bytes as u64,
         attribute_bytes: message.attribute_bytes,
         added_ms: message.added_ms,
         binary: message.binary,
@@ -186,7 +251,14 @@ fn restored_queue(state: QueueState, ledger: &mut Ledger) -> Queue {
     ledger.declared_bytes += state.declaration.as_ref().map_or(0, Declaration::bytes);
     queue.declaration = state.declaration;
     for message in state.messages {
-        let (id, message) = restored_message(message);
+        // A reference would keep the whole buffer of the snapshot in memory.
+        ledger.bodies.insert(message.id, Bytes::copy_from_slice(&message.body));
+        let (id, message) =
+            restored_message(MessageState { body_bytes: message.body.len() as u64, ..message });
+        queue.insert(id, message, ledger);
+    }
+    for (id, message) in state.pages.iter().flat_map(|page| decode_page(page)) {
+        ledger.bodies.expect(id);
         queue.insert(id, message, ledger);
     }
     for KnownState { deduplication_id, id, until_ms } in state.known {
@@ -210,8 +282,7 @@ fn restored_message(state: MessageState) -> (u64, Stored) {
         (None, None) => State::Ready,
     };
     let message = Stored {
-        // A reference would keep the whole buffer of the snapshot in memory.
-        body: Bytes::copy_from_slice(&state.body),
+        body_bytes: usize::try_from(state.body_bytes).unwrap_or(0),
         attribute_bytes: state.attribute_bytes,
         added_ms: state.added_ms,
         binary: state.binary,

@@ -33,6 +33,8 @@ pub struct Table {
     /// Only queues with a declaration, messages, waiting consumers or deduplication IDs.
     pub(crate) queues: BTreeMap<Name, Queue>,
     pub(crate) early: EarlyEnds,
+    /// Snapshots have no bodies.
+    pub(crate) are_bodies_apart: bool,
 }
 
 impl Table {
@@ -163,7 +165,7 @@ impl Table {
         self.ledger.published += 1;
         let id = self.ledger.published;
         let stored = Stored {
-            body: message.body,
+            body_bytes: message.body.len(),
             attribute_bytes: message.attribute_bytes,
             added_ms: if queue.declaration.is_some() { self.ledger.now.0 } else { 0 },
             binary: message.binary,
@@ -174,6 +176,7 @@ impl Table {
             state,
         };
         queue.insert(id, stored, &mut self.ledger);
+        self.ledger.bodies.insert(id, message.body);
         if let Some(deduplication_id) = deduplication_id {
             let until = self.ledger.after(DEDUPLICATION_MS);
             self.ledger.bytes += deduplication_cost(&deduplication_id);
@@ -238,13 +241,13 @@ impl Table {
                 continue;
             };
             match next {
-                None => _ = queue.remove(id, &mut self.ledger),
+                None => queue.delete(id, &mut self.ledger),
                 Some(State::InFlight { until, .. }) => {
                     let deliveries_max = queue.deliveries_max(id);
                     queue.set_state(id, State::InFlight { until, deliveries_max }, &mut self.ledger);
                 }
                 Some(free) => {
-                    if let Some(message) = queue.messages.get_mut(&id) {
+                    if let Some(message) = queue.messages.get_mut(id) {
                         message.receipt = 0;
                     }
                     self.end_delivery(id, name, free, &mut freed);
@@ -259,8 +262,9 @@ impl Table {
     pub(crate) fn delete(&mut self, ticket: Index, name: &str, answers: &mut Answers) {
         let mut deleted = 0;
         if let Some(queue) = self.queues.get_mut(name) {
-            for id in queue.messages.keys().copied().collect::<Vec<_>>() {
-                deleted += u64::from(queue.remove(id, &mut self.ledger).is_some());
+            deleted = queue.messages.len() as u64;
+            for id in queue.messages.iter().map(|(id, _)| id).collect::<Vec<_>>() {
+                queue.delete(id, &mut self.ledger);
             }
             let known = std::mem::take(&mut queue.deduplication_ids);
             self.ledger.bytes -= known.keys().map(|id| deduplication_cost(id)).sum::<u64>();

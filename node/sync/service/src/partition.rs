@@ -11,6 +11,7 @@ use prost::Message;
 use quartet_queue as queue;
 use quartet_raft::{Index, LogTime};
 use quartet_redis::durable;
+use quartet_replica::blobs::{Blobs, Reply};
 use quartet_replica::{Absence, At, CorruptSnapshot, Pieces, Settled, Size, StateMachine};
 
 use crate::lock;
@@ -42,10 +43,10 @@ pub mod command {
     }
 }
 
-/// The highest level. Level 1 adds queues, level 2 declared queues.
-pub const LEVEL: u32 = 2;
+/// The highest level. Level 1 adds queues, level 2 declared queues, and level 3 keeps bodies on disk.
+pub const LEVEL: u32 = 3;
 /// Each level, with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
-pub const LEVEL_VERSIONS: [(u32, u16); 2] = [(1, 2), (LEVEL, 4)];
+pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (LEVEL, 5)];
 
 /// A command without effect. It is sent with an idempotency key to the partition of the key, which then remembers the
 /// request that the key belongs to, even if the request itself goes to another partition.
@@ -165,7 +166,16 @@ impl Partition {
 
     /// Starts with this level already reached, for simulations.
     pub fn at_level(level: u32) -> Self {
-        Self { level, ..Self::default() }
+        let mut partition = Self::default();
+        partition.raise_level(level);
+        partition
+    }
+
+    fn raise_level(&mut self, level: u32) {
+        self.level = self.level.max(level);
+        if self.level >= BLOBS_LEVEL {
+            self.queues.keep_bodies_apart();
+        }
     }
 
     fn lock(&mut self, settled: &mut Settled, step: impl FnOnce(&mut lock::Table, &mut lock::Answers)) {
@@ -222,7 +232,7 @@ impl StateMachine for Partition {
                 self.queue(settled, |queues, answers| queues.apply_declared(at, command, answers));
             }
             Ok(Some(command::Kind::Level(level))) => {
-                self.level = self.level.max(level);
+                self.raise_level(level);
                 settled.settle(at.index, Bytes::new());
             }
             // It is in the log anyway, so every member must give the same answer.
@@ -305,6 +315,25 @@ impl StateMachine for Partition {
         }
     }
 
+    fn attach(&self, answer: Bytes) -> Reply {
+        if self.blobs().is_some_and(Blobs::has_any_on_disk)
+            && let Ok(Answer { kind: Some(answer::Kind::Queue(queue::Answer { kind: Some(kind) })) }) =
+                Answer::decode(answer.clone())
+            && let Some(reply) = self.queues.attach(kind, |kind| encode(kind.into()))
+        {
+            return reply;
+        }
+        Reply::Ready(answer)
+    }
+
+    fn blobs(&self) -> Option<&Blobs> {
+        self.queues.blobs()
+    }
+
+    fn blobs_mut(&mut self) -> Option<&mut Blobs> {
+        self.queues.blobs_mut()
+    }
+
     fn deadline(&self) -> Option<LogTime> {
         let durable = self.durable.deadline().map(LogTime);
         self.locks.deadline().into_iter().chain(self.queues.deadline()).chain(durable).min()
@@ -328,7 +357,9 @@ impl StateMachine for Partition {
         }
         let locks = snapshot.lock.unwrap_or_default();
         self.locks = lock::Table::restored(locks).map_err(CorruptSnapshot)?;
-        self.queues = queue::Table::restored(snapshot.queue.unwrap_or_default());
+        let queues = snapshot.queue.unwrap_or_default();
+        queues.check().map_err(|error| CorruptSnapshot(error.to_string()))?;
+        self.queues = queue::Table::restored(queues);
         self.durable = durable::Table::restored(snapshot.durable.unwrap_or_default());
         self.level = snapshot.level;
         self.observe();
@@ -346,6 +377,8 @@ impl StateMachine for Partition {
 
 /// The level that adds durable keys and updates of the cache.
 pub const DURABLE_LEVEL: u32 = 2;
+/// The level from which snapshots have no bodies.
+const BLOBS_LEVEL: u32 = 3;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

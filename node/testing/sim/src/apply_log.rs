@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
+use quartet_replica::blobs::{Blobs, Reply};
 use quartet_replica::{Absence, At, CorruptSnapshot, GroupId, Pieces, Settled, Size, StateMachine};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -80,6 +81,18 @@ impl StateMachine for RecordedMachine {
 
     fn complete(&self, answer: Bytes) -> Bytes {
         self.inner.complete(answer)
+    }
+
+    fn attach(&self, answer: Bytes) -> Reply {
+        self.inner.attach(answer)
+    }
+
+    fn blobs(&self) -> Option<&Blobs> {
+        self.inner.blobs()
+    }
+
+    fn blobs_mut(&mut self) -> Option<&mut Blobs> {
+        self.inner.blobs_mut()
     }
 
     fn query(&self, now: LogTime, query: &[u8]) -> Bytes {

@@ -78,6 +78,8 @@ impl Tally {
             ("crashes", coverage.crashes, 1),
             ("network partitions", coverage.cuts, 1),
             ("snapshots", coverage.snapshots, 4),
+            ("received packs", 10 * coverage.received_packs, 5),
+            ("reads of packs", coverage.reads, 2),
             ("configurations", coverage.configurations, 2),
             ("damaged volumes", 100 * coverage.damaged, 2),
             ("failed syncs", 100 * coverage.failed_syncs, 5),

@@ -27,6 +27,9 @@ pub struct Coverage {
     pub refused: u64,
     pub pauses: u64,
     pub snapshots: u64,
+    pub received_packs: u64,
+    /// Reads of blobs, for answers, transfers and new packs.
+    pub reads: u64,
     /// Distinct configurations that members appended.
     pub configurations: u64,
     pub acknowledged: u64,
@@ -42,7 +45,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    fn each(&mut self) -> [(&mut u64, &'static str); 23] {
+    fn each(&mut self) -> [(&mut u64, &'static str); 25] {
         [
             (&mut self.elections, "elections"),
             (&mut self.crashes, "crashes"),
@@ -59,6 +62,8 @@ impl Coverage {
             (&mut self.full, "full disks"),
             (&mut self.refused, "requests refused for lack of space"),
             (&mut self.snapshots, "snapshots"),
+            (&mut self.received_packs, "received packs"),
+            (&mut self.reads, "reads of packs"),
             (&mut self.configurations, "configurations"),
             (&mut self.acknowledged, "acknowledged operations"),
             (&mut self.unknown, "operations with unknown outcome"),

@@ -39,7 +39,8 @@ impl VolumeModel {
             Record::Snapshot { group, meta, data } => {
                 self.groups.entry(*group).or_default().restore(meta, data.clone().joined());
             }
-            Record::OwnSnapshot { group, meta, data } => {
+            Record::Pack { .. } | Record::RemovePack { .. } => {}
+            Record::OwnSnapshot { group, meta, data, .. } => {
                 let group = self.groups.entry(*group).or_default();
                 // A member takes its next snapshot only after the previous one, or a later one, is on its disk.
                 let own = group.own.replace((meta.clone(), data.clone().joined()));

@@ -43,6 +43,7 @@ pub(crate) struct Observer {
     term_starts: BTreeMap<(GroupId, Term), TermStart>,
     pub(crate) elections: u64,
     pub(crate) snapshots: u64,
+    pub(crate) received_packs: u64,
     pub(crate) configurations: u64,
 }
 
@@ -133,7 +134,9 @@ impl Observer {
                     self.check_entries(id, *group, entries, clock)?;
                     self.record_truncation(id, *group, entries);
                 }
-                Record::Snapshot { group, meta, data } | Record::OwnSnapshot { group, meta, data } => {
+                Record::Pack { .. } => self.received_packs += 1,
+                Record::RemovePack { .. } => {}
+                Record::Snapshot { group, meta, data } | Record::OwnSnapshot { group, meta, data, .. } => {
                     self.snapshots += 1;
                     let digest = xxh3_64(&data.clone().joined());
                     if *self.snapshot_digests.entry((*group, meta.last.index)).or_insert(digest) != digest {
@@ -151,7 +154,10 @@ impl Observer {
             self.disks.entry(id).or_default().written.apply(record);
         }
         let disk = self.disks.entry(id).or_default();
-        disk.unsynced.push_back((batch.number, batch.records.clone()));
+        // A member without a pack that it needs does not start, so the model need not know them.
+        let records =
+            batch.records.iter().filter(|it| !matches!(it, Record::Pack { .. } | Record::RemovePack { .. }));
+        disk.unsynced.push_back((batch.number, records.cloned().collect()));
         Ok(())
     }
 

@@ -23,7 +23,7 @@ const QUEUES: u64 = 2;
 /// Number of deliveries after which a message moves to the dead-letter queue.
 const DELIVERIES_MAX: u32 = 6;
 /// Small enough that some messages are refused.
-const BYTES_MAX: u64 = 8192;
+const BYTES_MAX: u64 = 24 << 10;
 
 impl QueueClient {
     pub(crate) fn new(client: u32) -> Self {
@@ -50,7 +50,7 @@ impl QueueClient {
         let group = u16::try_from(rng.below(u64::from(groups))).unwrap_or(0);
         let queue = format!("{group}/{}", rng.below(QUEUES));
         if rng.chance(450) {
-            let bodies = (0..rng.between(1, 3)).map(|_| self.body()).collect();
+            let bodies = (0..rng.between(1, 3)).map(|_| self.body(rng)).collect();
             let order = rng.chance(500).then(|| rng.below(2).to_string());
             return (GroupId(group), QueueRequest::Publish { queue, bodies, group: order });
         }
@@ -60,9 +60,11 @@ impl QueueClient {
         (GroupId(group), QueueRequest::Consume { queue, max, wait_ms, visibility_timeout_ms })
     }
 
-    fn body(&mut self) -> String {
+    /// Long enough that a few fill a pack.
+    fn body(&mut self, rng: &mut Rng) -> String {
         self.published += 1;
-        format!("{}-{}", self.client, self.published)
+        let digits = usize::try_from(rng.below(500)).unwrap_or(0);
+        format!("{}-{:0digits$}", self.client, self.published)
     }
 
     pub(crate) fn handle_answer(

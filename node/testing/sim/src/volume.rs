@@ -1,6 +1,8 @@
 //! What remains after a crash of a member: quartet-replica's store on a disk in memory.
 
+use bytes::Bytes;
 use quartet_replica::disk::{Disk, MemoryDisk};
+use quartet_replica::engine::Read;
 use quartet_replica::store::{Batch, Opened, Store, StoreSettings, Written};
 
 use crate::rng::Rng;
@@ -31,6 +33,10 @@ impl Volume {
 
     pub(crate) fn write(&mut self, batch: &Batch) -> Result<Written, String> {
         self.store()?.write(batch).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn read(&mut self, read: &Read) -> Result<Vec<Bytes>, String> {
+        self.store()?.read(&read.extents).map_err(|error| error.to_string())
     }
 
     pub(crate) fn sync(&mut self) -> Result<(), String> {

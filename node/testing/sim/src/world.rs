@@ -148,6 +148,7 @@ pub fn run(profile: &Profile, seed: u64, broken: Option<Broken>, traced: bool) -
     let violation = world.run().err();
     world.coverage.elections = world.observer.elections;
     world.coverage.snapshots = world.observer.snapshots;
+    world.coverage.received_packs = world.observer.received_packs;
     world.coverage.configurations = world.observer.configurations;
     world.coverage.acknowledged = world.record.acknowledged;
     if let Some(system) = &world.system {

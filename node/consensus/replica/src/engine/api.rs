@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::{Configuration, Index, LogTime, MemberId, Position, Progress, Role, Standing, Term};
 
-use super::SavedGroup;
+use super::{Read, SavedGroup};
 use crate::store::{Batch, Identity, Written};
 use crate::wire::{Failure, Key, PeerMessage};
 use crate::{GroupId, Size};
@@ -32,8 +32,8 @@ pub struct EngineSettings {
     /// Maximum number of idempotency keys per group.
     pub keys_max: usize,
     pub key_lifetime: Duration,
-    /// Limit for the [`crate::Size`] of all groups together, by the memory of the process. The volume may limit it
-    /// further.
+    /// Limit for the [`crate::Size`] of all groups together without their blobs on disk, by the memory of the
+    /// process. The volume may limit it further.
     pub state_bytes_max: u64,
     /// Waiting requests of a member are abandoned when no command of that member was committed for this long, in
     /// replicated time.
@@ -106,6 +106,11 @@ pub enum Event {
         batch: u64,
         written: Written,
     },
+    /// The bytes of each extent of a read from [`Output::reads`].
+    Read {
+        read: Read,
+        bytes: Vec<Bytes>,
+    },
     Request {
         id: RequestId,
         timeout: Duration,
@@ -132,6 +137,13 @@ pub enum Request {
 /// Sent by the operator, or by another member that creates a cluster without an operator.
 #[derive(Clone, Debug)]
 pub enum MemberCommand {
+    /// Writes a pack of the group from a backup, before `Load`. Answered when it is on disk.
+    LoadPack {
+        group: GroupId,
+        pack: Bytes,
+        /// Removes the packs of an earlier attempt.
+        is_first: bool,
+    },
     /// Gives an empty member the state of a group from a backup, for `Found`. Only one member of a cluster may get it.
     Load {
         group: GroupId,
@@ -172,6 +184,7 @@ pub type CommandResult = Result<Vec<(GroupId, Result<(), String>)>, String>;
 #[derive(Debug, Default)]
 pub struct Output {
     pub batch: Option<Batch>,
+    pub reads: Vec<Read>,
     pub send: Vec<(MemberId, PeerMessage)>,
     pub answers: Vec<(RequestId, Result<Bytes, Failure>)>,
     pub command_results: Vec<(RequestId, CommandResult)>,
@@ -194,7 +207,7 @@ pub struct Report {
     pub short_of_space: bool,
     /// The state of all groups.
     pub size: Size,
-    /// Limit for `size`.
+    /// Limit for `size`, if the share of blobs on disk stays the same.
     pub capacity_bytes: u64,
     pub groups: Vec<GroupReport>,
 }

@@ -13,7 +13,9 @@ use quartet_raft::{Configuration, HardState, Index, LogTime, Position, Recovered
 use super::Engine;
 use super::group::Group;
 use super::once::Once;
+use super::packs::Packs;
 use super::state::join;
+use crate::blobs::{Content, Pack, pack};
 use crate::{At, CorruptSnapshot, GroupId, Pieces, Settled, StateMachine};
 
 /// The refusal of [`super::MemberCommand::Found`] by a member that restores and does not have the backup.
@@ -47,6 +49,15 @@ pub struct SavedGroup {
     head: Head,
     /// From [`StateMachine::snapshot`].
     pub state: Pieces,
+    /// The blobs of the state, for [`super::MemberCommand::LoadPack`]. Not part of the encoding.
+    pub packs: Vec<Content>,
+}
+
+/// What an empty member has of a group of a backup.
+pub(super) struct Loaded {
+    files: Packs,
+    pub(super) packs: Vec<Pack>,
+    saved: Option<SavedGroup>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -79,7 +90,7 @@ impl SavedGroup {
         if length > state.remaining() {
             return Err(CorruptSnapshot("backup: the snapshot is incomplete".into()));
         }
-        Ok(Self { head: Head::decode(state.split_to(length)).map_err(corrupt)?, state })
+        Ok(Self { head: Head::decode(state.split_to(length)).map_err(corrupt)?, state, packs: Vec::new() })
     }
 }
 
@@ -90,20 +101,44 @@ impl<S: StateMachine> Engine<S> {
         let waits = group.once.waits().map(|(ticket, ..)| ticket.0).collect();
         let term = group.raft.standing().term.0;
         let head = Head { index: group.applied.0, time_ms: group.applied_time.0, waits, term };
-        Some(SavedGroup { head, state: group.machine.snapshot() })
+        Some(SavedGroup { head, state: group.machine.snapshot(), packs: group.pack_contents() })
+    }
+
+    pub(super) fn load_pack(&mut self, group: GroupId, pack: Bytes, is_first: bool) -> Result<(), String> {
+        let slots = pack::parse(&pack)?;
+        self.check_is_empty()?;
+        let loaded = self.loaded.entry(group).or_insert_with(|| Loaded::new(group));
+        if is_first {
+            (loaded.packs, loaded.saved) = (Vec::new(), None);
+            loaded.files.remove_unused(&mut self.outbox);
+        }
+        if self.short_of_space {
+            return Err("the volume has no room for the backup; increase spec.storage.size".into());
+        }
+        loaded.packs.push(loaded.files.write(slots, pack.into(), &mut self.outbox));
+        Ok(())
+    }
+
+    fn check_is_empty(&self) -> Result<(), String> {
+        if self.identity.cluster.is_some() || self.joining.is_some() {
+            return Err("this member already belongs to a cluster".into());
+        }
+        Ok(())
     }
 
     /// Keeps the state in memory until the cluster is created.
     pub(super) fn load(&mut self, group: GroupId, saved: SavedGroup, time_us: u64) -> Result<(), String> {
-        if self.identity.cluster.is_some() || self.joining.is_some() {
-            return Err("this member already belongs to a cluster".into());
-        }
-        let (SavedGroup { head, state }, mut machine) = (saved, (self.make)(group));
+        self.check_is_empty()?;
+        let (SavedGroup { head, state, .. }, mut machine) = (saved, (self.make)(group));
         machine.restore_backup(state, time_us).map_err(|corrupt| corrupt.to_string())?;
+        let loaded = self.loaded.entry(group).or_insert_with(|| Loaded::new(group));
+        if let Some(blobs) = machine.blobs_mut() {
+            blobs.find(&loaded.packs, None).map_err(|corrupt| corrupt.to_string())?;
+        }
         let at = At { index: Index(head.index), time: LogTime(head.time_ms) };
         let waits: Vec<Index> = head.waits.iter().copied().map(Index).collect();
         machine.abandon(at, &waits, &mut Settled::default());
-        self.loaded.insert(group, SavedGroup { head, state: machine.snapshot() });
+        loaded.saved = Some(SavedGroup { head, state: machine.snapshot(), packs: Vec::new() });
         Ok(())
     }
 
@@ -113,12 +148,13 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         configuration: &Configuration,
     ) -> Result<Vec<(Recovered, Pieces)>, String> {
-        if !self.loaded.keys().copied().eq((0..self.settings.groups).map(GroupId)) {
+        let complete = self.loaded.iter().filter(|(_, loaded)| loaded.saved.is_some());
+        if !complete.map(|(group, _)| *group).eq((0..self.settings.groups).map(GroupId)) {
             return Err(WAITS_FOR_BACKUP.into());
         }
         let mut once = Once::default();
         once.keep_members(&configuration.members());
-        let first = |SavedGroup { head, state }| {
+        let first = |SavedGroup { head, state, .. }| {
             let last = Position { term: Term(head.term.max(1)), index: Index(head.index).next() };
             let snapshot = SnapshotMeta {
                 last,
@@ -129,6 +165,12 @@ impl<S: StateMachine> Engine<S> {
             let hard_state = HardState { term: last.term, vote: None };
             (Recovered { hard_state, snapshot, entries: Vec::new() }, join(&once.encode(), state))
         };
-        Ok(std::mem::take(&mut self.loaded).into_values().map(first).collect())
+        Ok(self.loaded.values_mut().filter_map(|loaded| loaded.saved.take()).map(first).collect())
+    }
+}
+
+impl Loaded {
+    fn new(group: GroupId) -> Self {
+        Self { files: Packs::new(group, &[]), packs: Vec::new(), saved: None }
     }
 }

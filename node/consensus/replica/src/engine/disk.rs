@@ -75,6 +75,7 @@ impl<S: StateMachine> Engine<S> {
             | Event::Disconnected { .. }
             | Event::Gone { .. }
             | Event::Synced { .. }
+            | Event::Read { .. }
             | Event::Cancel { .. } => true,
         }
     }

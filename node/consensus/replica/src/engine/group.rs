@@ -16,9 +16,12 @@ use super::envelope::{Envelope, Session};
 use super::once::{Begin, Once};
 use super::orphans::Orphans;
 use super::outbox::Outbox;
+use super::packs::{Packs, files_of};
+use super::receiving::{Incoming, RefusedSnapshot};
 use super::state::{OwnSnapshot, Saved, Skipped, State};
-use super::transfer::{Incoming, Outgoing, RefusedSnapshot};
+use super::transfer::Outgoing;
 use crate::GroupId;
+use crate::blobs::Reply;
 use crate::state_machine::{At, CorruptSnapshot, Settled, StateMachine};
 use crate::store::{OpenedGroup, Record};
 use crate::wire::{Failure, PeerMessage};
@@ -57,6 +60,7 @@ pub(super) struct Group<S> {
     pub(super) unapplied_bytes: u64,
     /// The snapshot on disk.
     pub(super) saved: Saved,
+    pub(super) packs: Packs,
     /// This member's own snapshot that is being written.
     pub(super) snapshot_pending: Option<OwnSnapshot>,
     /// Set if the volume had no room for the last snapshot.
@@ -92,11 +96,14 @@ impl<S: StateMachine> Group<S> {
     ) -> Result<Self, CorruptSnapshot> {
         let meta = opened.recovered.snapshot.clone();
         let snapshot_bytes = opened.snapshot.len() as u64;
-        let state = if meta.last.index > Index(0) {
+        let mut state = if meta.last.index > Index(0) {
             State::decode(opened.snapshot.into(), machine)?
         } else {
             State { once: Once::default(), machine }
         };
+        state.machine.blobs_mut().map_or(Ok(()), |blobs| blobs.find(&opened.packs, None))?;
+        let mut packs = Packs::new(id, &opened.packs);
+        packs.saved(files_of(&state.machine));
         let mut raft_settings = settings.raft.clone();
         raft_settings.seed ^= u64::from(id.0) << 32;
         let unapplied_bytes = entry_bytes(&opened.recovered.entries);
@@ -115,6 +122,7 @@ impl<S: StateMachine> Group<S> {
             log_bytes: 0,
             unapplied_bytes,
             saved,
+            packs,
             snapshot_pending: None,
             skipped: None,
             snapshot_submitted: meta.last.index,
@@ -173,9 +181,9 @@ impl<S: StateMachine> Group<S> {
         let time = self.read_clock(now);
         for (read, _) in effects.reads {
             for (requester, query) in self.reads.remove(&read).unwrap_or_default() {
-                let answer =
-                    self.answer_applied(now, &query).unwrap_or_else(|| self.machine.query(time, &query));
-                out.replies.push((requester, Ok(answer)));
+                let applied = self.answer_applied(now, &query).map(Reply::Ready);
+                let query = || self.machine.attach(self.machine.query(time, &query));
+                out.reply(requester, applied.unwrap_or_else(query));
             }
         }
         for read in effects.lost_reads {
@@ -364,6 +372,7 @@ impl<S: StateMachine> Group<S> {
         // Never refused.
         let _ = self.step(now, Input::Tick, out);
         self.retry_skipped_snapshot(out);
+        self.tidy_packs(out);
         let may_free = is_full && self.size().bytes() > 0;
         let Some(deadline) = self.machine.deadline().or(may_free.then_some(LogTime(u64::MAX))) else {
             self.read_clock(now);

@@ -31,6 +31,12 @@ enum Stage {
 impl<S: StateMachine> Engine<S> {
     pub(super) fn command(&mut self, now: Duration, id: RequestId, command: MemberCommand) {
         let result = match command {
+            MemberCommand::LoadPack { group, pack, is_first } => {
+                match self.load_pack(group, pack, is_first) {
+                    Ok(()) => return self.outbox.commands.push(id),
+                    Err(why) => Err(why),
+                }
+            }
             MemberCommand::Load { group, saved, time_us } => {
                 self.load(group, saved, time_us).map(|()| Vec::new())
             }
@@ -111,7 +117,6 @@ impl<S: StateMachine> Engine<S> {
     /// log.
     pub(super) fn join(&mut self, cluster: u128, groups: u16) {
         if self.identity.cluster.is_none() && self.joining.is_none() {
-            self.loaded.clear();
             self.start_join(cluster, vec![Default::default(); groups.into()], None);
         }
     }
@@ -138,8 +143,14 @@ impl<S: StateMachine> Engine<S> {
             Stage::Identity { batch } if batch <= synced => {
                 if let Some(joining) = self.joining.take() {
                     for (group, (recovered, data)) in (0..).map(GroupId).zip(joining.groups) {
-                        self.add_group(now, group, OpenedGroup { recovered, snapshot: data.joined() })?;
+                        let packs = self.loaded.remove(&group).map(|loaded| loaded.packs).unwrap_or_default();
+                        self.add_group(
+                            now,
+                            group,
+                            OpenedGroup { recovered, snapshot: data.joined(), packs },
+                        )?;
                     }
+                    self.loaded.clear();
                     self.command_results.extend(joining.command.map(|id| (id, Ok(Vec::new()))));
                 }
             }

@@ -12,9 +12,13 @@ mod members;
 mod once;
 mod orphans;
 mod outbox;
+mod packs;
+mod reads;
+mod receiving;
 mod requests;
 mod room;
 mod state;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -32,6 +36,7 @@ pub use api::{
 };
 pub use backup::{SavedGroup, WAITS_FOR_BACKUP};
 pub(crate) use backup::{applied_query, read_applied};
+pub use reads::Read;
 
 #[cfg(feature = "broken-rules")]
 pub use broken::BrokenRule;
@@ -40,6 +45,7 @@ use crate::GroupId;
 use crate::state_machine::{CorruptSnapshot, StateMachine};
 use crate::store::{Batch, Identity, Opened, OpenedGroup, Space, Written};
 use crate::wire::{Failure, Forwarded, PeerMessage};
+use backup::Loaded;
 #[cfg(not(feature = "broken-rules"))]
 use broken::BrokenRule;
 use disk::DiskWatch;
@@ -48,8 +54,8 @@ use group::{Group, Requester};
 use members::Joining;
 use orphans::Suspicions;
 use outbox::{Install, Outbox};
+use receiving::Chunk;
 use requests::{Leader, Requests, Step};
-use transfer::Chunk;
 
 /// One member.
 pub struct Engine<S> {
@@ -61,7 +67,7 @@ pub struct Engine<S> {
     requests: Requests,
     joining: Option<Joining>,
     /// The groups of a backup, until this member creates a cluster from them.
-    loaded: BTreeMap<GroupId, SavedGroup>,
+    loaded: BTreeMap<GroupId, Loaded>,
     outbox: Outbox,
     next_batch: u64,
     synced: u64,
@@ -84,6 +90,7 @@ struct Unsynced {
     batch: u64,
     positions: Vec<(GroupId, Position)>,
     installs: Vec<Install>,
+    commands: Vec<RequestId>,
     send: Vec<(MemberId, PeerMessage)>,
 }
 
@@ -166,6 +173,7 @@ impl<S: StateMachine> Engine<S> {
             Event::Gone { peer } => self.suspect_leader(now, peer),
             Event::Joined { cluster, groups } => self.join(cluster, groups),
             Event::Synced { batch, written } => self.handle_synced(now, batch, &written),
+            Event::Read { read, bytes } => self.handle_read(read, bytes),
             Event::Request { id, timeout, request } => self.request(now, id, timeout, request),
             Event::Cancel { id } => self.requests.cancel(id),
             Event::Command { id, command } => self.command(now, id, command),
@@ -182,7 +190,7 @@ impl<S: StateMachine> Engine<S> {
         let outbox = std::mem::take(&mut self.outbox);
         let identity = std::mem::take(&mut self.identity_changed).then(|| self.identity.clone());
         let mut send = outbox.send;
-        let mut output = Output { fatal: outbox.fatal, ..Output::default() };
+        let mut output = Output { reads: outbox.reads, fatal: outbox.fatal, ..Output::default() };
         let batch = Batch { number: self.next_batch, identity, records: outbox.records };
         let durable_after = if batch.is_empty() { self.next_batch - 1 } else { self.next_batch };
         if !batch.is_empty() {
@@ -198,6 +206,7 @@ impl<S: StateMachine> Engine<S> {
                 batch: durable_after,
                 positions: outbox.positions,
                 installs: outbox.installs,
+                commands: outbox.commands,
                 send: send_durable,
             });
         }
@@ -407,6 +416,7 @@ impl<S: StateMachine> Engine<S> {
         while let Some(done) = self.unsynced.pop_front_if(|first| first.batch <= batch) {
             // Before `Persisted`, because the next messages may depend on these.
             self.outbox.send.extend(done.send);
+            self.command_results.extend(done.commands.into_iter().map(|id| (id, Ok(Vec::new()))));
             for (id, position) in done.positions {
                 if let Some(group) = self.groups.get_mut(&id) {
                     let input = Input::Persisted(position);
@@ -419,7 +429,7 @@ impl<S: StateMachine> Engine<S> {
                 }
             }
         }
-        let share = self.capacity_bytes() / self.groups.len().max(1) as u64;
+        let share = self.memory_capacity_bytes() / self.groups.len().max(1) as u64;
         for (id, group) in &mut self.groups {
             if let Some(last) = written.snapshots.get(id) {
                 group.compact(now, *last, usize::try_from(share).unwrap_or(usize::MAX), &mut self.outbox);
@@ -443,12 +453,22 @@ impl<S: StateMachine> Engine<S> {
             }
             for (group, session, outcome) in std::mem::take(&mut self.outbox.settled) {
                 let Some(group) = self.groups.get(&group) else { continue };
-                let result = || outcome.map(|answer| group.machine.complete(answer));
-                if self.requests.is_own(session) {
-                    self.answers.extend(self.requests.finish(session.sequence, result()));
+                let requester = if self.requests.is_own(session) {
+                    Requester::Here { sequence: session.sequence }
                 } else if group.leads() {
-                    let reply = PeerMessage::ForwardReply { id: session.sequence, result: result() };
-                    self.outbox.send.push((session.member, reply));
+                    Requester::Peer { member: session.member, id: session.sequence }
+                } else {
+                    continue;
+                };
+                match (outcome, requester) {
+                    (Ok(answer), _) => {
+                        self.outbox.reply(requester, group.machine.attach(group.machine.complete(answer)));
+                    }
+                    // Final, unlike a refusal.
+                    (failed, Requester::Here { sequence }) => {
+                        self.answers.extend(self.requests.finish(sequence, failed));
+                    }
+                    (failed, Requester::Peer { .. }) => self.outbox.replies.push((requester, failed)),
                 }
             }
             for (requester, outcome) in std::mem::take(&mut self.outbox.replies) {

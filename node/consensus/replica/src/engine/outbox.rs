@@ -1,11 +1,16 @@
 //! Collects the effects of all groups until the next output.
 
+use std::sync::Arc;
+
 use quartet_raft::{MemberId, Position, SnapshotMeta, Term};
 
+use super::api::RequestId;
 use super::envelope::Session;
 use super::group::Requester;
 use super::once::Outcome;
+use super::reads::Read;
 use crate::GroupId;
+use crate::blobs::pack::PackFile;
 use crate::store::Record;
 use crate::wire::PeerMessage;
 
@@ -16,6 +21,8 @@ pub(super) struct Outbox {
     pub(super) positions: Vec<(GroupId, Position)>,
     /// Received snapshots in `records`.
     pub(super) installs: Vec<Install>,
+    /// Commands that have succeeded when `records` are on disk.
+    pub(super) commands: Vec<RequestId>,
     pub(super) send: Vec<(MemberId, PeerMessage)>,
     /// Sent only when `records` and all earlier ones are on disk.
     pub(super) send_durable: Vec<(MemberId, PeerMessage)>,
@@ -27,6 +34,7 @@ pub(super) struct Outbox {
     pub(super) settled: Vec<(GroupId, Session, Outcome)>,
     /// Answers to queries, and refusals of requests that were not executed.
     pub(super) replies: Vec<(Requester, Outcome)>,
+    pub(super) reads: Vec<Read>,
     pub(super) fatal: Option<String>,
 }
 
@@ -37,4 +45,6 @@ pub(super) struct Install {
     pub(super) term: Term,
     pub(super) meta: SnapshotMeta,
     pub(super) bytes: u64,
+    /// The packs that it needs.
+    pub(super) packs: Vec<Arc<PackFile>>,
 }

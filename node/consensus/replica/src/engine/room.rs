@@ -1,7 +1,8 @@
 //! Refuses growth before the state outgrows the volume or the memory.
 //!
-//! The state of all groups together has a *capacity*. A backlog may use most of it. The rest is kept for everything
-//! else, such as locks and idempotency keys, even if the backlog is larger than its share. The leader of a group
+//! The state of all groups together has a *capacity* on the volume, and one in memory, where blobs on disk do not count.
+//! A backlog may use most of each. The rest is kept for everything else,
+//! such as locks and idempotency keys, even if the backlog is larger than its share. The leader of a group
 //! decides by its own copy before it writes a command to the log, so members need not agree on the capacity.
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use super::Engine;
 use super::envelope::{Envelope, Session};
 use super::group::{Group, PendingCommand, Requester};
 use crate::GroupId;
+use crate::blobs::Blobs;
 use crate::state_machine::{Size, StateMachine};
 use crate::store::Space;
 use crate::wire::Failure;
@@ -25,13 +27,28 @@ struct Room {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Limit for the state of all groups, in bytes.
+    /// Limit for the state of all groups in bytes, if the share of blobs on disk stays the same.
     pub(super) fn capacity_bytes(&self) -> u64 {
-        self.space.map_or(u64::MAX, Space::state_bytes_max).min(self.settings.state_bytes_max)
+        let (all, in_memory) = (self.size().bytes(), self.total(Group::memory_size).bytes());
+        let by_memory = u128::from(self.settings.state_bytes_max) * u128::from(all.max(1));
+        let by_memory = u64::try_from(by_memory / u128::from(in_memory.max(1))).unwrap_or(u64::MAX);
+        self.volume_capacity_bytes().min(by_memory)
+    }
+
+    pub(super) fn memory_capacity_bytes(&self) -> u64 {
+        self.volume_capacity_bytes().min(self.settings.state_bytes_max)
+    }
+
+    fn volume_capacity_bytes(&self) -> u64 {
+        self.space.map_or(u64::MAX, Space::state_bytes_max)
     }
 
     pub(super) fn size(&self) -> Size {
-        self.groups.values().map(Group::size).fold(Size::default(), |sum, size| Size {
+        self.total(Group::size)
+    }
+
+    fn total(&self, size: impl Fn(&Group<S>) -> Size) -> Size {
+        self.groups.values().map(size).fold(Size::default(), |sum, size| Size {
             backlog_bytes: sum.backlog_bytes + size.backlog_bytes,
             other_bytes: sum.other_bytes + size.other_bytes,
         })
@@ -79,14 +96,17 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether `bytes` more would fit.
     fn room(&self, bytes: u64) -> Room {
-        let (capacity, size) = (self.capacity_bytes(), self.size());
-        let kept = capacity / KEPT_FROM_BACKLOG;
         let arriving = bytes + self.groups.values().map(Group::arriving_bytes).sum::<u64>();
-        let backlog = size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
-        Room {
-            backlog: backlog && self.can_write_snapshots(arriving),
-            other: size.other_bytes + size.backlog_bytes.min(capacity - kept) < capacity,
+        let mut room = Room { backlog: self.can_write_snapshots(arriving), other: true };
+        for (capacity, size) in [
+            (self.volume_capacity_bytes(), self.size()),
+            (self.settings.state_bytes_max, self.total(Group::memory_size)),
+        ] {
+            let kept = capacity / KEPT_FROM_BACKLOG;
+            room.backlog &= size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
+            room.other &= size.other_bytes + size.backlog_bytes.min(capacity - kept) < capacity;
         }
+        room
     }
 
     /// Whether the free space is enough to write every group's snapshot again. The capacity leaves that much, unless
@@ -94,9 +114,8 @@ impl<S: StateMachine> Engine<S> {
     fn can_write_snapshots(&self, more_bytes: u64) -> bool {
         let (mut growth, mut largest) = (more_bytes, 0);
         for group in self.groups.values() {
-            let bytes = group.size().bytes();
-            growth += bytes.saturating_sub(group.saved.state_bytes);
-            largest = largest.max(bytes);
+            growth += group.size().bytes().saturating_sub(group.saved.state_bytes);
+            largest = largest.max(group.memory_size().bytes());
         }
         self.space.is_none_or(|space| space.reserve_bytes + growth + largest <= space.usable_bytes)
     }
@@ -106,6 +125,12 @@ impl<S: StateMachine> Group<S> {
     pub(super) fn size(&self) -> Size {
         let size = self.machine.size();
         Size { other_bytes: size.other_bytes + self.once.key_bytes(), ..size }
+    }
+
+    /// Without the blobs on disk.
+    pub(super) fn memory_size(&self) -> Size {
+        let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
+        Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }
     }
 
     /// Size of the commands that are admitted but not applied yet.

@@ -1,5 +1,6 @@
 //! Takes and installs snapshots of a group.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -12,11 +13,14 @@ use quartet_raft::{Index, Input, SnapshotMeta};
 use super::group::Group;
 use super::once::{Once, OnceWire};
 use super::outbox::Outbox;
+use super::packs::files_of;
+use crate::blobs::Pack;
+use crate::blobs::pack::PackFile;
 use crate::store::Record;
 use crate::{CorruptSnapshot, Pieces, StateMachine};
 
 /// Maximum size of the entries kept before a snapshot for slightly slower followers. They are in memory.
-const KEPT_BYTES_MAX: usize = 8 << 20;
+const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// A skipped snapshot is tried again after this many ticks, or when the state has become smaller.
 const SKIPPED_TICKS: u32 = 200;
@@ -32,6 +36,8 @@ pub(super) struct Saved {
 pub(super) struct OwnSnapshot {
     meta: SnapshotMeta,
     saved: Saved,
+    old_packs: Vec<Arc<PackFile>>,
+    new_packs: Vec<Pack>,
 }
 
 /// A snapshot for which the volume had no room.
@@ -74,7 +80,8 @@ impl<S: StateMachine> Group<S> {
         // A large state is written again only when the log has grown in proportion, or when that frees half of its space.
         let due = wanted
             || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes * self.settings.log_percent / 100)
-            || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16;
+            || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16
+            || self.blobs_need_snapshot();
         let newer = self.snapshot_submitted < self.applied;
         if !due || !newer || self.snapshot_pending.is_some() || self.skipped.is_some() {
             return;
@@ -86,13 +93,14 @@ impl<S: StateMachine> Group<S> {
         self.snapshot_submitted = meta.last.index;
         let data = self.encode_state();
         let saved = Saved { snapshot_bytes: data.len() as u64, state_bytes };
-        self.snapshot_pending = Some(OwnSnapshot { meta: meta.clone(), saved });
-        out.records.push(Record::OwnSnapshot { group: self.id, meta, data });
+        let (old_packs, (new_packs, packs)) = (files_of(&self.machine), self.new_packs());
+        self.snapshot_pending = Some(OwnSnapshot { meta: meta.clone(), saved, old_packs, new_packs });
+        out.records.push(Record::OwnSnapshot { group: self.id, meta, data, packs });
     }
 
     /// Whether a snapshot costs so little that it is worth taking to free a single segment of the log.
     pub(super) fn is_small(&self) -> bool {
-        self.size().bytes().max(self.saved.snapshot_bytes) <= self.settings.snapshot_after_bytes / 8
+        self.memory_size().bytes().max(self.saved.snapshot_bytes) <= self.settings.snapshot_after_bytes / 8
     }
 
     /// The volume had no room for this member's own snapshot at `last`. The log still has all its entries.
@@ -116,8 +124,16 @@ impl<S: StateMachine> Group<S> {
     /// up to it. `share_bytes`: this group's equal share of the member's capacity, which limits the entries it keeps.
     pub(super) fn compact(&mut self, now: Duration, last: Index, share_bytes: usize, out: &mut Outbox) {
         let own = self.snapshot_pending.take_if(|own| own.meta.last.index <= last);
-        let Some(OwnSnapshot { meta, saved }) = own else { return };
+        let Some(OwnSnapshot { meta, saved, mut old_packs, new_packs }) = own else { return };
         let index = meta.last.index;
+        // Otherwise a received snapshot has replaced it, perhaps before its packs were written.
+        if index == last {
+            if let Some(blobs) = self.machine.blobs_mut() {
+                blobs.written(&new_packs);
+            }
+            old_packs.extend(new_packs.into_iter().map(|pack| pack.file));
+            self.packs.saved(old_packs);
+        }
         if self.raft.snapshot().last.index >= index {
             return;
         }

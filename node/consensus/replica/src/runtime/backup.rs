@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use quartet_raft::Index;
 use tokio::time::{sleep, timeout};
@@ -12,7 +13,10 @@ use tokio::time::{sleep, timeout};
 use super::Handle;
 use super::driver::{Input, STOPPED, ask_driver};
 use crate::GroupId;
+use crate::blobs::Content;
+use crate::disk::RealDisk;
 use crate::engine::{SavedGroup, applied_query, read_applied};
+use crate::store::read_packs;
 
 /// The longest delay of commands in each attempt. Normally it ends after three round trips and the encoding.
 const PAUSES_SECONDS: [u8; 5] = [1, 1, 2, 2, 4];
@@ -46,6 +50,20 @@ impl Handle {
             sleep(BETWEEN_ATTEMPTS).await;
         }
         Err("the leaders keep changing, or this member is too slow".into())
+    }
+
+    /// The bytes of a pack of a [`SavedGroup`].
+    pub async fn read_pack(&self, pack: Content) -> Result<Bytes, String> {
+        let extent = match pack {
+            Content::Memory { data, .. } => return Ok(data.joined()),
+            Content::Disk(extent) => extent,
+        };
+        let path = self.data.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let disk = RealDisk::open(&path).map_err(|error| error.to_string())?;
+            read_packs(&disk, &[extent]).map_err(|error| error.to_string())
+        });
+        read.await.map_err(|_| STOPPED)??.pop().ok_or_else(|| STOPPED.into())
     }
 
     /// Returns the indexes that this member has reached. `why` gets the last error.

@@ -121,6 +121,8 @@ struct Loop<S> {
     identities: VecDeque<(u64, Identity)>,
     /// Forwards that could not be sent, and their receivers. The engine has not been notified yet.
     unsent: Vec<(MemberId, u64)>,
+    /// Reads that are done. Not bounded, so that the disk never waits for this thread.
+    reads: (mpsc::UnboundedSender<Event>, mpsc::UnboundedReceiver<Event>),
     /// The last logged problem that prevents the member from working.
     trouble: Option<String>,
 }
@@ -136,6 +138,7 @@ impl<S: StateMachine> Loop<S> {
             next_command: 0,
             identities: VecDeque::new(),
             unsent: Vec::new(),
+            reads: mpsc::unbounded_channel(),
             trouble: None,
         };
         this.start(opened);
@@ -155,6 +158,7 @@ impl<S: StateMachine> Loop<S> {
                 () = stop.cancelled() => break,
                 Ok(()) = self.driver.synced.changed() => self.process_synced(),
                 _ = ticks.tick() => self.tick(),
+                Some(read) = self.reads.1.recv() => self.handle(read),
                 input = self.driver.inputs.recv(), if room => match input {
                     Some(input) => self.drain(input).await,
                     None => break,
@@ -334,6 +338,9 @@ impl<S: StateMachine> Loop<S> {
             }
             self.driver.queue.push(batch);
         }
+        for read in output.reads {
+            self.driver.queue.read(read, self.reads.0.clone());
+        }
         if !output.stood.is_empty() {
             self.driver.standings.send_modify(|standings| standings.extend(output.stood.iter().copied()));
         }
@@ -396,6 +403,7 @@ impl<S: StateMachine> Loop<S> {
         self.commands.clear();
         self.identities.clear();
         self.unsent.clear();
+        self.reads = mpsc::unbounded_channel();
         let identity = new_identity(self.driver.settings.ordinal);
         let opened = self.driver.queue.reset(identity.clone()).await.map_err(|_| STOPPED)?;
         // The new engine numbers its batches from 1, so earlier sync results must be ignored.

@@ -1,4 +1,4 @@
-//! The writer thread. It writes all queued batches and then syncs once.
+//! The thread of the disk. It answers all queued reads, writes all queued batches, and then syncs once.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -7,11 +7,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::counters::Counters;
 use super::persist;
 use crate::disk::Disk;
+use crate::engine::{Event, Read};
 use crate::store::{Batch, Identity, Opened, PART_BYTES, Store, StoreError, Written};
 
 /// How often to check for free space. Refused requests cause no writes, so writes alone would not detect it.
@@ -34,6 +35,7 @@ struct State {
     batches: VecDeque<Batch>,
     /// Size of `batches`. The batches that are being written are not included and may be as large.
     size_bytes: usize,
+    reads: Vec<(Read, mpsc::UnboundedSender<Event>)>,
     reset: Option<Reset>,
     stop: Stop,
 }
@@ -55,7 +57,7 @@ struct Reset {
 enum Work {
     Write(VecDeque<Batch>),
     Reset(Reset),
-    /// The wait timed out.
+    /// The wait timed out, or there are only reads.
     Idle,
     Stop,
 }
@@ -68,6 +70,11 @@ impl Queue {
         self.wake.notify_one();
     }
 
+    pub(super) fn read(&self, read: Read, done: mpsc::UnboundedSender<Event>) {
+        self.state().reads.push((read, done));
+        self.wake.notify_one();
+    }
+
     pub(super) fn size_bytes(&self) -> usize {
         self.state().size_bytes
     }
@@ -77,6 +84,7 @@ impl Queue {
         let (done, wait) = oneshot::channel();
         let mut state = self.state();
         state.batches.clear();
+        state.reads.clear();
         state.size_bytes = 0;
         state.reset = Some(Reset { identity, done });
         self.wake.notify_one();
@@ -118,7 +126,7 @@ impl Queue {
                 return Work::Stop;
             }
             state = match at_most.saturating_sub(start.elapsed()) {
-                Duration::ZERO => return Work::Idle,
+                left if left.is_zero() || !state.reads.is_empty() => return Work::Idle,
                 left => self.wake.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0,
             };
         }
@@ -143,6 +151,13 @@ pub(super) fn spawn<D: Disk>(
         loop {
             // Continue an unfinished snapshot immediately if there is no other work.
             let work = queue.wait(if snapshot_pending { Duration::ZERO } else { SPACE_CHECK_INTERVAL });
+            let reads = std::mem::take(&mut queue.state().reads);
+            for (read, done) in reads {
+                // The next start finds the damage, and reports it.
+                let bytes = or_end(store.read(&read.extents));
+                // The driver may have stopped.
+                let _ = done.send(Event::Read { read, bytes });
+            }
             let mut written_bytes = 0;
             match work {
                 Work::Stop => return,

@@ -73,13 +73,12 @@ impl<D: Disk> Store<D> {
                 }
                 Record::Entries { group, entries } => self.write_entries(*group, entries)?,
                 Record::Snapshot { group, meta, data } => self.write_snapshot(*group, meta, data)?,
-                Record::OwnSnapshot { group, meta, data } => {
-                    self.pending_snapshots.push_back(PendingSnapshot::new(
-                        *group,
-                        meta.clone(),
-                        data.clone(),
-                    ));
+                Record::OwnSnapshot { group, meta, data, packs } => {
+                    let pending = PendingSnapshot::new(*group, meta.clone(), data.clone(), packs.clone());
+                    self.pending_snapshots.push_back(pending);
                 }
+                Record::Pack { group, number, data } => self.write_pack(*group, *number, data)?,
+                Record::RemovePack { group, number } => self.remove_pack(*group, *number)?,
             }
         }
         self.flush()?;

@@ -1,4 +1,4 @@
-//! A member's data on disk: its identity, one log for all groups, and a snapshot per group.
+//! A member's data on disk: its identity, one log for all groups, and a snapshot and packs per group.
 //!
 //! Batches are numbered in increasing order. A batch and all earlier ones are durable after the next [`Store::sync`].
 //! An error of either call must end the process, because the content of the disk is then unknown.
@@ -9,10 +9,12 @@ use std::io;
 use bytes::Bytes;
 use quartet_raft::{Entry, HardState, Index, MemberId, Recovered, SnapshotMeta};
 
+use crate::blobs::Pack;
 use crate::{GroupId, Pieces};
 
 mod log;
 mod open;
+mod packs;
 mod record;
 mod replay;
 mod sealed;
@@ -22,6 +24,7 @@ mod snapshots;
 mod tests;
 
 pub use log::Store;
+pub(crate) use packs::read as read_packs;
 pub(crate) use sealed::{FoundingPlan, read_founding, remove_founding, write_founding};
 pub(crate) use snapshots::PART_BYTES;
 
@@ -82,7 +85,27 @@ pub enum Record {
         group: GroupId,
         meta: SnapshotMeta,
         data: Pieces,
+        packs: NewPacks,
     },
+    /// A pack for a snapshot that is being received or restored. Synced before the next record is written.
+    Pack {
+        group: GroupId,
+        number: u64,
+        data: Pieces,
+    },
+    RemovePack {
+        group: GroupId,
+        number: u64,
+    },
+}
+
+/// The packs that are written with an own snapshot, and before it.
+#[derive(Clone, Debug, Default)]
+pub struct NewPacks {
+    /// With their numbers.
+    pub(crate) data: Vec<(u64, Pieces)>,
+    /// Size of the packs that only the previous snapshot needs.
+    pub(crate) replaced_bytes: u64,
 }
 
 impl Batch {
@@ -101,11 +124,11 @@ impl Record {
         size_of::<Self>()
             + match self {
                 // Most of the data of an own snapshot is shared with the state.
-                Self::HardState { .. } | Self::OwnSnapshot { .. } => 0,
+                Self::HardState { .. } | Self::OwnSnapshot { .. } | Self::RemovePack { .. } => 0,
                 Self::Entries { entries, .. } => {
                     size_of_val(&entries[..]) + entries.iter().map(Entry::size_bytes).sum::<usize>()
                 }
-                Self::Snapshot { data, .. } => data.len(),
+                Self::Snapshot { data, .. } | Self::Pack { data, .. } => data.len(),
             }
     }
 }
@@ -125,6 +148,8 @@ pub struct OpenedGroup {
     pub recovered: Recovered,
     /// The data of `recovered.snapshot`. Empty if there is none.
     pub snapshot: Bytes,
+    /// Oldest first. The snapshot may not need all of them.
+    pub packs: Vec<Pack>,
 }
 
 /// The state of the disk after a write.
@@ -205,7 +230,7 @@ impl StoreSettings {
 pub enum StoreError {
     #[error("cannot {operation} {name}")]
     Io { operation: &'static str, name: String, source: io::Error },
-    #[error("the disk is damaged and cannot be written: {0}")]
+    #[error("the disk is damaged: {0}")]
     Damaged(String),
 }
 

@@ -9,7 +9,7 @@ use super::log::{BLANK, Current, Segment, Store, update_highest};
 use super::record::{self, Body, Place};
 use super::replay::{Replay, Snapshots};
 use super::segment::{self, Header};
-use super::{Opened, StoreError, StoreSettings, sealed};
+use super::{Opened, StoreError, StoreSettings, packs, sealed};
 use crate::GroupId;
 use crate::disk::{Disk, DiskFile};
 use crate::wire::codec::{decode, encode};
@@ -91,8 +91,8 @@ impl<D: Disk> Store<D> {
             opened.identity = Some(sealed::read(&self.disk, sealed::IDENTITY)?);
         }
         let mut snapshots = Snapshots::new();
-        for (group, indexes) in sealed::snapshots(&names) {
-            let newest = indexes.last().copied().unwrap_or_default();
+        for (group, indexes) in sealed::numbered(sealed::SNAPSHOT_PREFIX, &names) {
+            let newest = Index(indexes.last().copied().unwrap_or_default());
             snapshots.insert(group, sealed::read_snapshot(&self.disk, group, newest)?);
         }
         let mut replay = Replay::default();
@@ -112,6 +112,9 @@ impl<D: Disk> Store<D> {
             .filter(|(_, state)| *state != HardState::default())
             .collect();
         opened.groups = groups;
+        for (group, packs) in packs::open(&self.disk, &names)? {
+            opened.groups.entry(group).or_default().packs = packs;
+        }
         Ok(End { last, unlogged })
     }
 
@@ -266,19 +269,19 @@ impl<D: Disk> Store<D> {
         end.unlogged.clear();
     }
 
-    /// Removes the snapshots of an interrupted restore. The log must not mention them any more.
+    /// Removes the snapshots and packs of an interrupted restore. The log must not mention them any more.
     fn discard_snapshots(&mut self) -> Result<(), StoreError> {
-        for (group, index) in std::mem::take(&mut self.snapshots) {
-            let name = sealed::snapshot_name(group, index);
-            self.disk.remove(&name).map_err(StoreError::io("remove", &name))?;
-            self.disk.sync_names().map_err(StoreError::io("sync the removal of", &name))?;
+        self.snapshots.clear();
+        for name in list(&self.disk)?.iter().filter(|name| is_state(name)) {
+            self.disk.remove(name).map_err(StoreError::io("remove", name))?;
+            self.disk.sync_names().map_err(StoreError::io("sync the removal of", name))?;
         }
         Ok(())
     }
 
     fn is_older_snapshot(&self, name: &str) -> bool {
-        sealed::snapshots(&[name.to_owned()]).iter().any(|(group, found)| {
-            self.snapshots.get(group).is_some_and(|kept| found.iter().all(|at| at < kept))
+        sealed::numbered(sealed::SNAPSHOT_PREFIX, &[name.to_owned()]).iter().any(|(group, found)| {
+            self.snapshots.get(group).is_some_and(|kept| found.iter().all(|at| *at < kept.0))
         })
     }
 
@@ -314,5 +317,9 @@ fn is_ours(name: &str) -> bool {
     [sealed::IDENTITY, sealed::FOUNDING].contains(&whole)
         || [REWRITTEN, BLANK].contains(&name)
         || segment::number(name).is_some()
-        || name.starts_with(sealed::SNAPSHOT_PREFIX)
+        || is_state(name)
+}
+
+fn is_state(name: &str) -> bool {
+    name.starts_with(sealed::SNAPSHOT_PREFIX) || name.starts_with(packs::PREFIX)
 }

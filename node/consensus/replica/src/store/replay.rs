@@ -81,7 +81,7 @@ impl Replay {
             log.start_after(meta.last);
             log.check(meta.last).map_err(|why| format!("group {}: {why}", group.0))?;
             let recovered = Recovered { hard_state: log.hard_state, snapshot: meta, entries: log.entries };
-            opened.insert(group, OpenedGroup { recovered, snapshot: data });
+            opened.insert(group, OpenedGroup { recovered, snapshot: data, packs: Vec::new() });
         }
         Ok(opened)
     }

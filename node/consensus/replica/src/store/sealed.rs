@@ -1,5 +1,5 @@
-//! Files that exist completely or not at all: the identity and the snapshots. They are written under a temporary name,
-//! synced and renamed.
+//! Files that exist completely or not at all: the identity, snapshots and packs. They are written under a temporary
+//! name, synced and renamed.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) const TEMPORARY: &str = ".tmp";
 pub(super) const SNAPSHOT_PREFIX: &str = "snapshot-";
 const MAGIC: u64 = u64::from_le_bytes(*b"QRTSEAL\n");
 /// magic 8, checksum 4, length 8
-const HEADER_BYTES: usize = 20;
+pub(super) const HEADER_BYTES: usize = 20;
 
 /// The plan for creating a cluster without an operator. Stored, so that the same plan is used after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,18 +58,18 @@ pub(super) fn snapshot_name(group: GroupId, index: Index) -> String {
     format!("{SNAPSHOT_PREFIX}{:05}-{:020}", group.0, index.0)
 }
 
-/// The indexes of all snapshots by group, in order.
-pub(super) fn snapshots(names: &[String]) -> BTreeMap<GroupId, Vec<Index>> {
-    let mut found: BTreeMap<GroupId, Vec<Index>> = BTreeMap::new();
+/// The numbers of all files with this prefix by group, in order.
+pub(super) fn numbered(prefix: &str, names: &[String]) -> BTreeMap<GroupId, Vec<u64>> {
+    let mut found: BTreeMap<GroupId, Vec<u64>> = BTreeMap::new();
     for name in names {
-        if let Some((group, index)) = name.strip_prefix(SNAPSHOT_PREFIX).and_then(|rest| rest.split_once('-'))
-            && let (Ok(group), Ok(index)) = (group.parse(), index.parse())
+        if let Some((group, number)) = name.strip_prefix(prefix).and_then(|rest| rest.split_once('-'))
+            && let (Ok(group), Ok(number)) = (group.parse(), number.parse())
         {
-            found.entry(GroupId(group)).or_default().push(Index(index));
+            found.entry(GroupId(group)).or_default().push(number);
         }
     }
-    for indexes in found.values_mut() {
-        indexes.sort();
+    for numbers in found.values_mut() {
+        numbers.sort_unstable();
     }
     found
 }
@@ -154,6 +154,11 @@ impl<F: DiskFile> SealedWriter<F> {
 
 /// Reads an existing file. Invalid content means that the disk is damaged.
 pub(super) fn read<D: Disk, T: Coded>(disk: &D, name: &str) -> Result<T, StoreError> {
+    decode(read_content(disk, name)?)
+        .map_err(|why| StoreError::Damaged(format!("{name} cannot be decoded: {why}")))
+}
+
+pub(super) fn read_content<D: Disk>(disk: &D, name: &str) -> Result<Bytes, StoreError> {
     let damaged = |why: String| StoreError::Damaged(format!("{name} {why}"));
     let bytes = read_whole(disk, name)?;
     let mut header = &bytes[..];
@@ -165,7 +170,7 @@ pub(super) fn read<D: Disk, T: Coded>(disk: &D, name: &str) -> Result<T, StoreEr
     if header.get_u64_le() != body.len() as u64 || crc32c::crc32c(&body) != checksum {
         return Err(damaged(format!("has a wrong checksum (offset {HEADER_BYTES})")));
     }
-    decode(body).map_err(|why| damaged(format!("cannot be decoded: {why}")))
+    Ok(body)
 }
 
 pub(super) fn read_whole<D: Disk>(disk: &D, name: &str) -> Result<Bytes, StoreError> {

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, BytesMut};
 use quartet_raft::{Index, SnapshotMeta};
 
-use super::StoreError;
 use super::log::{Store, is_full};
 use super::record::Body;
 use super::sealed::{self, SealedWriter};
+use super::{NewPacks, StoreError};
 use crate::disk::{Disk, DiskFile};
 use crate::wire::codec::encode;
 use crate::{GroupId, Pieces};
@@ -25,11 +25,19 @@ pub(super) struct PendingSnapshot<F> {
     /// Data that is not written yet.
     rest: Pieces,
     writer: Option<SealedWriter<F>>,
+    packs: NewPacks,
+    /// Number of the packs that are written.
+    packs_written: usize,
 }
 
 impl<F> PendingSnapshot<F> {
-    pub(super) fn new(group: GroupId, meta: SnapshotMeta, data: Pieces) -> Self {
-        Self { group, meta, bytes: data.len() as u64, rest: data, writer: None }
+    pub(super) fn new(group: GroupId, meta: SnapshotMeta, data: Pieces, packs: NewPacks) -> Self {
+        Self { group, meta, bytes: data.len() as u64, rest: data, writer: None, packs, packs_written: 0 }
+    }
+
+    /// Size of the snapshot with so many of its packs.
+    fn bytes_with(&self, packs: usize) -> u64 {
+        self.bytes + self.packs.data.iter().take(packs).map(|(_, data)| data.len() as u64).sum::<u64>()
     }
 }
 
@@ -39,9 +47,7 @@ impl<D: Disk> Store<D> {
         let Some(mut first) = self.pending_snapshots.pop_front() else { return Ok(false) };
         // A newer snapshot was received in the meantime.
         if self.has_snapshot(first.group, first.meta.last.index) {
-            if let Some(writer) = first.writer {
-                writer.abort(&self.disk)?;
-            }
+            self.abort(first)?;
             return Ok(!self.pending_snapshots.is_empty());
         }
         if first.writer.is_none() {
@@ -51,6 +57,17 @@ impl<D: Disk> Store<D> {
             self.skipped.insert(first.group, first.meta.last.index);
             return Ok(!self.pending_snapshots.is_empty());
         };
+        if let Some((number, data)) = first.packs.data.get(first.packs_written) {
+            match self.write_pack(first.group, *number, data) {
+                Err(StoreError::Io { source, .. }) if is_full(&source) => self.skip(first)?,
+                written => {
+                    written?;
+                    first.packs_written += 1;
+                    self.pending_snapshots.push_front(first);
+                }
+            }
+            return Ok(!self.pending_snapshots.is_empty());
+        }
         write_part(writer, &mut first.rest)?;
         if first.rest.has_remaining() {
             writer.sync()?;
@@ -90,17 +107,26 @@ impl<D: Disk> Store<D> {
 
     /// The space of the own snapshot that is being written.
     pub(super) fn unfinished_bytes(&self) -> u64 {
-        self.pending_snapshots.front().filter(|first| first.writer.is_some()).map_or(0, |first| first.bytes)
+        let unfinished = self.pending_snapshots.front().filter(|first| first.writer.is_some());
+        unfinished.map_or(0, |first| first.bytes_with(first.packs_written))
     }
 
     /// Frees that space.
     pub(super) fn skip_unfinished(&mut self) -> Result<(), StoreError> {
         let unfinished = self.pending_snapshots.pop_front_if(|first| first.writer.is_some());
-        let Some(PendingSnapshot { group, meta, writer: Some(writer), .. }) = unfinished else {
-            return Ok(());
-        };
-        self.skipped.insert(group, meta.last.index);
-        writer.abort(&self.disk)
+        unfinished.map_or(Ok(()), |unfinished| self.skip(unfinished))
+    }
+
+    fn skip(&mut self, own: PendingSnapshot<D::File>) -> Result<(), StoreError> {
+        self.skipped.insert(own.group, own.meta.last.index);
+        self.abort(own)
+    }
+
+    fn abort(&self, own: PendingSnapshot<D::File>) -> Result<(), StoreError> {
+        for (number, _) in &own.packs.data[..own.packs_written] {
+            self.remove_pack(own.group, *number)?;
+        }
+        own.writer.map_or(Ok(()), |writer| writer.abort(&self.disk))
     }
 
     /// None if there is no room.
@@ -112,7 +138,8 @@ impl<D: Disk> Store<D> {
         let measure = |name: String| {
             self.disk.open(&name).and_then(|file| file.len()).map_err(StoreError::io("measure", &name))
         };
-        if !self.space()?.fits(own.bytes, old.map_or(Ok(0), measure)?) {
+        let old_bytes = old.map_or(Ok(0), measure)? + own.packs.replaced_bytes;
+        if !self.space()?.fits(own.bytes_with(usize::MAX), old_bytes) {
             return Ok(None);
         }
         match self.begin_snapshot(own.group, &own.meta, own.rest.len()) {
@@ -156,7 +183,10 @@ impl<D: Disk> Store<D> {
 }
 
 /// Combines small pieces, to save system calls.
-fn write_part<F: DiskFile>(writer: &mut SealedWriter<F>, rest: &mut Pieces) -> Result<(), StoreError> {
+pub(super) fn write_part<F: DiskFile>(
+    writer: &mut SealedWriter<F>,
+    rest: &mut Pieces,
+) -> Result<(), StoreError> {
     let part = rest.split_to(PART_BYTES);
     let mut small = BytesMut::new();
     for piece in part.iter() {

@@ -23,7 +23,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 2 | queues of SyncCluster; messages between roles |
 /// | 3 | objects and layout of StorageCluster |
 /// | 4 | declared queues of SyncCluster |
-pub const VERSION: u16 = 4;
+/// | 5 | transfers of snapshots with blobs |
+pub const VERSION: u16 = 5;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

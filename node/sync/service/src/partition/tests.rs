@@ -52,13 +52,16 @@ fn queue_commands_are_refused_until_all_members_support_them() {
 }
 
 #[test]
-fn a_snapshot_contains_the_queues() {
+fn a_snapshot_has_the_bodies_until_all_members_keep_them_on_disk() {
     let (mut partition, mut restored) = (Partition::default(), Partition::default());
-    apply(&mut partition, 1, command::Kind::Level(LEVEL));
+    apply(&mut partition, 1, command::Kind::Level(BLOBS_LEVEL - 1));
     apply(&mut partition, 2, publish());
     restored.restore(partition.snapshot()).unwrap();
     assert_eq!(restored.snapshot(), partition.snapshot());
-    assert_eq!(bodies(apply(&mut restored, 3, consume()).1), ["hello"]);
+    assert!(restored.blobs().is_none());
+    apply(&mut restored, 3, command::Kind::Level(BLOBS_LEVEL));
+    assert!(!restored.snapshot().joined().windows(5).any(|part| part == b"hello"));
+    assert_eq!(bodies(apply(&mut restored, 4, consume()).1), ["hello"]);
 }
 
 #[test]
@@ -86,6 +89,6 @@ fn a_snapshot_of_version_1_can_be_restored() {
     partition.restore(version_1.clone().into()).unwrap();
     assert_eq!(partition.snapshot().joined(), version_1);
     assert!(
-        partition.restore(vec![8, 4].into()).unwrap_err().to_string().contains("version 4 is not supported")
+        partition.restore(vec![8, 5].into()).unwrap_err().to_string().contains("version 5 is not supported")
     );
 }

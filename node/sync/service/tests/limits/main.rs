@@ -2,6 +2,7 @@
 //! backlogs.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
+mod crashes;
 mod member;
 
 use std::collections::BTreeMap;

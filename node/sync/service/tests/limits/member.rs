@@ -1,4 +1,4 @@
-//! A single member without threads. A disk error, which would end its process, fails the test.
+//! A single member without threads. A disk error, which would end its process, fails the test unless it is expected.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quartet_raft::MemberId;
 use quartet_replica::GroupId;
 use quartet_replica::disk::{Disk, MemoryDisk};
 use quartet_replica::engine::{Engine, EngineSettings, Event, MemberCommand, Request, RequestId};
-use quartet_replica::store::{Identity, Store, StoreSettings};
+use quartet_replica::store::{Identity, Store, StoreError, StoreSettings};
 use quartet_replica::wire::Failure;
 use quartet_sync::lock;
 use quartet_sync::partition::{self, LEVEL, Partition};
@@ -24,32 +24,40 @@ pub(crate) struct Member {
     engine: Engine<Partition>,
     batch: u64,
     now: Duration,
+    settings: (StoreSettings, EngineSettings),
+    /// The disk may fail. All requests fail from then on.
+    pub(crate) may_fail: bool,
+    has_failed: bool,
 }
 
 impl Member {
     pub(crate) fn found(disk: MemoryDisk) -> Self {
-        let mut member = Self::open(disk);
+        let store = StoreSettings::for_volume(disk.total_bytes().unwrap());
+        Self::found_with(disk, (store, EngineSettings::default()))
+    }
+
+    pub(crate) fn found_with(disk: MemoryDisk, settings: (StoreSettings, EngineSettings)) -> Self {
+        let mut member = Self::open(disk, settings);
         let command = MemberCommand::Found { cluster: 1, members: vec![(ID, String::new())] };
         member.engine.handle(member.now, Event::Command { id: RequestId(0), command });
         member.rest();
         member
     }
 
-    fn open(disk: MemoryDisk) -> Self {
-        let settings = StoreSettings::for_volume(disk.total_bytes().unwrap());
-        let (store, opened) = Store::open(disk.clone(), settings).unwrap();
+    fn open(disk: MemoryDisk, settings: (StoreSettings, EngineSettings)) -> Self {
+        let (store, opened) = Store::open(disk.clone(), settings.0.clone()).unwrap();
         assert_eq!(opened.damage, None);
         let identity =
             opened.identity.clone().unwrap_or(Identity { id: ID, cluster: None, groups: 0, boots: 0 });
-        let settings = EngineSettings { groups: PARTITIONS, ..EngineSettings::default() };
-        let engine = Engine::new(settings, identity, opened, |_| Partition::at_level(LEVEL), Duration::ZERO);
-        Self { disk, store, engine: engine.unwrap(), batch: 0, now: Duration::ZERO }
+        let (engine, now) = (EngineSettings { groups: PARTITIONS, ..settings.1.clone() }, Duration::ZERO);
+        let engine = Engine::new(engine, identity, opened, |_| Partition::at_level(LEVEL), now).unwrap();
+        Self { disk, store, engine, batch: 0, now, settings, may_fail: false, has_failed: false }
     }
 
     /// After a power loss.
     pub(crate) fn restart(&mut self, seed: u64) {
         self.disk.crash(seed);
-        *self = Self::open(self.disk.clone());
+        *self = Self::open(self.disk.clone(), self.settings.clone());
         for partition in 0..PARTITIONS {
             let query = Request::Query { group: GroupId(partition), query: Bytes::new() };
             self.request(query).unwrap();
@@ -106,7 +114,7 @@ impl Member {
         )
     }
 
-    fn queue(&mut self, partition: u16, command: command::Kind) -> Result<answer::Kind, Failure> {
+    pub(crate) fn queue(&mut self, partition: u16, command: command::Kind) -> Result<answer::Kind, Failure> {
         match self.execute(partition, partition::command::Kind::Queue(command.into()))? {
             partition::answer::Kind::Queue(answer) => Ok(answer.kind.unwrap()),
             other => panic!("not an answer about queues: {other:?}"),
@@ -129,20 +137,36 @@ impl Member {
         std::iter::repeat_with(|| self.step()).flatten().next().unwrap()
     }
 
-    /// One tick, one batch and one part of a snapshot. Returns the answer to the request.
+    /// Returns the answer to the request.
     fn step(&mut self) -> Option<Result<Bytes, Failure>> {
+        if !self.has_failed {
+            match self.try_step() {
+                Ok(answer) => return answer,
+                Err(error) => assert!(self.may_fail, "{error:?}"),
+            }
+        }
+        self.has_failed = true;
+        Some(Err(Failure::Unknown))
+    }
+
+    /// One tick, the reads, one batch and one part of a snapshot.
+    fn try_step(&mut self) -> Result<Option<Result<Bytes, Failure>>, StoreError> {
         let mut output = self.engine.take_output(self.now);
         assert_eq!(output.fatal, None);
+        for read in output.reads {
+            let bytes = self.store.read(&read.extents)?;
+            self.engine.handle(self.now, Event::Read { read, bytes });
+        }
         if let Some(batch) = &output.batch {
-            self.store.write(batch).unwrap();
-            self.store.sync().unwrap();
+            self.store.write(batch)?;
+            self.store.sync()?;
             self.batch = batch.number;
         }
-        self.store.write_on().unwrap();
-        let written = self.store.written().unwrap();
+        self.store.write_on()?;
+        let written = self.store.written()?;
         self.engine.handle(self.now, Event::Synced { batch: self.batch, written });
         self.now += TICK;
         self.engine.handle(self.now, Event::Tick);
-        output.answers.pop().map(|(_, answer)| answer)
+        Ok(output.answers.pop().map(|(_, answer)| answer))
     }
 }

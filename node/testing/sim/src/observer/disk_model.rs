@@ -84,6 +84,8 @@ fn record_group(record: &Record) -> GroupId {
     match record {
         Record::HardState { group, .. }
         | Record::Entries { group, .. }
+        | Record::Pack { group, .. }
+        | Record::RemovePack { group, .. }
         | Record::Snapshot { group, .. }
         | Record::OwnSnapshot { group, .. } => *group,
     }

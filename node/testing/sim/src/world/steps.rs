@@ -122,7 +122,7 @@ impl World {
     }
 
     pub(super) fn execute_output(&mut self, ordinal: u16, id: MemberId, output: Output) -> Verdict {
-        let Output { batch, send, answers, stood, fatal, .. } = output;
+        let Output { batch, reads, send, answers, stood, fatal, .. } = output;
         if let Some(why) = fatal {
             return Err(Violation::new(Invariant::Recovery, format!("{id} exited: {why}")));
         }
@@ -137,6 +137,16 @@ impl World {
                 }
             }
             self.write_queued(ordinal)?;
+        }
+        for read in reads {
+            self.coverage.reads += 1;
+            let Some(host) = self.hosts.get_mut(&ordinal).filter(|host| host.running.is_some()) else {
+                break;
+            };
+            let failed = |why| Violation::new(Invariant::Durability, format!("{id} cannot read: {why}"));
+            let bytes = host.volume.read(&read).map_err(failed)?;
+            let wait = self.rng.between(10, self.plan.sync_max_us);
+            self.send_event(ordinal, wait, Event::Read { read, bytes });
         }
         for (to, message) in send {
             let bulk = message.is_bulk();

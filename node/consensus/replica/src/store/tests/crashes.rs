@@ -179,5 +179,5 @@ fn own_snapshot(random: &mut Random, model: &Opened) -> Option<Record> {
     let Record::Snapshot { meta, data, .. } = snapshot(group.0, last.term.0, last.index.0) else {
         return None;
     };
-    Some(Record::OwnSnapshot { group: *group, meta, data })
+    Some(Record::OwnSnapshot { group: *group, meta, data, packs: NewPacks::default() })
 }

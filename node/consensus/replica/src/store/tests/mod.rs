@@ -28,8 +28,9 @@ impl Opened {
                     log.retain(|entry| entry.index < entries[0].index);
                     log.extend(entries.iter().cloned());
                 }
-                Record::Snapshot { group, meta, data } | Record::OwnSnapshot { group, meta, data } => {
-                    let OpenedGroup { recovered, snapshot } = self.group(*group);
+                Record::Pack { .. } | Record::RemovePack { .. } => {}
+                Record::Snapshot { group, meta, data } | Record::OwnSnapshot { group, meta, data, .. } => {
+                    let OpenedGroup { recovered, snapshot, .. } = self.group(*group);
                     let agrees = recovered.entries.iter().any(|entry| entry.position() == meta.last);
                     recovered.entries.retain(|entry| agrees && entry.index > meta.last.index);
                     recovered.snapshot = meta.clone();

@@ -139,7 +139,7 @@ fn a_low_disk_is_reported_before_writes_fail() {
 
 fn own_snapshot(index: u64, bytes: usize) -> Batch {
     let Record::Snapshot { group, meta, .. } = snapshot(0, 1, index) else { unreachable!() };
-    batch(Record::OwnSnapshot { group, meta, data: vec![7; bytes].into() })
+    batch(Record::OwnSnapshot { group, meta, data: vec![7; bytes].into(), packs: NewPacks::default() })
 }
 
 #[test]

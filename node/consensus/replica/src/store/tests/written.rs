@@ -72,7 +72,7 @@ fn large_snapshot(index: u64) -> Record {
     for piece in 0..100_u8 {
         data.push(vec![piece; 100_000].into());
     }
-    Record::OwnSnapshot { group, meta, data }
+    Record::OwnSnapshot { group, meta, data, packs: NewPacks::default() }
 }
 
 #[test]
