@@ -59,7 +59,9 @@ fn body(message: &quartet_queue::Message) -> (Option<String>, Option<String>) {
     if message.binary {
         (None, Some(encode(&message.body)))
     } else {
-        (Some(String::from_utf8_lossy(&message.body).into_owned()), None)
+        // The lossy conversion is much slower, also for valid text.
+        let text = str::from_utf8(&message.body).map(str::to_owned);
+        (Some(text.unwrap_or_else(|_| String::from_utf8_lossy(&message.body).into_owned())), None)
     }
 }
 

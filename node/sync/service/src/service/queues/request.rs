@@ -40,7 +40,7 @@ pub(super) fn absent(field: &str, given: Option<u64>) -> Result<(), Refusal> {
 pub(super) fn messages(publish: Publish) -> Result<Vec<quartet_queue::NewMessage>, Refusal> {
     let Publish { queue: _, body, body_base64, delay_ms, dedup_id, group, messages } = publish;
     let one = NewMessage { body, body_base64, delay_ms, dedup_id, group };
-    let Some(messages) = messages else { return Ok(vec![message("", one)?]) };
+    let Some(messages) = messages else { return Ok(vec![message(one)?]) };
     if one != NewMessage::default() {
         let why =
             "messages: cannot be combined with body, delay_ms, dedup_id or group: set them in each message";
@@ -49,7 +49,7 @@ pub(super) fn messages(publish: Publish) -> Result<Vec<quartet_queue::NewMessage
     count(messages.len())?;
     let each = messages.into_iter().enumerate();
     let messages =
-        each.map(|(at, given)| message(&format!("messages[{at}]."), given)).collect::<Result<Vec<_>, _>>()?;
+        each.map(|(at, given)| message(given).map_err(in_batch(at))).collect::<Result<Vec<_>, _>>()?;
     let bytes: usize = messages.iter().map(|message| message.body.len()).sum();
     if bytes > BATCH_BYTES_MAX {
         return Err(too_large("messages", BATCH_BYTES_MAX, bytes));
@@ -64,26 +64,30 @@ fn count(messages: usize) -> Result<(), Refusal> {
     Err(Refusal::bad_request(format!("messages: must be 1 to {BATCH_MAX}, not {messages}")))
 }
 
-/// `at`: prefix for the names of fields in errors.
-fn message(at: &str, given: NewMessage) -> Result<quartet_queue::NewMessage, Refusal> {
+/// Adds the position in a batch to an error that begins with the name of a field.
+fn in_batch(at: usize) -> impl FnOnce(Refusal) -> Refusal {
+    move |refusal| refusal.with(|body| body.message.insert_str(0, &format!("messages[{at}].")))
+}
+
+fn message(given: NewMessage) -> Result<quartet_queue::NewMessage, Refusal> {
     let NewMessage { body, body_base64, delay_ms: delay, dedup_id, group } = given;
     let binary = body_base64.is_some();
     let body = match (body, body_base64) {
         (Some(text), None) => Bytes::from(text),
         (None, Some(base64)) => decode(&base64)
-            .map_err(|why| Refusal::bad_request(format!("{at}body_base64: is not base64: {why}")))?,
-        (None, None) => return Err(Refusal::bad_request(format!("{at}body: is missing"))),
+            .map_err(|why| Refusal::bad_request(format!("body_base64: is not base64: {why}")))?,
+        (None, None) => return Err(Refusal::bad_request("body: is missing")),
         (Some(_), Some(_)) => {
-            return Err(Refusal::bad_request(format!("{at}body_base64: cannot be combined with body")));
+            return Err(Refusal::bad_request("body_base64: cannot be combined with body"));
         }
     };
-    at_most(&format!("{at}body"), &body, BODY_BYTES_MAX)?;
+    at_most("body", &body, BODY_BYTES_MAX)?;
     for (field, label) in [("dedup_id", &dedup_id), ("group", &group)] {
         if let Some(label) = label {
-            sized(&format!("{at}{field}"), label, LABEL_BYTES_MAX)?;
+            sized(field, label, LABEL_BYTES_MAX)?;
         }
     }
-    let delay_ms = delay_ms(&format!("{at}delay_ms"), delay)?;
+    let delay_ms = delay_ms("delay_ms", delay)?;
     Ok(quartet_queue::NewMessage {
         body,
         binary,
@@ -101,21 +105,21 @@ pub(super) fn deliveries(settle: &mut Settle) -> Result<Vec<Delivery>, Refusal> 
         let missing = |field| Refusal::bad_request(format!("{field}: is missing"));
         let (id, receipt) =
             (one.0.ok_or_else(|| missing("msg_id"))?, one.1.ok_or_else(|| missing("receipt"))?);
-        return Ok(vec![delivery("", &id, &receipt)?]);
+        return Ok(vec![delivery(&id, &receipt)?]);
     };
     if one != (None, None) {
         return Err(Refusal::bad_request("messages: cannot be combined with msg_id or receipt"));
     }
     count(messages.len())?;
     let each = messages.iter().enumerate();
-    each.map(|(at, named)| delivery(&format!("messages[{at}]."), &named.msg_id, &named.receipt)).collect()
+    each.map(|(at, named)| delivery(&named.msg_id, &named.receipt).map_err(in_batch(at))).collect()
 }
 
-fn delivery(at: &str, id: &str, receipt: &str) -> Result<Delivery, Refusal> {
+fn delivery(id: &str, receipt: &str) -> Result<Delivery, Refusal> {
     let number = |field: &str, text: &str| {
         let wrong = || {
             Refusal::bad_request(format!(
-                "{at}{field}: invalid value {text:?}: use the {field} that the consumer received"
+                "{field}: invalid value {text:?}: use the {field} that the consumer received"
             ))
         };
         text.trim().parse().map_err(|_| wrong())
