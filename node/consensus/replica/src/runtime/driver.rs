@@ -1,4 +1,5 @@
-//! The thread that owns the engine.
+//! The thread that owns the engine. It also serves the connections to other members, because waking another thread
+//! costs more than handling a message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -92,14 +93,25 @@ pub(super) struct Driver<S> {
 }
 
 impl<S: StateMachine> Driver<S> {
-    /// `ended` is dropped when the thread ends for any reason.
-    pub(super) fn spawn(self, opened: Opened, ended: DropGuard) -> io::Result<JoinHandle<()>> {
-        let runtime = tokio::runtime::Handle::current();
+    /// `listen` runs on the same thread. `ended` is dropped when the thread ends for any reason.
+    pub(super) fn spawn(
+        self,
+        opened: Opened,
+        listen: impl Future<Output = ()> + Send + 'static,
+        ended: DropGuard,
+    ) -> io::Result<JoinHandle<()>> {
         std::thread::Builder::new().name("driver".to_owned()).spawn(move || {
             let _ended = ended;
-            let stop_all = self.stop.clone().drop_guard();
-            runtime.block_on(Loop::new(self, opened).run());
-            drop(stop_all);
+            let _stop_all = self.stop.clone().drop_guard();
+            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return tracing::error!(%error, "cannot start the member"),
+            };
+            runtime.spawn(listen);
+            // A task, because the future of `block_on` runs only after a poll of the sockets. A panic is already logged.
+            let _ = runtime.block_on(runtime.spawn(async { Loop::new(self, opened).run().await }));
+            // Does not wait for lookups in DNS.
+            runtime.shutdown_background();
         })
     }
 }
@@ -165,8 +177,13 @@ impl<S: StateMachine> Loop<S> {
                 },
             }
             self.process_output();
+            if !self.driver.inputs.is_empty() {
+                // Lets the connections send and receive.
+                tokio::task::yield_now().await;
+            }
         }
         self.process_output();
+        tokio::task::yield_now().await;
     }
 
     fn start(&mut self, opened: Opened) {

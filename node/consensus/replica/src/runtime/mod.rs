@@ -1,8 +1,8 @@
 //! Runs the engine with real threads, disks, connections and clocks.
 //!
-//! The driver thread owns the engine and gets all input over one bounded channel. The writer thread owns the store: it
-//! writes all queued batches and syncs once. A disk error ends the process, because the content of the disk is unknown
-//! then.
+//! The driver thread owns the engine and the connections to other members. The engine gets all input over one bounded
+//! channel. The writer thread owns the store: it writes all queued batches and syncs once. A disk error ends the process,
+//! because the content of the disk is unknown then.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -104,6 +104,8 @@ fn launch<S: StateMachine, D: Disk>(
 ) -> Result<(Handle, Running), StartError> {
     // Random, because members with equal timeouts would split their votes.
     settings.engine.raft.seed = uuid::Uuid::new_v4().as_u64_pair().0;
+    let listener =
+        listener.into_std().map_err(|source| StartError::Listen { address: settings.listen, source })?;
     let Volume { store, identity, opened, lock } = volume;
     let (inputs, from_all) = mpsc::channel(INPUTS_MAX);
     let (known_identity, identity) = watch::channel(identity);
@@ -130,7 +132,6 @@ fn launch<S: StateMachine, D: Disk>(
         counters: Arc::clone(&counters),
         stop: stop.clone(),
     };
-    let driver = driver.spawn(opened, ended.clone().drop_guard()).map_err(StartError::Thread)?;
     let serve = Listener {
         peers: peers.clone(),
         inputs: inputs.clone(),
@@ -139,7 +140,8 @@ fn launch<S: StateMachine, D: Disk>(
         security: settings.security.clone(),
         founds_itself: settings.peers.is_some(),
     };
-    tokio::spawn(stop.clone().run_until_cancelled_owned(serve.run(listener)));
+    let driver =
+        driver.spawn(opened, serve.run(listener), ended.clone().drop_guard()).map_err(StartError::Thread)?;
     if let Some(listed) = &settings.peers {
         let founding = founding::Founding {
             ordinal: settings.ordinal,

@@ -19,6 +19,8 @@ use crate::store::{Batch, Identity, Opened, PART_BYTES, Store, StoreError, Writt
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits how long snapshots delay the next batch.
 const PARTS_MAX: usize = 16;
+/// Batches are joined up to about this size.
+const JOINED_BYTES: usize = 256 << 10;
 
 /// The last batch on disk. All earlier ones are on disk too.
 pub(super) type Synced = Option<(u64, Written)>;
@@ -67,6 +69,8 @@ impl Queue {
         let mut state = self.state();
         state.size_bytes += batch.size_bytes();
         state.batches.push_back(batch);
+        // Otherwise the writer would wake up only to wait for the lock.
+        drop(state);
         self.wake.notify_one();
     }
 
@@ -163,7 +167,7 @@ pub(super) fn spawn<D: Disk>(
                 Work::Stop => return,
                 Work::Write(batches) => {
                     written_bytes = batches.iter().map(Batch::size_bytes).sum();
-                    synced.send_replace(or_end(write(&mut store, &batches, &counters)));
+                    synced.send_replace(or_end(write(&mut store, batches, &counters)));
                 }
                 Work::Idle => or_end(publish(&mut store, &synced)),
                 Work::Reset(reset) => {
@@ -215,17 +219,30 @@ fn or_end<T>(result: Result<T, StoreError>) -> T {
 
 fn write<D: Disk>(
     store: &mut Store<D>,
-    batches: &VecDeque<Batch>,
+    mut batches: VecDeque<Batch>,
     counters: &Counters,
 ) -> Result<Synced, StoreError> {
-    let mut done = None;
-    for batch in batches {
-        done = Some((batch.number, store.write(batch)?));
+    let (mut done, count) = (None, batches.len());
+    while let Some(batch) = join_first(&mut batches) {
+        done = Some((batch.number, store.write(&batch)?));
     }
     let start = Instant::now();
     store.sync()?;
-    counters.synced(batches.len(), start.elapsed());
+    counters.synced(count, start.elapsed());
     Ok(done)
+}
+
+/// Takes the first batches as one, because each write costs several system calls. An identity stays in its place.
+fn join_first(batches: &mut VecDeque<Batch>) -> Option<Batch> {
+    let mut joined = batches.pop_front()?;
+    let mut bytes = joined.size_bytes();
+    while let Some(next) = batches.pop_front_if(|next| next.identity.is_none() && bytes < JOINED_BYTES) {
+        bytes += next.size_bytes();
+        let Batch { number, identity: _, records } = next;
+        joined.number = number;
+        joined.records.extend(records);
+    }
+    Some(joined)
 }
 
 fn wipe<D: Disk>(store: Store<D>, identity: &Identity) -> Result<(Store<D>, Opened), StoreError> {

@@ -24,7 +24,7 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const WRITE_BYTES: usize = 256 << 10;
 const READ_BYTES: usize = 64 << 10;
 
-/// Receives messages from the roles of other members. Must not block, because heartbeats use the same connection.
+/// Receives messages from the roles of other members. Must not block, because it runs on the thread of the engine.
 pub type Hears = Box<dyn Fn(MemberId, Bytes) + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]

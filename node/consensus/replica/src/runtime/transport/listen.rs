@@ -31,7 +31,11 @@ pub(in crate::runtime) struct Listener {
 }
 
 impl Listener {
-    pub(in crate::runtime) async fn run(self, listener: TcpListener) {
+    pub(in crate::runtime) async fn run(self, listener: std::net::TcpListener) {
+        let listener = match TcpListener::from_std(listener) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::error!("cannot accept connections of other members: {error}"),
+        };
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut connections = JoinSet::new();
         loop {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 use quartet_security::Security;
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use super::connection::Hears;
@@ -33,8 +32,6 @@ struct Shared {
     security: Security,
     /// Maximum number of queued messages per connection.
     messages_max: usize,
-    /// The runtime for new connections, which are opened from the driver's thread.
-    runtime: Handle,
     role: Arc<OnceLock<Hears>>,
     table: Mutex<Table>,
 }
@@ -85,9 +82,9 @@ impl Peers {
         requests_max: usize,
         security: Security,
     ) -> Self {
-        let (runtime, messages_max) = (Handle::current(), 2 * requests_max + RAFT_MESSAGES_MAX);
+        let messages_max = 2 * requests_max + RAFT_MESSAGES_MAX;
         let (role, table) = (Arc::default(), Mutex::default());
-        Self(Arc::new(Shared { inputs, identity, groups, security, messages_max, runtime, role, table }))
+        Self(Arc::new(Shared { inputs, identity, groups, security, messages_max, role, table }))
     }
 
     /// Never waits. Returns false if the message was dropped, because there is no connection or its queue is full.
@@ -119,7 +116,7 @@ impl Peers {
     }
 
     /// Sets the addresses of all members. Connections to removed members stay open for a while, because replies to
-    /// their last requests may still be sent.
+    /// their last requests may still be sent. New connections run on the caller's runtime.
     pub(in crate::runtime) fn set_addresses(&self, addresses: &[(MemberId, String)]) {
         let own = self.0.identity.borrow().id;
         let wanted: BTreeMap<MemberId, &String> =
@@ -129,7 +126,7 @@ impl Peers {
             table.dialled.keys().filter(|id| !wanted.contains_key(id)).copied().collect();
         for id in removed.into_iter().filter(|id| table.removed.insert(*id)) {
             let shared = Arc::downgrade(&self.0);
-            self.0.runtime.spawn(async move {
+            tokio::spawn(async move {
                 tokio::time::sleep(REMOVED_PEER_TIMEOUT).await;
                 let Some(peers) = shared.upgrade().map(Peers) else { return };
                 let mut table = peers.table();
@@ -209,7 +206,7 @@ impl Peers {
             version: Arc::clone(&version),
         };
         // Ends when the queue is dropped.
-        self.0.runtime.spawn(link.run());
+        tokio::spawn(link.run());
         Outgoing { queue, version }
     }
 
