@@ -92,6 +92,29 @@ async fn a_lock_survives_the_loss_of_its_leader_and_of_all_members() {
     assert!(next.fencing_token > held.fencing_token);
 }
 
+#[tokio::test]
+async fn ready_members_lead_equal_shares_of_the_partitions_also_after_a_restart() {
+    let mut cluster = Cluster::start(&["sync", "--partitions", "12"]).await;
+    let shares = async |cluster: &Cluster| {
+        let mut shares = Vec::new();
+        for member in 0..MEMBERS {
+            let status = cluster.client(member).status().await.unwrap();
+            shares.push(status.partitions.iter().filter(|it| it.leader == Some(status.member)).count());
+        }
+        shares
+    };
+    assert_eq!(shares(&cluster).await, [4, 4, 4]);
+    cluster.kill(0);
+    until("the others lead all partitions", async || {
+        let status = cluster.client(1).status().await.ok()?;
+        status.partitions.iter().all(|it| it.leader.is_some_and(|leader| leader != 0)).then_some(())
+    })
+    .await;
+    cluster.start_member(0);
+    cluster.all_ready().await;
+    assert_eq!(shares(&cluster).await, [4, 4, 4]);
+}
+
 /// Acquires two locks, always in the same order, and releases them. This can never deadlock.
 async fn work_in_order(client: SyncClient, owner: String, ended: Arc<AtomicBool>) -> u32 {
     let mut rounds = 0;

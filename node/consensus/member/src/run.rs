@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join, join_all};
+use futures::future::{OptionFuture, join_all, join3};
 use quartet_backup::Backups;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
 use quartet_replica::runtime::{self, RuntimeSettings};
@@ -127,7 +127,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let (handle, replica) = runtime::start(replica, machine).await?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let about = About { cluster: settings.cluster, ordinal: settings.ordinal, version };
-    let shell = Shell::new(about, Arc::new(handle));
+    let shell = Shell::new(about, Arc::new(handle.clone()));
     let role = role(shell.clone());
     if let Some(existing) = shell.groups().filter(|existing| *existing != settings.groups) {
         let (requested, word) = (settings.groups, role.group_word());
@@ -141,7 +141,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     // The other members get the state from the first one.
     let restore =
         restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
-    let work = join(Arc::clone(&role).work(), OptionFuture::from(restore));
+    let work = join3(Arc::clone(&role).work(), OptionFuture::from(restore), shell.take_share(handle));
     let work = tokio::spawn(work.map(drop));
     let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
     let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];

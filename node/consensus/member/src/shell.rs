@@ -2,10 +2,12 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quartet_raft::Role;
 use quartet_replica::GroupId;
+use quartet_replica::runtime::Handle;
 
 use crate::draining::{DrainStart, Draining};
 use crate::member::Member;
@@ -30,6 +32,7 @@ struct Inner {
     readiness: Readiness,
     traffic: Traffic,
     draining: Draining,
+    awaits_share: AtomicBool,
 }
 
 impl Deref for Shell {
@@ -48,6 +51,7 @@ impl Shell {
             readiness: Readiness::default(),
             traffic: Traffic::default(),
             draining: Draining::default(),
+            awaits_share: AtomicBool::new(false),
         }))
     }
 
@@ -92,12 +96,31 @@ impl Shell {
     /// Succeeds if every group serves linearizable requests and this member can vote in each. `word`: the role's name for a group.
     pub async fn serves_and_votes(&self, word: &str) -> Result<(), String> {
         self.serves(word).await?;
-        readiness::votes(&**self, word).await
+        readiness::votes(&**self, word).await?;
+        if self.0.awaits_share.load(Ordering::Relaxed) {
+            return Err(format!("the member is taking over its share of the {word}s"));
+        }
+        Ok(())
     }
 
     /// The same for a member that is meant to stay a learner.
     pub async fn serves(&self, word: &str) -> Result<(), String> {
         self.0.readiness.check(&**self, word).await
+    }
+
+    /// The member is not ready until the future has ended. Leaderships do not move later, because a role may lose its cache with
+    /// them, and because the operator drains the next member when this one is ready.
+    pub(crate) fn take_share(&self, replica: Handle) -> impl Future<Output = ()> + use<> {
+        self.0.awaits_share.store(true, Ordering::Relaxed);
+        let (this, mut draining) = (self.clone(), self.draining());
+        async move {
+            tokio::select! {
+                biased;
+                _ = draining.wait() => {}
+                () = replica.take_share() => {}
+            }
+            this.0.awaits_share.store(false, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn traffic(&self) -> &Traffic {

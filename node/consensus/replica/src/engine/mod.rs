@@ -17,6 +17,7 @@ mod reads;
 mod receiving;
 mod requests;
 mod room;
+mod share;
 mod state;
 mod stream;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub use api::{
 pub use backup::{SavedGroup, WAITS_FOR_BACKUP};
 pub(crate) use backup::{applied_query, read_applied};
 pub use reads::Read;
+pub(crate) use share::{LEAD, group_to_take};
 
 #[cfg(feature = "broken-rules")]
 pub use broken::BrokenRule;
@@ -294,6 +296,10 @@ impl<S: StateMachine> Engine<S> {
                     group.receive(now, from, message, &mut self.outbox);
                 }
             }
+            PeerMessage::Forward { id, group, request: Forwarded::Query { query }, .. } if query == LEAD => {
+                self.outbox.send.push((from, PeerMessage::ForwardReply { id, result: Ok(LEAD) }));
+                self.share(now, group, from);
+            }
             PeerMessage::Forward { id, group, request, .. } => self.receive_forward(from, id, group, request),
             PeerMessage::ForwardReply { id, result } => {
                 self.answers.extend(self.requests.receive_reply(now, id, result));
@@ -350,9 +356,13 @@ impl<S: StateMachine> Engine<S> {
 
     fn request(&mut self, now: Duration, id: RequestId, timeout: Duration, request: Request) {
         // Keeps room for requests that free resources, because others may be waiting for them.
+        let growing_max = self.settings.requests_max / 4 * 3;
         let limit = match &request {
-            Request::Execute { group, command, .. } if self.may_grow(*group, command) => {
-                self.settings.requests_max / 4 * 3
+            // The count first, because `may_grow` decodes the whole command.
+            Request::Execute { group, command, .. }
+                if self.requests.count() >= growing_max && self.may_grow(*group, command) =>
+            {
+                growing_max
             }
             _ => self.settings.requests_max,
         };

@@ -150,6 +150,10 @@ impl Requests {
         Session { member: self.member, boots: self.boots, slot: u32::MAX, sequence: self.next_sequence - 1 }
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.pending.len()
+    }
+
     pub(super) fn group(&self, sequence: u64) -> Option<GroupId> {
         self.pending.get(&sequence).map(|pending| pending.group)
     }

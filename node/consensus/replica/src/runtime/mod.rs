@@ -24,6 +24,7 @@ mod counters;
 mod driver;
 mod founding;
 mod handle;
+mod share;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -109,6 +109,32 @@ fn a_handover_transfers_all_leaderships_and_loses_no_requests() {
     assert!(net.answer(waiting).is_ok());
 }
 
+#[test]
+fn a_leader_shares_its_groups_only_while_it_has_two_more_and_only_with_a_member_that_has_caught_up() {
+    const G1: GroupId = GroupId(1);
+    let mut net = Net::founded(&[0, 1, 2]);
+    let [busy, behind, taker] = [0, 1, 2].map(member);
+    for other in [behind, taker] {
+        let except = [behind, taker].into();
+        net.command(other, MemberCommand::Handover { cluster: CLUSTER, except }).unwrap();
+        leads_nothing(&mut net, other);
+    }
+    let ask = |net: &mut Net, from, group| {
+        let id = net.request(from, Request::Query { group, query: LEAD });
+        assert_eq!(net.answer(id).unwrap(), LEAD);
+        [G0, G1].map(|group| net.leader(group).unwrap())
+    };
+    net.stuck.insert(behind);
+    for _ in 0..300 {
+        net.request(busy, Request::Execute { group: G1, key: None, command: "a".into() });
+    }
+    assert_eq!(ask(&mut net, behind, G1), [busy, busy]);
+    assert_eq!(ask(&mut net, taker, G1), [busy, taker]);
+    net.stuck.clear();
+    net.tick();
+    assert_eq!(ask(&mut net, behind, G0), [busy, taker]);
+}
+
 fn leads_nothing(net: &mut Net, member: MemberId) {
     net.until("it leads no group", |net| {
         net.nodes[&member].engine.report().groups.iter().all(|group| group.role != Role::Leader)
