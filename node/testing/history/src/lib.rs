@@ -36,7 +36,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Minimum duration, by the history's clock, of a time that the system measures.
-    pub(crate) fn min_duration_us(self, ms: u64) -> u64 {
+    pub fn min_duration_us(self, ms: u64) -> u64 {
         ms * 1000 - ms * self.drift_ppm / 1000
     }
 }

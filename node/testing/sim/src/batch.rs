@@ -86,6 +86,8 @@ impl Tally {
             ("hung syncs", 100 * coverage.hangs, 5),
             ("torn writes", 100 * coverage.torn, 5),
             ("full disks", 100 * coverage.full, 5),
+            ("moves of dead letters", 100 * coverage.redriven, 1),
+            ("keys taken with SET NX", 100 * coverage.taken, 20),
             ("stored files", coverage.files, 1),
             ("failovers", 100 * coverage.failovers, 5),
             ("acknowledged operations", coverage.acknowledged, 50),

@@ -36,6 +36,10 @@ pub struct Coverage {
     pub unknown: u64,
     /// Values that clients read from caches.
     pub cached: u64,
+    /// Batches of dead letters that were copied to their target.
+    pub redriven: u64,
+    /// Keys that were taken with `SET NX`.
+    pub taken: u64,
     /// Files that clients stored.
     pub files: u64,
     /// Changes of the primary of a shard.
@@ -45,7 +49,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    fn each(&mut self) -> [(&mut u64, &'static str); 25] {
+    fn each(&mut self) -> [(&mut u64, &'static str); 27] {
         [
             (&mut self.elections, "elections"),
             (&mut self.crashes, "crashes"),
@@ -68,6 +72,8 @@ impl Coverage {
             (&mut self.acknowledged, "acknowledged operations"),
             (&mut self.unknown, "operations with unknown outcome"),
             (&mut self.cached, "cached values"),
+            (&mut self.redriven, "moves of dead letters"),
+            (&mut self.taken, "keys taken with SET NX"),
             (&mut self.files, "stored files"),
             (&mut self.failovers, "failovers"),
             (&mut self.undecided, "undecided histories"),

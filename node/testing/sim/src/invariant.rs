@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+use quartet_history::lock::{self, LockOperation};
+use quartet_history::queue::{self, QueueOperation};
+use quartet_history::{Limits, Operation};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
     /// At most one leader per group and term.
@@ -18,11 +22,11 @@ pub enum Invariant {
     LogTime,
     /// The clients' registers are linearizable.
     Linearizability,
-    /// The clients' locks satisfy the checks of quartet-history.
+    /// The clients' locks, and keys taken with `SET NX`, satisfy the checks of quartet-history.
     Locks,
     /// The clients' queues satisfy the checks of quartet-history.
     Queues,
-    /// No cache returns a value that was overwritten or deleted.
+    /// No cache returns a value that was overwritten or deleted. Only the latest home writes durable keys.
     Cache,
     /// A stored file exists until it is deleted and never after that, and its copies are where they are listed.
     Files,
@@ -58,4 +62,33 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.invariant, self.detail)
     }
+}
+
+/// A violation, followed by all requests and answers that it concerns.
+pub(crate) fn with_history<'a, Q: fmt::Debug + 'a, A: fmt::Debug + 'a>(
+    invariant: Invariant,
+    what: &impl fmt::Display,
+    history: impl IntoIterator<Item = &'a Operation<Q, A>>,
+) -> Violation {
+    let mut history: Vec<_> = history.into_iter().collect();
+    history.sort_by_key(|operation| operation.start_us);
+    let lines: Vec<String> = history.iter().map(|operation| format!("\n  {operation:?}")).collect();
+    Violation::new(invariant, format!("{what}{}", lines.concat()))
+}
+
+/// Fails with the first violation, followed by the operations on its queue.
+pub(crate) fn of_queues(
+    violations: &[queue::Violation],
+    history: &[QueueOperation],
+) -> Result<(), Violation> {
+    let Some(violation) = violations.first() else { return Ok(()) };
+    let history = history.iter().filter(|operation| operation.request.queue() == violation.of);
+    Err(with_history(Invariant::Queues, violation, history))
+}
+
+pub(crate) fn check_locks(history: &[LockOperation], limits: Limits) -> Result<(), Violation> {
+    let Some(violation) = lock::check(history, limits).into_iter().next() else { return Ok(()) };
+    let concerns = |of: &str| of == violation.of;
+    let history = history.iter().filter(|operation| operation.request.resource().is_none_or(concerns));
+    Err(with_history(Invariant::Locks, &violation, history))
 }

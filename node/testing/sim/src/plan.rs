@@ -37,6 +37,7 @@ impl Plan {
         };
         let groups = match profile.work {
             Work::Naming | Work::Topology => 1,
+            Work::Queues if profile.protocol.is_some() => 1,
             Work::Registers | Work::Locks | Work::Queues => u16::try_from(rng.between(1, 3)).unwrap_or(1),
         };
         let tick = Duration::from_millis(rng.between(50, 100));

@@ -14,6 +14,13 @@ pub(crate) enum Work {
     Topology,
 }
 
+/// Other clients of the state machine of [`Work::Queues`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Protocol {
+    Sqs,
+    Redis,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quality {
     Good,
@@ -24,6 +31,7 @@ pub(crate) enum Quality {
 pub struct Profile {
     pub name: &'static str,
     pub(crate) work: Work,
+    pub(crate) protocol: Option<Protocol>,
     pub(crate) network: Quality,
     /// Relative frequency of each fault.
     pub(crate) faults: &'static [(Fault, u32)],
@@ -38,6 +46,7 @@ pub struct Profile {
 const CALM: Profile = Profile {
     name: "calm",
     work: Work::Registers,
+    protocol: None,
     network: Quality::Good,
     faults: &[(Fault::Handover, 1)],
     single_member: false,
@@ -46,6 +55,8 @@ const CALM: Profile = Profile {
 };
 const LOCKS: Profile = Profile { name: "locks-calm", work: Work::Locks, ..CALM };
 const QUEUES: Profile = Profile { name: "queues-calm", work: Work::Queues, ..CALM };
+const SQS: Profile = Profile { protocol: Some(Protocol::Sqs), ..QUEUES };
+const REDIS: Profile = Profile { protocol: Some(Protocol::Redis), ..QUEUES };
 const CACHES: Profile = Profile { name: "caches-calm", caches: true, ..LOCKS };
 const NAMING: Profile = Profile { name: "naming-calm", work: Work::Naming, ..CALM };
 const TOPOLOGY: Profile = Profile { name: "topology-calm", work: Work::Topology, ..CALM };
@@ -109,6 +120,10 @@ pub const PROFILES: &[Profile] = &[
     Profile { name: "queues-membership", faults: MEMBERSHIP, ..QUEUES },
     Profile { name: "queues-disks", faults: DISKS, ..QUEUES },
     Profile { name: "queues-chaos", faults: EVERYTHING, network: Quality::Poor, ..QUEUES },
+    Profile { name: "sqs-crashes", faults: CRASHES, single_member: true, ..SQS },
+    Profile { name: "sqs-chaos", faults: EVERYTHING, network: Quality::Poor, ..SQS },
+    Profile { name: "redis-crashes", faults: CRASHES, single_member: true, ..REDIS },
+    Profile { name: "redis-chaos", faults: EVERYTHING, network: Quality::Poor, ..REDIS },
     CACHES,
     Profile { name: "caches-crashes", faults: CRASHES, single_member: true, ..CACHES },
     Profile { name: "caches-partitions", faults: PARTITIONS, ..CACHES },

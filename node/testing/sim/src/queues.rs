@@ -92,6 +92,11 @@ impl QueueClient {
 }
 
 pub(crate) fn request(request: &QueueRequest, group: GroupId, key: Option<Key>) -> Request {
+    let kind = Some(command(request, key.as_ref()));
+    Request::Execute { group, key, command: partition::Command { kind }.encode_to_vec().into() }
+}
+
+pub(crate) fn command(request: &QueueRequest, key: Option<&Key>) -> partition::command::Kind {
     let kind = match request.clone() {
         QueueRequest::Publish { queue, bodies, group } => {
             let message = |body: String| queue::NewMessage {
@@ -104,7 +109,7 @@ pub(crate) fn request(request: &QueueRequest, group: GroupId, key: Option<Key>) 
             command::Kind::Publish(queue::Publish { queue, messages, published_at_ms, bytes_max })
         }
         QueueRequest::Consume { queue, max, wait_ms, visibility_timeout_ms } => {
-            let request = key.as_ref().map(|key| key.name.clone().into_bytes()).unwrap_or_default();
+            let request = key.map(|key| key.name.clone().into_bytes()).unwrap_or_default();
             let deliveries_max = DELIVERIES_MAX;
             command::Kind::Consume(queue::Consume {
                 queue,
@@ -126,11 +131,10 @@ pub(crate) fn request(request: &QueueRequest, group: GroupId, key: Option<Key>) 
             command::Kind::Extend(queue::Extend { queue, deliveries, visibility_timeout_ms })
         }
     };
-    let kind = Some(partition::command::Kind::Queue(kind.into()));
-    Request::Execute { group, key, command: partition::Command { kind }.encode_to_vec().into() }
+    partition::command::Kind::Queue(kind.into())
 }
 
-fn wire_deliveries(deliveries: &[Delivery]) -> Vec<queue::Delivery> {
+pub(crate) fn wire_deliveries(deliveries: &[Delivery]) -> Vec<queue::Delivery> {
     let number = |text: &str| text.parse().unwrap_or(0);
     deliveries
         .iter()
@@ -151,17 +155,19 @@ pub(crate) fn answer(answer: &[u8]) -> Option<QueueAnswer> {
     })
 }
 
-fn kind(answer: &[u8]) -> Option<answer::Kind> {
+pub(crate) fn kind(answer: &[u8]) -> Option<answer::Kind> {
     match partition::Answer::decode(answer).ok()?.kind? {
         partition::answer::Kind::Queue(answer) => answer.kind,
         _ => None,
     }
 }
 
-fn message(message: &queue::Message) -> Message {
+/// Attributes follow the body after a dash.
+pub(crate) fn message(message: &queue::Message) -> Message {
+    let dash: &[u8] = if message.attributes.is_empty() { b"" } else { b"-" };
     Message {
         delivery: Delivery { id: message.id.to_string(), receipt: message.receipt.to_string() },
-        body: String::from_utf8_lossy(&message.body).into_owned(),
+        body: String::from_utf8_lossy(&[&message.body, dash, &message.attributes].concat()).into_owned(),
     }
 }
 
@@ -170,21 +176,30 @@ pub(crate) fn remaining(
     group: GroupId,
     ask: impl Fn(&[u8]) -> Option<bytes::Bytes>,
 ) -> BTreeMap<String, BTreeSet<String>> {
-    let peek = |queue: String| {
-        let peek = queue::query::Kind::Peek(queue::Peek { queue, max: u32::MAX });
-        let query = Some(partition::query::Kind::Queue(queue::Query { kind: Some(peek) }));
-        match ask(&partition::Query { kind: query }.encode_to_vec()).as_deref().and_then(kind) {
-            Some(answer::Kind::Peeked(peeked)) => peeked.messages,
-            _ => Vec::new(),
-        }
-    };
     let queues = (0..QUEUES).map(|number| format!("{}/{number}", group.0));
     queues
         .map(|queue| {
-            let dead = peek(format!("{queue}.dlq"));
-            let ids = peek(queue.clone()).into_iter().chain(dead).map(|message| message.id.to_string());
-            let ids = ids.collect();
+            let ids = peek(&queue, &ask).map(|message| message.id.to_string()).collect();
             (queue, ids)
         })
         .collect()
+}
+
+/// All messages of a queue and its dead-letter queue, without the bodies that are on disk.
+pub(crate) fn peek(
+    queue: &str,
+    ask: impl Fn(&[u8]) -> Option<bytes::Bytes>,
+) -> impl Iterator<Item = queue::Message> {
+    [queue.to_owned(), format!("{queue}.dlq")].into_iter().flat_map(move |queue| {
+        match ask(&peek_query(queue)).as_deref().and_then(kind) {
+            Some(answer::Kind::Peeked(peeked)) => peeked.messages,
+            _ => Vec::new(),
+        }
+    })
+}
+
+pub(crate) fn peek_query(queue: String) -> Vec<u8> {
+    let peek = queue::query::Kind::Peek(queue::Peek { queue, max: u32::MAX });
+    let kind = Some(partition::query::Kind::Queue(queue::Query { kind: Some(peek) }));
+    partition::Query { kind }.encode_to_vec()
 }

@@ -160,7 +160,7 @@ pub fn run(profile: &Profile, seed: u64, broken: Option<Broken>, traced: bool) -
 
 impl World {
     fn new(profile: Profile, mut plan: Plan, mut rng: Rng, traced: bool) -> Self {
-        let system = system::draw(profile.work, &mut rng);
+        let system = system::draw(&profile, &mut rng);
         plan.clients = system.as_ref().map_or(plan.clients, |system| system.clients());
         let network = Network::new(plan.conditions);
         let step_max = u64::try_from(plan.engine.time_step_max.as_micros()).unwrap_or(u64::MAX);

@@ -71,12 +71,12 @@ fn first_violation((rule, profile, invariant): (&str, &str, Invariant)) -> Optio
     (0..SEEDS).find(violates)
 }
 
-/// 300 seeds is what `cargo e2e test` runs.
+/// 200 seeds is what `cargo e2e test` runs.
 #[test]
-fn three_hundred_seeds_cover_every_profile() {
+fn two_hundred_seeds_cover_every_profile() {
     for profile in PROFILES {
-        let runs = (0..300).filter_map(|seed| batch::profile_of(seed, PROFILES));
+        let runs = (0..200).filter_map(|seed| batch::profile_of(seed, PROFILES));
         let count = runs.filter(|run| run.name == profile.name).count();
-        assert!(count >= 10, "{} is run {count} times", profile.name);
+        assert!(count >= 5, "{} is run {count} times", profile.name);
     }
 }

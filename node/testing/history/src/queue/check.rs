@@ -28,6 +28,8 @@ pub enum Breach {
         "receipt {receipt} of message {id} was refused at {at_us} us, before its visibility timeout ended"
     )]
     Forgotten { id: String, receipt: String, at_us: u64 },
+    #[error("message {id} was delivered at {at_us} us, ahead of the earlier message {earlier} of its group")]
+    OutOfOrder { id: String, earlier: String, at_us: u64 },
 }
 
 /// Returns the first violation of each kind for each queue. `remaining`: for each queue, the IDs of the messages in it
@@ -37,21 +39,45 @@ pub fn check(
     remaining: Option<&BTreeMap<String, BTreeSet<String>>>,
     limits: Limits,
 ) -> Vec<Violation> {
+    check_queues(history, remaining, limits, None)
+}
+
+/// Like [`check()`], for the queues of SQS: one answer may have several messages of a group, and a purge or the end of
+/// the retention deletes messages. `deletable_us` gets a publication, and returns the earliest time at which that can
+/// have happened to its messages.
+pub fn check_declared(
+    history: &[QueueOperation],
+    remaining: &BTreeMap<String, BTreeSet<String>>,
+    limits: Limits,
+    deletable_us: Deletable,
+) -> Vec<Violation> {
+    check_queues(history, Some(remaining), limits, Some(deletable_us))
+}
+
+type Deletable<'a> = &'a dyn Fn(&QueueOperation) -> Option<u64>;
+
+fn check_queues(
+    history: &[QueueOperation],
+    remaining: Option<&BTreeMap<String, BTreeSet<String>>>,
+    limits: Limits,
+    declared: Option<Deletable>,
+) -> Vec<Violation> {
     let mut queues: BTreeMap<&str, Vec<&QueueOperation>> = BTreeMap::new();
     for operation in history {
         queues.entry(operation.request.queue()).or_default().push(operation);
     }
     let (nothing, mut violations) = (BTreeSet::new(), Vec::new());
     for (queue, operations) in queues {
-        let queue_history = QueueHistory::new(&operations, limits);
+        let queue_history = QueueHistory::new(&operations, limits, declared);
         let breaches = [
             remaining.and_then(|remaining| queue_history.lost(remaining.get(queue).unwrap_or(&nothing))),
             queue_history.invented(),
             queue_history.doubled(),
-            queue_history.delivered_twice(),
+            queue_history.delivered_twice(declared.is_some()),
             queue_history.delivered_after_ack(),
             queue_history.stale_accepted(),
             queue_history.forgotten(),
+            queue_history.out_of_order(),
         ];
         let violation = |what| Violation { of: queue.to_owned(), what };
         violations.extend(breaches.into_iter().flatten().map(violation));
@@ -59,13 +85,35 @@ pub fn check(
     violations
 }
 
+/// One message of a publication.
+#[derive(Clone, Copy)]
+struct Sent<'a> {
+    operation: &'a QueueOperation,
+    position: usize,
+    group: Option<&'a str>,
+    /// From then on it may be gone without an acknowledgment.
+    deletable_us: Option<u64>,
+}
+
+impl Sent<'_> {
+    fn is_before(self, other: Self) -> bool {
+        if std::ptr::eq(self.operation, other.operation) {
+            return self.position < other.position;
+        }
+        self.operation.settled_us().is_some_and(|settled_us| settled_us < other.operation.start_us)
+    }
+}
+
 /// One delivery that reached its consumer.
 struct Delivered<'a> {
     message: &'a Message,
-    group: Option<&'a str>,
+    sent: Option<Sent<'a>>,
+    /// All messages of the same answer, and the place of this one.
+    answer: &'a [Message],
+    position: usize,
     start_us: u64,
     end_us: u64,
-    /// The earliest time at which its visibility timeout can end.
+    /// The earliest time at which the delivery can end without a request of its consumer.
     timeout_us: u64,
     /// The earliest time at which the delivery can end, for any reason.
     until_us: u64,
@@ -73,8 +121,8 @@ struct Delivered<'a> {
 
 /// The history of one queue.
 struct QueueHistory<'a> {
-    /// By body: its group, and whether it may have been published.
-    published: BTreeMap<&'a str, (Option<&'a str>, bool)>,
+    /// By body: all that may have been published.
+    published: BTreeMap<&'a str, Sent<'a>>,
     deliveries: Vec<Delivered<'a>>,
     /// The operations that settled or extended each delivery.
     settled: BTreeMap<&'a Delivery, Vec<&'a QueueOperation>>,
@@ -82,13 +130,17 @@ struct QueueHistory<'a> {
 }
 
 impl<'a> QueueHistory<'a> {
-    fn new(operations: &'a [&'a QueueOperation], limits: Limits) -> Self {
+    fn new(operations: &'a [&'a QueueOperation], limits: Limits, declared: Option<Deletable>) -> Self {
         let mut published = BTreeMap::new();
         let mut settled: BTreeMap<_, Vec<&QueueOperation>> = BTreeMap::new();
         for operation in operations {
-            if let QueueRequest::Publish { bodies, group, .. } = &operation.request {
-                let may_be = operation.outcome != Outcome::Failed;
-                published.extend(bodies.iter().map(|body| (body.as_str(), (group.as_deref(), may_be))));
+            if let QueueRequest::Publish { bodies, group, .. } = &operation.request
+                && operation.outcome != Outcome::Failed
+            {
+                let (group, deletable_us) = (group.as_deref(), declared.and_then(|of| of(operation)));
+                for (position, body) in bodies.iter().enumerate() {
+                    published.insert(body.as_str(), Sent { operation, position, group, deletable_us });
+                }
             }
             for delivery in operation.request.deliveries() {
                 settled.entry(delivery).or_default().push(operation);
@@ -104,7 +156,7 @@ impl<'a> QueueHistory<'a> {
         for operation in self.operations {
             let QueueRequest::Consume { visibility_timeout_ms, .. } = operation.request else { continue };
             let Some(QueueAnswer::Delivered { messages }) = operation.answer() else { continue };
-            for message in messages {
+            for (position, message) in messages.iter().enumerate() {
                 let done = self.settled.get(&message.delivery).into_iter().flatten();
                 let ends = done.filter(|done| done.outcome != Outcome::Failed).map(|done| {
                     // The earliest time at which the operation can have taken effect.
@@ -116,10 +168,13 @@ impl<'a> QueueHistory<'a> {
                     }
                 });
                 let timeout_us = operation.start_us + limits.min_duration_us(visibility_timeout_ms);
-                let group = self.published.get(message.body.as_str()).and_then(|(group, _)| *group);
+                let sent = self.published.get(message.body.as_str()).copied();
+                let timeout_us = timeout_us.min(sent.and_then(|sent| sent.deletable_us).unwrap_or(u64::MAX));
                 deliveries.push(Delivered {
                     message,
-                    group,
+                    sent,
+                    answer: messages,
+                    position,
                     start_us: operation.start_us,
                     end_us: operation.end_us.unwrap_or(u64::MAX),
                     timeout_us,
@@ -148,16 +203,15 @@ impl<'a> QueueHistory<'a> {
                 }
                 _ => None,
             });
-        let (id, body) =
-            answered.flatten().find(|(id, _)| !remaining.contains(*id) && !self.may_be_acknowledged(id))?;
+        let is_kept = |body: &str| self.published.get(body).is_some_and(|sent| sent.deletable_us.is_none());
+        let (id, body) = answered
+            .flatten()
+            .find(|(id, body)| !remaining.contains(*id) && is_kept(body) && !self.may_be_acknowledged(id))?;
         Some(Breach::Lost { id: id.clone(), body: body.clone() })
     }
 
     fn invented(&self) -> Option<Breach> {
-        let unknown = |delivered: &&Delivered| {
-            !self.published.get(delivered.message.body.as_str()).is_some_and(|(_, may_be)| *may_be)
-        };
-        let message = self.deliveries.iter().find(unknown)?.message;
+        let message = self.deliveries.iter().find(|delivered| delivered.sent.is_none())?.message;
         let (id, body) = (message.delivery.id.clone(), message.body.clone());
         Some(Breach::Invented { id, body })
     }
@@ -175,14 +229,18 @@ impl<'a> QueueHistory<'a> {
     }
 
     /// Finds two deliveries of the same message or group that certainly overlapped.
-    fn delivered_twice(&self) -> Option<Breach> {
+    fn delivered_twice(&self, is_declared: bool) -> Option<Breach> {
         let mut before: BTreeMap<(&str, &str), Vec<&Delivered>> = BTreeMap::new();
         for delivered in &self.deliveries {
             let id = delivered.message.delivery.id.as_str();
-            for of in delivered.group.map(|group| ("group", group)).into_iter().chain([("message", id)]) {
+            let group = delivered.sent.and_then(|sent| sent.group);
+            for of in group.map(|group| ("group", group)).into_iter().chain([("message", id)]) {
                 let others = before.entry(of).or_default();
                 let other = others.iter().find(|other| {
+                    let is_batch =
+                        is_declared && of.0 == "group" && std::ptr::eq(other.answer, delivered.answer);
                     other.message.delivery != delivered.message.delivery
+                        && !is_batch
                         && delivered.end_us < other.until_us
                         && other.end_us < delivered.until_us
                 });
@@ -195,6 +253,27 @@ impl<'a> QueueHistory<'a> {
                 }
                 others.push(delivered);
             }
+        }
+        None
+    }
+
+    /// While an earlier message of its group is still to be delivered, a message comes only behind it in one answer.
+    fn out_of_order(&self) -> Option<Breach> {
+        let mut groups: BTreeMap<&str, Vec<(Sent, &Delivered)>> = BTreeMap::new();
+        for delivered in &self.deliveries {
+            let Some(sent @ Sent { group: Some(group), .. }) = delivered.sent else { continue };
+            let others = groups.entry(group).or_default();
+            let ahead = others.iter().find(|(other_sent, other)| {
+                sent.is_before(*other_sent)
+                    && (other.end_us < delivered.start_us || std::ptr::eq(other.answer, delivered.answer))
+                    && other.answer[..other.position].iter().all(|it| it.body != delivered.message.body)
+            });
+            if let Some((_, ahead)) = ahead {
+                let (id, earlier) =
+                    (ahead.message.delivery.id.clone(), delivered.message.delivery.id.clone());
+                return Some(Breach::OutOfOrder { id, earlier, at_us: ahead.end_us });
+            }
+            others.push((sent, delivered));
         }
         None
     }

@@ -2,13 +2,13 @@
 //!
 //! A published message is delivered until it is acknowledged. Only its consumer has it from the answer that delivered
 //! it until the consumer acknowledges or returns it, or until the visibility timeout ends, which counts from when the
-//! consumer *sent* the request. Only one message of a group is delivered at a time.
+//! consumer *sent* the request. The messages of a group are delivered in order, to one consumer at a time.
 
 mod check;
 #[cfg(test)]
 mod tests;
 
-pub use check::{Breach, Violation, check};
+pub use check::{Breach, Violation, check, check_declared};
 
 pub use crate::Limits;
 

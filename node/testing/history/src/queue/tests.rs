@@ -83,6 +83,13 @@ fn detects_a_second_delivery_within_the_visibility_timeout() {
 }
 
 #[test]
+fn detects_a_message_that_overtakes_another_of_its_group() {
+    let history = |group| [publish(0, &["a", "b"], group), consume(20, "b", 1), consume(1100, "a", 2)];
+    assert!(matches!(first(&history(Some("g")), &["a", "b"]), Some(Breach::OutOfOrder { .. })));
+    assert_eq!(first(&history(None), &["a", "b"]), None);
+}
+
+#[test]
 fn detects_a_delivery_after_the_acknowledgment() {
     let history = [publish(0, &["a"], None), consume(20, "a", 1), ack(40, "a", 1, &[]), consume(60, "a", 2)];
     assert!(matches!(first(&history, &["a"]), Some(Breach::DeliveredAfterAck { .. })));

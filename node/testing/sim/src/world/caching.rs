@@ -16,9 +16,8 @@ use quartet_replica::GroupId;
 use quartet_replica::engine::{Event, GroupReport, Request, RequestId};
 use quartet_replica::wire::Failure as Failed;
 
-use super::verdict::with_history;
 use super::{SimEvent, Verdict, World};
-use crate::invariant::Invariant;
+use crate::invariant::{Invariant, with_history};
 use crate::queue::Micros;
 
 const KEYS: u64 = 4;

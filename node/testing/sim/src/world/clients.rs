@@ -44,11 +44,11 @@ impl World {
                 let (group, request) = client.locks.next(groups, &mut self.rng);
                 (group, Task::Lock(request))
             }
-            Work::Queues => {
+            Work::Queues if self.system.is_none() => {
                 let (group, request) = client.queues.next(groups, &mut self.rng);
                 (group, Task::Queue(request))
             }
-            Work::Naming | Work::Topology => {
+            Work::Queues | Work::Naming | Work::Topology => {
                 let step = &mut Step { now, faults_until: self.plan.faults_until, rng: &mut self.rng };
                 let Some(call) = self.system.as_mut().and_then(|system| system.next(number, step)) else {
                     return self.think_later(number);

@@ -1,16 +1,17 @@
 //! The end of a run: checks that the cluster has recovered, and that the clients' histories are correct.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Debug, Display, Write as _};
+use std::fmt::Write as _;
 
 use quartet_history::linear::{self, Register, Verdict as Linear};
-use quartet_history::{Limits, Operation, lock, queue};
+use quartet_history::{Limits, queue};
 use quartet_raft::LogTime;
 use quartet_replica::{GroupId, StateMachine};
 
 use super::{RECOVERY_US, SimEvent, Verdict, World};
-use crate::invariant::{Invariant, Violation};
+use crate::invariant::{Invariant, Violation, check_locks, of_queues, with_history};
 use crate::queues;
+use crate::system::{Ask, System};
 
 impl World {
     pub(super) fn end_faults(&mut self) -> Verdict {
@@ -75,13 +76,17 @@ impl World {
         Ok(true)
     }
 
-    /// Checks the system against the state of the member that has applied the most.
     fn check_system(&self) -> Verdict {
+        self.with_newest_state(|system, ask| system.check_recovered(ask))
+    }
+
+    /// Checks the system against the state of the member that has applied the most.
+    fn with_newest_state(&self, check: impl FnOnce(&dyn System, Ask) -> Verdict) -> Verdict {
         let Some(system) = &self.system else { return Ok(()) };
         let members = self.hosts.values().filter_map(|host| Some(&host.running.as_ref()?.member));
         let newest = members.max_by_key(|member| member.report().groups.first().map(|group| group.applied));
         let machine = newest.and_then(|member| member.machine(GroupId(0)));
-        system.check_recovered(&|query| {
+        check(system.as_ref(), &|query| {
             machine.map(|it| it.query(LogTime::default(), query)).unwrap_or_default()
         })
     }
@@ -134,17 +139,9 @@ impl World {
         // Clocks may also be slow: the difference to the fastest one counts.
         let limits = Limits { drift_ppm: self.plan.drift_ppm + 1000 };
         let queues = &self.record.queues;
-        if let Some(violation) = queue::check(queues, self.remaining_messages().as_ref(), limits).first() {
-            let history = queues.iter().filter(|operation| operation.request.queue() == violation.of);
-            return Err(with_history(Invariant::Queues, violation, history));
-        }
-        let locks = &self.record.locks;
-        if let Some(violation) = lock::check(locks, limits).first() {
-            let concerns = |of: &str| of == violation.of;
-            let history = locks.iter().filter(|operation| operation.request.resource().is_none_or(concerns));
-            return Err(with_history(Invariant::Locks, violation, history));
-        }
-        Ok(())
+        of_queues(&queue::check(queues, self.remaining_messages().as_ref(), limits), queues)?;
+        check_locks(&self.record.locks, limits)?;
+        self.with_newest_state(|system, ask| system.check_history(ask, self.now, limits))
     }
 
     /// IDs of the messages that the queues still contain, or None if no member runs.
@@ -155,16 +152,4 @@ impl World {
         let groups = (0..self.plan.groups).map(GroupId);
         Some(groups.flat_map(|group| queues::remaining(group, |query| ask(group, query))).collect())
     }
-}
-
-/// A violation, followed by all requests and answers that it concerns.
-pub(super) fn with_history<'a, Q: Debug + 'a, A: Debug + 'a>(
-    invariant: Invariant,
-    what: &impl Display,
-    history: impl IntoIterator<Item = &'a Operation<Q, A>>,
-) -> Violation {
-    let mut history: Vec<_> = history.into_iter().collect();
-    history.sort_by_key(|operation| operation.start_us);
-    let lines: Vec<String> = history.iter().map(|operation| format!("\n  {operation:?}")).collect();
-    Violation::new(invariant, format!("{what}{}", lines.concat()))
 }
