@@ -66,7 +66,7 @@ fn count(messages: usize) -> Result<(), Refusal> {
 
 /// Adds the position in a batch to an error that begins with the name of a field.
 fn in_batch(at: usize) -> impl FnOnce(Refusal) -> Refusal {
-    move |refusal| refusal.with(|body| body.message.insert_str(0, &format!("messages[{at}].")))
+    move |refusal| refusal.with(|body| body.error.message.insert_str(0, &format!("messages[{at}].")))
 }
 
 fn message(given: NewMessage) -> Result<quartet_queue::NewMessage, Refusal> {
