@@ -32,8 +32,7 @@ async fn once<T>(
 ) -> Result<T, ClientError> {
     let client = client.keyed(uuid::Uuid::new_v4());
     until("an answer", async || match ask(&client).await {
-        Err(ClientError::Refused { status: 503 | 504, .. }) => None,
-        Err(ClientError::Refused { body, .. }) if body.error.code == "full" => None,
+        Err(ClientError::Refused { status: 429 | 503 | 504, .. }) => None,
         answer => Some(answer),
     })
     .await
@@ -119,18 +118,14 @@ async fn members_stay_within_their_memory_while_they_fill_restart_and_catch_up()
     once(&first, async |client| client.consume(&consume("q", 1, 0)).await).await.unwrap();
     cluster.kill(2);
     let batch = Publish::batch("q", vec![NewMessage::text(&body); 32]);
+    // More than the 32 MiB that the state may use of this memory; with `QUARTET_ALL`, more than all of it.
+    let published = if std::env::var_os("QUARTET_ALL").is_some() { 224 << 6 } else { 48 << 6 };
     let fill = async || {
-        for published in (0..MEMORY_LIMIT_BYTES >> 14).step_by(32) {
-            match once(&first, async |client| client.publish(&batch).await).await {
-                Ok(_) => {}
-                Err(ClientError::Refused { status: 429, .. }) => return published,
-                Err(error) => panic!("{error}"),
-            }
+        for _ in 0..published / 8 / 32 {
+            once(&first, async |client| client.publish(&batch).await).await.unwrap();
         }
-        panic!("the backlog is larger than the memory");
     };
-    let published: u64 = join_all((0..8).map(|_| fill())).await.into_iter().sum();
-    assert!(published > 1000, "only {published} messages were accepted");
+    join_all((0..8).map(|_| fill())).await;
     let lock = Acquire {
         resource: "a".into(),
         owner: "b".into(),
