@@ -2,12 +2,13 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
+use super::settings;
 use super::storage::stores::{self, Store};
 use crate::args::Up;
 use crate::cluster::routes;
@@ -19,9 +20,7 @@ use crate::stage::Stage;
 use crate::up;
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
-    let wanted = std::env::var("QUARTET_BACKUP_KINDS").unwrap_or_else(|_| KINDS.join(","));
-    let kinds: Vec<_> = wanted.split(',').map(str::trim).collect();
-    ensure!(kinds.iter().all(|it| KINDS.contains(it)), "QUARTET_BACKUP_KINDS may list {}", KINDS.join(","));
+    let kinds = settings::selected("QUARTET_BACKUP_KINDS", &KINDS)?;
     let mebibytes = std::env::var("QUARTET_BACKUP_MIB").map_or(Some(1024), |text| text.trim().parse().ok());
     let mebibytes =
         mebibytes.filter(|it| (1..=1024).contains(it)).context("QUARTET_BACKUP_MIB must be 1 to 1024")?;

@@ -1,16 +1,16 @@
-//! Benchmarks of GaleraCluster: the cost of the proxy and of replication for inserts, compared with MariaDB without
-//! Galera, and the time without acknowledged writes after servers are killed.
+//! Benchmarks of GaleraCluster: the cost of the proxy, of replication and of TLS for inserts, and the time without
+//! acknowledged writes after servers are killed.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder, SslOpts};
 use serde_json::{Value, json};
 
-use super::processor;
-use super::rates::{self, Plan, seconds};
+use super::rates::{self, Length, Peer as _, Plan, seconds};
+use super::{processor, settings};
 use crate::args::Up;
 use crate::faults::target::Target;
 use crate::galera_cluster::Cluster;
@@ -22,8 +22,13 @@ use crate::stage::Stage;
 use crate::up;
 use crate::wait::until;
 
-const TABLE: &str =
-    "CREATE TABLE inserts (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, value CHAR(100) NOT NULL)";
+const TABLES: [&str; 3] = ["inserts", "tls", "outages"];
+const IMAGES: &str = "QUARTET_BENCH_IMAGES";
+const PLAN: Plan = Plan { operation: "insert", clients: &[1, 16], rounds: 5, length: Length::USUAL };
+/// The cluster with `tls.required`.
+const SECURED: &str = "secured";
+
+const TABLE: &str = "CREATE TABLE IF NOT EXISTS inserts (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, value CHAR(100) NOT NULL)";
 const INSERT: &str = "INSERT INTO inserts (value) VALUES (REPEAT('x', 100))";
 /// Number of rounds, each with both kinds of kills.
 const KILLS: usize = 10;
@@ -37,27 +42,56 @@ mariadb-install-db --no-defaults --datadir=/data/mysql --skip-test-db > /dev/nul
 exec mariadbd --defaults-file=/run/mysqld/my.cnf --wsrep-on=OFF --init-file=/run/mysqld/first.sql";
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
-    let test_cluster = up::bring_up(paths, progress, &Up::released()).await?;
+    let wanted = settings::selected(settings::TABLES, &TABLES)?;
+    let images = settings::value(IMAGES).unwrap_or_else(|| "release".to_owned());
+    let options = match images.as_str() {
+        "release" => Up::released(),
+        "test" => Up::default(),
+        _ => bail!("{IMAGES} must be release or test"),
+    };
+    let test_cluster = up::bring_up(paths, progress, &options).await?;
     let stage = Stage::create(test_cluster.client, "bench-galeracluster", test_cluster.images).await?;
-    let cluster = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS)).await?;
-    let inserts = progress
-        .step("inserts per second, compared with MariaDB without Galera", async {
-            let servers = servers(&cluster).await?;
-            let plan = Plan { operation: "insert", clients: &[1, 16], rounds: 5, each: None };
-            Ok((rates::compare(&servers, &plan, progress).await?, "done".to_owned()))
-        })
-        .await?;
-    let outages = progress
-        .step("servers killed under load", async { Ok((kills(cluster, progress).await?, "done".to_owned())) })
-        .await?;
+    let secured = async {
+        let mut spec = Cluster::spec(MEMBERS);
+        spec["tls"] = json!({"enabled": true, "required": true});
+        if wanted.contains(&"tls") {
+            Cluster::create(&stage, SECURED, spec).await.map(Some)
+        } else {
+            Ok(None)
+        }
+    };
+    let plain = Cluster::create(&stage, NAME, Cluster::spec(MEMBERS));
+    let (cluster, secured) = tokio::try_join!(Box::pin(plain), Box::pin(secured))?;
+    let mut result = json!({"images": images});
+    if let Some(secured) = secured {
+        let rows =
+            async { Ok((with_and_without_tls(&cluster, &secured, progress).await?, "done".to_owned())) };
+        result["tls"] = progress.step("inserts per second, with and without TLS", Box::pin(rows)).await?;
+        if wanted != ["tls"] {
+            secured.delete_with_pods(RECOVERY_DEADLINE).await?;
+        }
+    }
+    if wanted.contains(&"inserts") {
+        let rows = async {
+            Ok((rates::compare(&servers(&cluster).await?, &PLAN, progress).await?, "done".to_owned()))
+        };
+        result["inserts"] =
+            progress.step("inserts per second, compared with MariaDB without Galera", Box::pin(rows)).await?;
+    }
+    if wanted.contains(&"outages") {
+        let times = async { Ok((kills(cluster, progress).await?, "done".to_owned())) };
+        result["outages"] = progress.step("servers killed under load", Box::pin(times)).await?;
+        result["kills"] = json!(KILLS);
+    }
     stage.clear().await?;
-    Ok(json!({"inserts": inserts, "kills": KILLS, "outages": outages}))
+    Ok(result)
 }
 
 /// A measured system.
 struct Server {
     name: &'static str,
     account: Account,
+    tls: Option<SslOpts>,
     /// All containers that take part in an insert, for their CPU time.
     containers: Vec<String>,
 }
@@ -70,7 +104,11 @@ impl rates::Peer for Server {
     }
 
     async fn client(&self, _: usize) -> Result<Conn> {
-        Ok(self.account.connect().await?)
+        let Account { host, port, user, password, database } = &self.account;
+        let options = OptsBuilder::default().ip_or_hostname(host).tcp_port(*port).prefer_socket(false);
+        let options = options.user(Some(user)).pass(Some(password)).db_name(Some(database));
+        let connecting = tokio::time::timeout(SOON, Conn::new(options.ssl_opts(self.tls.clone())));
+        Ok(connecting.await.context("connecting timed out")??)
     }
 
     fn cpu_seconds(&self) -> Result<f64> {
@@ -84,22 +122,45 @@ impl rates::Client for Conn {
     }
 }
 
+/// Two equal clusters, each through its proxy. The client verifies the certificate and its name.
+async fn with_and_without_tls(plain: &Cluster, secured: &Cluster, progress: &Progress) -> Result<Value> {
+    let ca = secured.secret_value(&format!("{SECURED}-ca"), "ca.crt").await?;
+    let tls = SslOpts::default()
+        .with_root_certs(vec![ca.into_bytes().into()])
+        .with_disable_built_in_roots(true)
+        // This machine cannot resolve the Service's name.
+        .with_danger_tls_hostname_override(Some(format!("{SECURED}-writer.{}.svc", secured.stage.namespace)));
+    let servers =
+        [proxied("without TLS", plain, None).await?, proxied("with TLS", secured, Some(tls)).await?];
+    rates::compare(&servers, &Plan { rounds: 3, ..PLAN }, progress).await
+}
+
+/// The writer's Service, with the table.
+async fn proxied(name: &'static str, cluster: &Cluster, tls: Option<SslOpts>) -> Result<Server> {
+    let containers = containers(&[cluster.member_pods().await?, cluster.proxy_pods().await?].concat())?;
+    let server = Server { name, account: cluster.writer_account().await?, tls, containers };
+    let mut client = until(&format!("a connection {name}"), SOON, async || server.client(0).await).await?;
+    let cipher: Option<(String, String)> =
+        client.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'").await?;
+    let cipher = cipher.unwrap_or_default().1;
+    ensure!(cipher.is_empty() == server.tls.is_none(), "a connection {name} has the cipher \"{cipher}\"");
+    client.query_drop(TABLE).await?;
+    Ok(server)
+}
+
 /// The same member with and without the proxy, and a server without replication.
 async fn servers(cluster: &Cluster) -> Result<[Server; 3]> {
-    let proxied = cluster.writer_account().await?;
-    let writer = cluster.target(writer(&proxied).await?).await?;
-    let single = single(&cluster.stage, &writer.pod, &proxied).await?;
-    let at = |pod: &Target| Account { host: pod.address.clone(), ..proxied.clone() };
+    let proxied = proxied("through the proxy", cluster, None).await?;
+    let writer = cluster.target(writer(&proxied.account).await?).await?;
+    let single = single(&cluster.stage, &writer.pod, &proxied.account).await?;
+    let at = |pod: &Target| Account { host: pod.address.clone(), ..proxied.account.clone() };
     let (direct, alone) = (at(&writer), at(&single));
-    for account in [&direct, &alone] {
-        account.connect().await?.query_drop(TABLE).await?;
-    }
+    alone.connect().await?.query_drop(TABLE).await?;
     let members = containers(&cluster.member_pods().await?)?;
-    let all = [members.clone(), containers(&cluster.proxy_pods().await?)?].concat();
     Ok([
-        Server { name: "through the proxy", account: proxied, containers: all },
-        Server { name: "to the member", account: direct, containers: members },
-        Server { name: "without Galera", account: alone, containers: vec![single.container_id] },
+        proxied,
+        Server { name: "to the member", account: direct, tls: None, containers: members },
+        Server { name: "without Galera", account: alone, tls: None, containers: vec![single.container_id] },
     ])
 }
 

@@ -1,4 +1,5 @@
-//! A minimal HTTP/1.1 client, which leaves more CPU time to the measured servers on the same machine.
+//! A minimal HTTP/1.1 client, which leaves more CPU time to the measured servers on the same machine. The client of
+//! NATS uses its lines and bytes.
 
 use std::net::SocketAddr;
 
@@ -40,6 +41,10 @@ impl Connection {
         self.ask("GET", path, "\r\n").await
     }
 
+    pub(super) async fn delete(&mut self, path: &str) -> Result<(u16, Vec<u8>)> {
+        self.ask("DELETE", path, "\r\n").await
+    }
+
     /// `rest` contains the headers of the body, an empty line, and the body.
     async fn ask(&mut self, method: &str, path: &str, rest: &str) -> Result<(u16, Vec<u8>)> {
         let request = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\n{rest}", self.host);
@@ -48,10 +53,7 @@ impl Connection {
 
     /// Sends a whole request.
     pub(super) async fn send(&mut self, pieces: &[&[u8]]) -> Result<(u16, Vec<u8>)> {
-        for piece in pieces {
-            self.out.write_all(piece).await?;
-        }
-        self.out.flush().await?;
+        self.write(pieces).await?;
         let status = self.line().await?;
         let status: u16 =
             status.split(' ').nth(1).and_then(|code| code.parse().ok()).context("not a status line")?;
@@ -82,7 +84,14 @@ impl Connection {
         }
     }
 
-    async fn read(&mut self, length: usize) -> Result<Vec<u8>> {
+    pub(super) async fn write(&mut self, pieces: &[&[u8]]) -> Result<()> {
+        for piece in pieces {
+            self.out.write_all(piece).await?;
+        }
+        Ok(self.out.flush().await?)
+    }
+
+    pub(super) async fn read(&mut self, length: usize) -> Result<Vec<u8>> {
         if length > BODY_MAX {
             bail!("the response is too long: {length} bytes");
         }
@@ -91,7 +100,7 @@ impl Connection {
         Ok(body)
     }
 
-    async fn line(&mut self) -> Result<String> {
+    pub(super) async fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         if self.stream.read_line(&mut line).await? == 0 {
             bail!("{} closed the connection", self.host);

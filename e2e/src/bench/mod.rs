@@ -8,8 +8,10 @@ mod operator;
 mod processor;
 mod rates;
 mod router;
+mod settings;
 mod storage;
 mod synccluster;
+mod tls;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -45,11 +47,11 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "backup" = backup::run:
         "time to back up 1 GiB of each kind to MinIO, and to restore it (QUARTET_BACKUP_KINDS, QUARTET_BACKUP_MIB)";
     "galeracluster" = galeracluster::run:
-        "inserts per second compared with MariaDB without Galera; time without writes after servers are killed";
+        "inserts per second, with and without TLS and Galera; time without writes after servers are killed";
     "operator" = operator::run:
         "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
     "router" = router::run:
-        "selects, TPC-B and COPY through the router compared with PgBouncer and direct connections; memory of idle clients";
+        "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients";
     "storage" = storage::run:
         "puts and gets through S3, with and without TLS, compared with MinIO, Garage and SeaweedFS";
     "storage-files" = storage::files:
@@ -57,11 +59,11 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:
-        "synccluster-kind and synccluster-peers";
-    "synccluster-peers" = synccluster::peers:
-        "locks per second and failover compared with etcd, as processes on this machine";
-    "synccluster-queues" = synccluster::queues:
-        "messages per second through three members: published, consumed and acknowledged";
+        "synccluster-peers, synccluster-failover and synccluster-kind";
+    "synccluster-peers" = synccluster::peers::run:
+        "locks, queues and cache hits per second, with and without TLS, compared with etcd, NATS JetStream and Redis";
+    "synccluster-failover" = synccluster::failover:
+        "time without service after the leader is killed, compared with etcd, as processes on this machine";
     "synccluster-kind" = synccluster::kind:
         "time until a new cluster is Ready, and failover, on kind";
 };

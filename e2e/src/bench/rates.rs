@@ -1,22 +1,20 @@
 //! Compares systems with closed-loop clients: operations per second, latency, and CPU time of the servers.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use super::{processor, settings};
 use crate::progress::Progress;
 
-/// Time to open connections and fill caches.
-const WARM_UP: Duration = Duration::from_secs(1);
-/// Duration of a measurement.
-const MEASURED: Duration = Duration::from_secs(5);
-/// Limit for clients with a fixed number of operations.
+/// Limit for the clients of a round.
 const DEADLINE: Duration = Duration::from_mins(10);
 
 /// A measured system.
-pub(super) trait Peer {
+pub(super) trait Peer: Sized {
     type Client: Client + 'static;
 
     fn name(&self) -> &str;
@@ -26,6 +24,11 @@ pub(super) trait Peer {
 
     /// The CPU time that all its servers have used, in seconds.
     fn cpu_seconds(&self) -> Result<f64>;
+
+    /// Runs one round.
+    async fn measure(&self, clients: usize, length: Length) -> Result<Run> {
+        run(self, clients, length).await
+    }
 }
 
 pub(super) trait Client: Send {
@@ -39,16 +42,40 @@ pub(super) struct Plan<'a> {
     pub(super) clients: &'a [usize],
     /// The systems are measured alternately, so that other programs on the machine affect all of them equally.
     pub(super) rounds: usize,
-    /// The number of operations per client. None means a fixed duration.
-    pub(super) each: Option<usize>,
+    pub(super) length: Length,
+}
+
+/// The length of a round.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Length {
+    /// After a fifth of this time to fill caches.
+    Time(Duration),
+    /// Divided equally among the clients.
+    Operations(usize),
+}
+
+impl Length {
+    pub(super) const USUAL: Self = Self::Time(Duration::from_secs(5));
 }
 
 /// The result of one system with one number of clients in one round.
-struct Run {
-    per_second: f64,
-    cpu_us: f64,
-    median_ms: f64,
-    p99_ms: f64,
+pub(super) struct Run {
+    pub(super) per_second: f64,
+    /// Of the servers.
+    pub(super) cpu_us: f64,
+    /// Not a number if it is unknown.
+    pub(super) client_cpu_us: f64,
+    pub(super) median_ms: f64,
+    pub(super) p99_ms: f64,
+}
+
+impl Run {
+    /// Counts the items of operations that have this number of them. Latencies remain those of whole operations.
+    pub(super) fn of_items(self, items: usize) -> Result<Self> {
+        let items = f64::from(u32::try_from(items)?);
+        let (cpu_us, client_cpu_us) = (self.cpu_us / items, self.client_cpu_us / items);
+        Ok(Self { per_second: self.per_second * items, cpu_us, client_cpu_us, ..self })
+    }
 }
 
 /// Returns a row with the medians of all rounds for each system and number of clients.
@@ -56,9 +83,9 @@ pub(super) async fn compare(peers: &[impl Peer], plan: &Plan<'_>, progress: &Pro
     let mut table = Vec::new();
     for clients in plan.clients.iter().copied() {
         let mut runs: Vec<Vec<Run>> = peers.iter().map(|_| Vec::new()).collect();
-        for _ in 0..plan.rounds {
+        for _ in 0..settings::rounds(plan.rounds)? {
             for (peer, runs) in peers.iter().zip(&mut runs) {
-                runs.push(run(peer, clients, plan.each).await.with_context(|| peer.name().to_owned())?);
+                runs.push(peer.measure(clients, plan.length).await.with_context(|| peer.name().to_owned())?);
             }
         }
         for (peer, runs) in peers.iter().zip(&runs) {
@@ -77,37 +104,49 @@ fn row(system: &str, operation: &str, clients: usize, runs: &[Run]) -> Value {
         format!("{operation}_per_s"): of(|run| run.per_second),
         "median_ms": of(|run| run.median_ms), "p99_ms": of(|run| run.p99_ms),
         format!("cpu_us_per_{operation}"): of(|run| run.cpu_us),
+        "client_cpu_us": of(|run| run.client_cpu_us),
         "all_per_s": runs.iter().map(|run| rounded(run.per_second)).collect::<Vec<_>>(),
     })
 }
 
 /// Runs all clients at once.
-async fn run(peer: &impl Peer, clients: usize, each: Option<usize>) -> Result<Run> {
+pub(super) async fn run(peer: &impl Peer, clients: usize, length: Length) -> Result<Run> {
     let mut opened = Vec::new();
     for number in 0..clients {
         opened.push(peer.client(number).await?);
     }
     let mut tasks = JoinSet::new();
     let now = Instant::now();
-    let (from, until) =
-        if each.is_some() { (now, now + DEADLINE) } else { (now + WARM_UP, now + WARM_UP + MEASURED) };
+    let (from, until, most) = match length {
+        Length::Time(time) => (now + time / 5, now + time / 5 + time, usize::MAX),
+        Length::Operations(all) => (now, now + DEADLINE, all / clients),
+    };
+    let cpu = || anyhow::Ok([peer.cpu_seconds()?, processor::of_process(Path::new("/proc/self"))?]);
+    let (mut before, mut after) = (cpu()?, None);
     for client in opened {
-        tasks.spawn(work(client, from, until, each.unwrap_or(usize::MAX)));
+        tasks.spawn(work(client, from, until, most));
     }
-    tokio::time::sleep_until(from.into()).await;
-    let cpu = peer.cpu_seconds()?;
+    if let Length::Time(_) = length {
+        tokio::time::sleep_until(from.into()).await;
+        before = cpu()?;
+        tokio::time::sleep_until(until.into()).await;
+        after = Some(cpu()?);
+    }
     let mut times = Vec::new();
-    while let Some(ended) = tasks.join_next().await {
+    while let Some(ended) =
+        tokio::time::timeout(DEADLINE, tasks.join_next()).await.context("a client hangs")?
+    {
         times.extend(ended??);
     }
     let took = from.elapsed().min(until - from);
-    let cpu = peer.cpu_seconds()? - cpu;
+    let after = after.map_or_else(cpu, Ok)?;
     times.sort_unstable();
     #[expect(clippy::cast_precision_loss, reason = "a count of operations")]
     let count = times.len() as f64;
     Ok(Run {
         per_second: count / took.as_secs_f64(),
-        cpu_us: cpu * 1e6 / count,
+        cpu_us: (after[0] - before[0]) * 1e6 / count,
+        client_cpu_us: (after[1] - before[1]) * 1e6 / count,
         median_ms: quantile(&times, 0.5).as_secs_f64() * 1e3,
         p99_ms: quantile(&times, 0.99).as_secs_f64() * 1e3,
     })
@@ -171,7 +210,8 @@ mod tests {
 
     #[test]
     fn a_row_holds_medians() {
-        let run = |per_second| Run { per_second, cpu_us: 7.0, median_ms: 1.0, p99_ms: 2.0 };
+        let run =
+            |per_second| Run { per_second, cpu_us: 7.0, client_cpu_us: 3.0, median_ms: 1.0, p99_ms: 2.0 };
         let row = row("this", "put_and_get", 16, &[run(10.0), run(900.0), run(20.0)]);
         assert_eq!((&row["put_and_get_per_s"], &row["median_ms"]), (&json!(20.0), &json!(1.0)));
         assert_eq!(row["cpu_us_per_put_and_get"], 7.0);

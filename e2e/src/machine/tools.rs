@@ -75,6 +75,9 @@ const TOOLS: &[Tool] = &[
     released("minio", Need::Only("minio"), "minio-server=2025.01.20.14.49.07"),
     released("garage", Need::Only("garage"), "garage=2.2.0"),
     released("weed", Need::Only("weed"), "seaweedfs=4.18"),
+    released("redis-server", Need::Only("redis-server"), "redis-server=8.8.0"),
+    // Needs Go 1.26. Before 2.15 it syncs each message by itself, and Debian's cannot sync before it acknowledges.
+    compiled("nats-server", Need::Only("nats-server"), "github.com/nats-io/nats-server/v2", "v2.15.3"),
     compiled("etcd", Need::Everything, "go.etcd.io/etcd/server/v3", "v3.6.5"),
     compiled(POLICIES, Need::Only(POLICIES), "sigs.k8s.io/kube-network-policies/cmd", "v0.8.0"),
 ];

@@ -18,7 +18,8 @@ use stores::Store;
 use uuid::Uuid;
 
 use super::http::Connection;
-use super::rates::{self, Peer, Plan};
+use super::rates::{self, Length, Peer, Plan};
+use super::settings;
 use crate::machine::rust;
 use crate::machine::tools::{self, Need};
 use crate::paths::Paths;
@@ -45,7 +46,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         for method in ["GET", "PUT"] {
             let operation = format!("{}_{size}", method.to_lowercase());
             let sides = stores.each_ref().map(|store| Side { store, method, body: Arc::clone(&body) });
-            let plan = Plan { operation: &operation, clients: &[clients], rounds: 3, each: None };
+            let plan = Plan { operation: &operation, clients: &[clients], rounds: 3, length: Length::USUAL };
             let table = rates::compare(&sides, &plan, progress).await?;
             tables.insert(operation, table);
         }
@@ -59,9 +60,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
 }
 
 async fn node(paths: &Paths, progress: &Progress) -> Result<std::path::PathBuf> {
-    progress
-        .step("quartet-node", async { Ok((rust::installed_node(paths).await?, "built".to_owned())) })
-        .await
+    settings::node(progress, rust::installed_node(paths)).await
 }
 
 struct Body {

@@ -1,20 +1,17 @@
 //! Runs three servers of each store as local processes, with the bucket `bench`.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use jiff::{SignedDuration, Timestamp};
-use quartet_client::security::{CA, CERTIFICATE, KEY};
 use quartet_client::storage::s3::{S3Key, S3Settings};
-use quartet_security::{Mode, Security, State, certificate::Pair};
+use quartet_security::Security;
 use serde_json::json;
 use tokio::process::{Child, Command};
 
-use super::super::processor;
+use super::super::{processor, tls};
 use super::{Body, S3};
 use crate::wait::until;
 
@@ -48,16 +45,8 @@ impl Store {
 
     /// TLS is required, of clients and members.
     pub(super) async fn quartet_with_tls(program: &Path, data: &Path) -> Result<Self> {
-        let (mut store, now, day) =
-            (Self::new("Quartet-TLS", program, data)?, Timestamp::now(), SignedDuration::from_hours(24));
-        let authority = Pair::authority("bench", now, day)?;
-        let own = authority.issue(&["127.0.0.1".to_owned()].into(), now, day)?;
-        let files =
-            BTreeMap::from([(CA, authority.certificate), (CERTIFICATE, own.certificate), (KEY, own.key)]);
-        files.iter().try_for_each(|(name, text)| std::fs::write(store.folder.join(name), text))?;
-        store.security = State::read(Mode::Required, |name| Ok(files.get(name).cloned()))
-            .map_err(anyhow::Error::msg)?
-            .into();
+        let mut store = Self::new("Quartet-TLS", program, data)?;
+        store.security = tls::certificates(&store.folder)?;
         Self::members(store, "--copies 3 --tls . --tls-mode required").await
     }
 

@@ -2,153 +2,194 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result, ensure};
-use quartet_client::SyncClient;
+use anyhow::{Result, bail, ensure};
+use quartet_security::Security;
 use serde_json::{Value, json};
 
 use super::super::http::Connection;
 use super::super::rates;
-use super::members::Members;
+use super::jetstream::JetStream;
+use super::members::System;
 
-const BODY_BYTES: usize = 256;
+pub(super) const BODY_BYTES: usize = 256;
+/// The queue that all clients share. Like the clients' names, it is also valid base64, as etcd's JSON API requires.
+const SHARED: &str = "jobs";
 
-/// The repeated operation. Each client has its own lock, queue or key.
+/// The repeated operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
-    /// Acquires and releases a lock.
+    /// Acquires and releases the client's own lock. On etcd with its lock service, and one lease per client.
     Lock,
-    /// The same with etcd's lock service, `/v3/lock/lock` and `/unlock`, with one lease per client.
-    EtcdLock,
+    /// The same with one lock, for which all clients wait.
+    HandOver,
     /// The cheapest lock on etcd, without waiting: creates a key with a lease if it does not exist, then deletes it.
-    EtcdPut,
-    /// Publishes this number of messages per request.
+    PutIfAbsent,
+    /// Publishes this number of messages to the shared queue.
     Publish(usize),
-    /// Publishes, consumes and acknowledges this number of messages.
-    Deliver(usize),
-    /// Writes and reads a value.
+    /// Consumes this number of messages from the shared queue, and acknowledges them.
+    Consume(usize),
+    /// Publishes, consumes and acknowledges a message in the client's own queue.
+    Deliver,
+    /// Writes and reads the client's own value.
     Cache,
-}
-
-/// A measured system and its operation.
-pub(super) struct Side<'a> {
-    pub(super) name: &'static str,
-    pub(super) members: &'a Members,
-    pub(super) work: Work,
-}
-
-impl rates::Peer for Side<'_> {
-    type Client = Client;
-
-    fn name(&self) -> &str {
-        self.name
-    }
-
-    /// Distributes the clients evenly over the members.
-    async fn client(&self, number: usize) -> Result<Client> {
-        let addresses = self.members.addresses();
-        Client::open(self.work, addresses[number % addresses.len()], number).await
-    }
-
-    fn cpu_seconds(&self) -> Result<f64> {
-        self.members.cpu_seconds()
-    }
+    /// Reads this number of cached values in a pipeline, with the protocol of Redis.
+    Get(usize),
 }
 
 pub(super) struct Client {
     work: Work,
-    connection: Connection,
-    /// Eight letters and digits, which are also valid base64, as etcd's JSON API requires.
+    protocol: Protocol,
+    /// Eight letters and digits.
     name: String,
-    /// The body of its publish requests.
+    /// Of its lock, queue or key.
+    target: String,
+    /// Its publish request, built only once.
     messages: String,
-    /// The client's lease in etcd.
-    lease: Value,
+}
+
+enum Protocol {
+    Quartet(Connection),
+    Etcd { connection: Connection, lease: Value },
+    JetStream(JetStream),
 }
 
 impl Client {
-    pub(super) async fn open(work: Work, address: SocketAddr, number: usize) -> Result<Self> {
-        let (mut connection, name) = (Connection::open(address).await?, format!("client{number:02}"));
-        let (mut messages, mut lease) = (json!({"queue": name}), Value::Null);
-        match work {
-            Work::EtcdLock | Work::EtcdPut => {
-                lease = ask(&mut connection, "/v3/lease/grant", &json!({"TTL": 60})).await?["ID"].take();
+    pub(super) async fn open(
+        system: System,
+        address: SocketAddr,
+        security: &Security,
+        work: Work,
+        number: usize,
+    ) -> Result<Self> {
+        let (name, body) = (format!("client{number:02}"), "x".repeat(BODY_BYTES));
+        let is_shared = matches!(work, Work::HandOver | Work::Publish(_) | Work::Consume(_));
+        let target = if is_shared { SHARED.to_owned() } else { name.clone() };
+        let count = if let Work::Publish(count) = work { count } else { 1 };
+        let (protocol, messages) = match system {
+            System::Quartet | System::QuartetTls => {
+                let messages = match count {
+                    1 => json!({"queue": target, "body": body}),
+                    _ => json!({"queue": target, "messages": vec![json!({"body": body}); count]}),
+                };
+                (Protocol::Quartet(Connection::secured(address, security).await?), messages.to_string())
             }
-            Work::Publish(count) | Work::Deliver(count) => {
-                // Delete messages of earlier rounds.
-                SyncClient::new(&format!("http://{address}"))?.delete_queue(&name).await?;
-                let body = "x".repeat(BODY_BYTES);
-                if count == 1 {
-                    messages["body"] = json!(body);
-                } else {
-                    messages["messages"] = json!(vec![json!({"body": body}); count]);
-                }
+            System::Etcd => {
+                let mut connection = Connection::open(address).await?;
+                let lease = ask(&mut connection, "/v3/lease/grant", r#"{"TTL":600}"#).await?["ID"].take();
+                (Protocol::Etcd { connection, lease }, String::new())
             }
-            Work::Lock | Work::Cache => {}
+            System::JetStream => {
+                let stream = JetStream::open(address).await?;
+                let messages = stream.publication(&body, count);
+                (Protocol::JetStream(stream), messages)
+            }
+            System::Redis => bail!("Redis is measured with its own client"),
+        };
+        Ok(Self { work, protocol, name, target, messages })
+    }
+
+    /// The number of messages in its queue that are not acknowledged.
+    pub(super) async fn backlog(&mut self) -> Result<u64> {
+        match &mut self.protocol {
+            Protocol::JetStream(stream) => stream.messages().await,
+            Protocol::Quartet(connection) => {
+                let (_, answer) = connection.get(&format!("/queue?queue={}", self.target)).await?;
+                let queue: Value = serde_json::from_slice(&answer)?;
+                let (Some(ready), Some(in_flight)) = (queue["ready"].as_u64(), queue["in_flight"].as_u64())
+                else {
+                    bail!("/queue returned {queue}")
+                };
+                Ok(ready + in_flight)
+            }
+            Protocol::Etcd { .. } => bail!("etcd has no queues"),
         }
-        Ok(Self { work, connection, name, messages: messages.to_string(), lease })
+    }
+
+    /// Deletes all messages in its queue.
+    pub(super) async fn purge(&mut self) -> Result<()> {
+        match &mut self.protocol {
+            Protocol::JetStream(stream) => stream.purge().await,
+            Protocol::Quartet(connection) => {
+                let (status, _) = connection.delete(&format!("/queue?queue={}", self.target)).await?;
+                ensure!(status == 200, "DELETE /queue returned {status}");
+                Ok(())
+            }
+            Protocol::Etcd { .. } => bail!("etcd has no queues"),
+        }
     }
 }
 
 impl rates::Client for Client {
     async fn operate(&mut self) -> Result<()> {
-        let (connection, name) = (&mut self.connection, &self.name);
-        match self.work {
-            Work::Lock => {
-                let lock = json!({"resource": name, "owner": name, "mode": "exclusive", "ttl_ms": 60_000});
-                let granted = ask(connection, "/lock/acquire", &lock).await?;
-                let lock =
-                    json!({"resource": name, "owner": name, "fencing_token": granted["fencing_token"]});
-                let released = ask(connection, "/lock/release", &lock).await?;
-                ensure!(released["released"] == true, "not released: {released}");
+        let Self { work, protocol, name, target, messages } = self;
+        match (protocol, *work) {
+            (Protocol::Quartet(connection), Work::Lock | Work::HandOver) => {
+                let wait_ms = if *work == Work::Lock { 0 } else { 60_000 };
+                let owner = format!(r#""resource":"{target}","owner":"{name}""#);
+                let lock = format!(r#"{{{owner},"mode":"exclusive","ttl_ms":60000,"wait_ms":{wait_ms}}}"#);
+                let token = &ask(connection, "/lock/acquire", &lock).await?["fencing_token"];
+                post(connection, "/lock/release", &format!(r#"{{{owner},"fencing_token":{token}}}"#)).await?;
             }
-            Work::EtcdLock => {
-                let lock = json!({"name": name, "lease": self.lease});
-                let locked = ask(connection, "/v3/lock/lock", &lock).await?;
-                ask(connection, "/v3/lock/unlock", &json!({"key": locked["key"]})).await?;
+            (Protocol::Etcd { connection, lease }, Work::Lock | Work::HandOver) => {
+                let lock = format!(r#"{{"name":"{target}","lease":{lease}}}"#);
+                let key = &ask(connection, "/v3/lock/lock", &lock).await?["key"];
+                post(connection, "/v3/lock/unlock", &format!(r#"{{"key":{key}}}"#)).await?;
             }
-            Work::EtcdPut => {
-                let put = json!({
-                    "compare": [{"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}],
-                    "success": [{"request_put": {"key": name, "value": name, "lease": self.lease}}],
-                });
+            (Protocol::Etcd { connection, lease }, Work::PutIfAbsent) => {
+                let key = format!(r#""key":"{target}""#);
+                let put = format!(
+                    r#"{{"compare":[{{{key},"target":"CREATE","result":"EQUAL","create_revision":"0"}}],
+                    "success":[{{"request_put":{{{key},"value":"{name}","lease":{lease}}}}}]}}"#
+                );
                 let done = ask(connection, "/v3/kv/txn", &put).await?;
                 ensure!(done["succeeded"] == true, "not created: {done}");
-                let gone = ask(connection, "/v3/kv/deleterange", &json!({"key": name})).await?;
-                ensure!(gone["deleted"] == "1", "not deleted: {gone}");
+                post(connection, "/v3/kv/deleterange", &format!("{{{key}}}")).await?;
             }
-            Work::Publish(_) => publish(connection, &self.messages).await?,
-            Work::Deliver(count) => {
-                publish(connection, &self.messages).await?;
-                let consumed =
-                    ask(connection, "/queue/consume", &json!({"queue": name, "max": count})).await?;
-                let messages = consumed["messages"].as_array().context("no messages")?;
-                ensure!(messages.len() == count, "{} messages, not {count}", messages.len());
-                let named =
-                    |message: &Value| json!({"msg_id": message["msg_id"], "receipt": message["receipt"]});
-                let named: Vec<_> = messages.iter().map(named).collect();
-                ask(connection, "/queue/ack", &json!({"queue": name, "messages": named})).await?;
+            (Protocol::JetStream(stream), Work::Publish(count)) => stream.publish(messages, count).await?,
+            (Protocol::JetStream(stream), Work::Consume(count)) => stream.consume(count).await?,
+            (Protocol::Quartet(connection), Work::Publish(_)) => {
+                post(connection, "/queue/publish", messages).await?;
             }
-            Work::Cache => {
-                let value = "x".repeat(BODY_BYTES);
-                ask(connection, "/cache/put", &json!({"key": name, "value": value})).await?;
-                let (status, _) = connection.get(&format!("/cache/get?key={name}")).await?;
+            (Protocol::Quartet(connection), Work::Consume(count)) => {
+                consume(connection, target, count).await?;
+            }
+            (Protocol::Quartet(connection), Work::Deliver) => {
+                post(connection, "/queue/publish", messages).await?;
+                consume(connection, target, 1).await?;
+            }
+            (Protocol::Quartet(connection), Work::Cache) => {
+                let put = format!(r#"{{"key":"{target}","value":"{}"}}"#, "x".repeat(BODY_BYTES));
+                post(connection, "/cache/put", &put).await?;
+                let (status, _) = connection.get(&format!("/cache/get?key={target}")).await?;
                 // The cache may drop any value.
                 ensure!([200, 404].contains(&status), "/cache/get returned {status}");
             }
+            (_, work) => bail!("this client cannot do {work:?}"),
         }
         Ok(())
     }
 }
 
-/// Does not parse the IDs in the response, which would cost the client more than the request.
-async fn publish(connection: &mut Connection, messages: &str) -> Result<()> {
-    let (status, _) = connection.post("/queue/publish", messages).await?;
-    ensure!(status == 200, "/queue/publish returned {status}");
-    Ok(())
+/// Copies the IDs and receipts as text, because parsing would cost this unoptimized program more than the servers.
+async fn consume(connection: &mut Connection, queue: &str, count: usize) -> Result<()> {
+    let consume = format!(r#"{{"queue":"{queue}","max":{count},"visibility_timeout_ms":600000}}"#);
+    let answer = String::from_utf8(post(connection, "/queue/consume", &consume).await?)?;
+    let named = |message: &str| {
+        let mut fields = message.split(',');
+        Some(format!("{{{},{}}}", fields.next()?, fields.next()?))
+    };
+    let named: Vec<_> = answer.split('{').skip(2).filter_map(named).collect();
+    ensure!(named.len() == count, "{} messages, not {count}", named.len());
+    let messages = format!(r#"{{"queue":"{queue}","messages":[{}]}}"#, named.join(","));
+    post(connection, "/queue/ack", &messages).await.map(drop)
 }
 
-async fn ask(connection: &mut Connection, path: &str, body: &Value) -> Result<Value> {
-    let (status, answer) = connection.post(path, &body.to_string()).await?;
+async fn ask(connection: &mut Connection, path: &str, body: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&post(connection, path, body).await?)?)
+}
+
+async fn post(connection: &mut Connection, path: &str, body: &str) -> Result<Vec<u8>> {
+    let (status, answer) = connection.post(path, body).await?;
     ensure!(status == 200, "{path} returned {status}: {}", String::from_utf8_lossy(&answer));
-    Ok(serde_json::from_slice(&answer)?)
+    Ok(answer)
 }

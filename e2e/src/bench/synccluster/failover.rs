@@ -12,7 +12,7 @@ use quartet_client::SyncClient;
 use serde_json::{Value, json};
 
 use super::super::rates::seconds;
-use super::members::{Members, Program};
+use super::members::{Members, Program, System};
 use crate::faults::process;
 use crate::load::Prober;
 use crate::progress::Progress;
@@ -60,13 +60,10 @@ async fn kill_leader(cluster: &Cluster) -> Result<Duration> {
 }
 
 /// The same with local processes of each system.
-pub(super) async fn of_processes(
-    systems: [(&str, &Program); 2],
-    folder: &Path,
-    progress: &Progress,
-) -> Result<Value> {
+pub(super) async fn of_processes(programs: &[Program], folder: &Path, progress: &Progress) -> Result<Value> {
     let mut table = Vec::new();
-    for (name, program) in systems {
+    for program in programs {
+        let name = program.system.name();
         let mut members = Members::start(3, program, &folder.join(format!("failover-{name}"))).await?;
         let mut outages = Vec::new();
         for _ in 0..KILLS {
@@ -80,7 +77,7 @@ pub(super) async fn of_processes(
 }
 
 async fn kill_process(members: &mut Members) -> Result<Duration> {
-    let (addresses, is_etcd) = (members.addresses(), members.is_etcd());
+    let (addresses, is_etcd) = (members.addresses(), members.system() == System::Etcd);
     let (index, led) =
         until("a leader of every partition", SOON, async || leader(is_etcd, &addresses).await).await?;
     let mut others = addresses;

@@ -1,37 +1,93 @@
-//! Runs members as local processes. All sync their data to the same disk before they acknowledge.
+//! Runs members as local processes. Except for Redis, all sync their data to the same disk before they acknowledge.
 
+use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use quartet_client::security::CA;
+use quartet_security::Security;
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
+use tokio::time::timeout;
 
-use super::super::processor;
 use super::super::rates::Client as _;
+use super::super::{processor, settings, tls};
 use super::clients::{Client, Work};
+use super::jetstream::JetStream;
+use crate::machine::rust;
+use crate::machine::tools::{self, Need};
+use crate::paths::Paths;
+use crate::progress::Progress;
 use crate::wait::until;
 
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_DEADLINE: Duration = Duration::from_mins(1);
+/// JetStream does not answer until it has a leader.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum System {
+    Quartet,
+    /// TLS is required, of clients and members.
+    QuartetTls,
+    Etcd,
+    JetStream,
+    Redis,
+}
 
 #[derive(Clone, Debug)]
-pub(super) enum Program {
-    Quartet(PathBuf),
-    Etcd(PathBuf),
+pub(super) struct Program {
+    pub(super) system: System,
+    pub(super) path: PathBuf,
 }
 
 /// Killed when dropped.
 pub(super) struct Members {
     program: Program,
-    members: Vec<Member>,
+    folder: PathBuf,
+    /// Of the clients.
+    security: Security,
+    ports: Vec<Ports>,
+    processes: Vec<Child>,
 }
 
-struct Member {
-    arguments: Vec<String>,
-    log: PathBuf,
+#[derive(Clone, Copy)]
+struct Ports {
     client: SocketAddr,
-    process: Child,
+    peer: SocketAddr,
+    redis: SocketAddr,
+}
+
+impl System {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Quartet, Self::QuartetTls, Self::Etcd, Self::JetStream, Self::Redis];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Quartet => "quartet",
+            Self::QuartetTls => "quartet-tls",
+            Self::Etcd => "etcd",
+            Self::JetStream => "jetstream",
+            Self::Redis => "redis",
+        }
+    }
+
+    /// Builds or installs its program.
+    pub(super) async fn program(self, paths: &Paths, progress: &Progress) -> Result<Program> {
+        let tool = match self {
+            Self::Quartet | Self::QuartetTls => {
+                let path = settings::node(progress, rust::node(paths, rust::RELEASE)).await?;
+                return Ok(Program { system: self, path });
+            }
+            Self::Etcd => "etcd",
+            Self::JetStream => "nats-server",
+            Self::Redis => "redis-server",
+        };
+        tools::ensure(paths, progress, Need::Only(tool)).await?;
+        Ok(Program { system: self, path: tools::path(paths, tool).canonicalize()? })
+    }
 }
 
 impl Members {
@@ -42,38 +98,53 @@ impl Members {
         }
         std::fs::create_dir_all(folder)?;
         // Reserve all ports at once, so that they differ, and release them before they are used.
-        let held = (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+        let held = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
         let ports = held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
         drop(held);
-        let (clients, peers) = ports.split_at(count);
-        let mut members = Vec::new();
-        for (number, client) in clients.iter().copied().enumerate() {
-            let data = folder.join(number.to_string());
-            let arguments = program.arguments(number, &data, client, peers);
-            let log = folder.join(format!("{number}.log"));
-            let process = program.spawn(&arguments, &log)?;
-            members.push(Member { arguments, log, client, process });
-        }
-        let members = Self { program: program.clone(), members };
-        for member in &members.members {
-            wait_serving(program, member).await?;
+        let is_secured = program.system == System::QuartetTls;
+        let mut members = Self {
+            program: program.clone(),
+            folder: folder.to_owned(),
+            security: if is_secured { tls::certificates(folder)? } else { Security::default() },
+            ports: ports.chunks(3).map(|it| Ports { client: it[0], peer: it[1], redis: it[2] }).collect(),
+            processes: Vec::new(),
+        };
+        members.processes = (0..count).map(|index| members.spawn(index)).collect::<Result<_>>()?;
+        for index in 0..count {
+            members.wait_serving(index).await?;
         }
         Ok(members)
     }
 
-    pub(super) fn is_etcd(&self) -> bool {
-        matches!(self.program, Program::Etcd(_))
+    pub(super) fn system(&self) -> System {
+        self.program.system
     }
 
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.members.iter().map(|member| member.client).collect()
+        self.ports.iter().map(|ports| ports.client).collect()
+    }
+
+    /// A client of the member whose turn it is.
+    pub(super) async fn client(&self, turn: usize, work: Work, number: usize) -> Result<Client> {
+        let address = self.ports[turn % self.ports.len()].client;
+        Client::open(self.system(), address, &self.security, work, number).await
+    }
+
+    /// The options that connect the tools of Redis to the first member.
+    pub(super) fn redis_options(&self) -> Vec<OsString> {
+        let port = self.ports[0].redis.port().to_string();
+        let mut options = Vec::from(["-h", "127.0.0.1", "-p", &port].map(OsString::from));
+        if self.system() == System::QuartetTls {
+            options.extend(["--tls".into(), "--cacert".into(), self.folder.join(CA).into()]);
+        }
+        options
     }
 
     /// The CPU time that all members have used, in seconds.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
         let mut sum = 0.0;
-        for member in &self.members {
-            let pid = member.process.id().context("a member has ended")?;
+        for process in &self.processes {
+            let pid = process.id().context("a member has ended")?;
             sum += processor::of_process(Path::new(&format!("/proc/{pid}")))?;
         }
         Ok(sum)
@@ -81,49 +152,75 @@ impl Members {
 
     /// Sends SIGKILL to the member with this index.
     pub(super) async fn kill(&mut self, index: usize) -> Result<()> {
-        self.members[index].process.kill().await.context("kill a member")
+        self.processes[index].kill().await.context("kill a member")
     }
 
     /// Restarts the member with its data and waits until it serves.
     pub(super) async fn restart(&mut self, index: usize) -> Result<()> {
-        let member = &mut self.members[index];
-        member.process = self.program.spawn(&member.arguments, &member.log)?;
-        wait_serving(&self.program, member).await
+        self.processes[index] = self.spawn(index)?;
+        self.wait_serving(index).await
     }
-}
 
-async fn wait_serving(program: &Program, member: &Member) -> Result<()> {
-    let work = if matches!(program, Program::Etcd(_)) { Work::EtcdPut } else { Work::Lock };
-    let what = format!("{} to serve ({})", member.client, member.log.display());
-    until(&what, START_DEADLINE, async || Client::open(work, member.client, 0).await?.operate().await).await
-}
+    async fn wait_serving(&self, index: usize) -> Result<()> {
+        let serves = async || {
+            let work = match self.system() {
+                System::Quartet | System::QuartetTls => Work::Lock,
+                System::Etcd => Work::PutIfAbsent,
+                System::Redis => return Ok(TcpStream::connect(self.ports[index].redis).await.map(drop)?),
+                System::JetStream => {
+                    let mut stream = JetStream::open(self.ports[index].client).await?;
+                    stream.create_stream().await?;
+                    return stream.purge().await;
+                }
+            };
+            self.client(index, work, 0).await?.operate().await
+        };
+        let what = format!("member {index} to serve ({}/{index}.log)", self.folder.display());
+        until(&what, START_DEADLINE, async || timeout(ANSWER_DEADLINE, serves()).await?).await
+    }
 
-impl Program {
-    fn arguments(&self, number: usize, data: &Path, client: SocketAddr, peers: &[SocketAddr]) -> Vec<String> {
-        let peer = peers[number];
-        let all = |scheme: &str| {
-            let each = peers.iter().enumerate().map(|(at, peer)| format!("{at}={scheme}{peer}"));
+    fn spawn(&self, index: usize) -> Result<Child> {
+        let log = self.folder.join(format!("{index}.log"));
+        let log = std::fs::OpenOptions::new().create(true).append(true).open(log)?;
+        let mut command = Command::new(&self.program.path);
+        command.args(self.arguments(index)?.split(' ')).current_dir(&self.folder);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command.kill_on_drop(true).spawn().with_context(|| format!("start {}", self.program.path.display()))
+    }
+
+    /// Paths are relative to the folder.
+    fn arguments(&self, index: usize) -> Result<String> {
+        let Ports { client, peer, redis } = self.ports[index];
+        let all = |entry: fn(usize, SocketAddr) -> String| {
+            let each = self.ports.iter().enumerate().map(|(at, ports)| entry(at, ports.peer));
             each.collect::<Vec<_>>().join(",")
         };
-        let words = match self {
-            Self::Quartet(_) => {
-                format!("sync --id {number} --peers {} --http {client} --listen {peer} --data", all(""))
-            }
-            Self::Etcd(_) => format!(
-                "--name {number} --initial-cluster {} --log-level warn \
+        let quartet = format!(
+            "sync --id {index} --peers {} --http {client} --listen {peer} --redis {redis} --queue-max-bytes 2Gi \
+             --data {index}",
+            all(|at, peer| format!("{at}={peer}"))
+        );
+        Ok(match self.system() {
+            System::Quartet => quartet,
+            System::QuartetTls => quartet + " --tls . --tls-mode required",
+            System::Etcd => format!(
+                "--name {index} --initial-cluster {} --log-level warn \
                  --initial-advertise-peer-urls http://{peer} --listen-peer-urls http://{peer} \
-                 --advertise-client-urls http://{client} --listen-client-urls http://{client} --data-dir",
-                all("http://")
+                 --advertise-client-urls http://{client} --listen-client-urls http://{client} --data-dir {index}",
+                all(|at, peer| format!("{at}=http://{peer}"))
             ),
-        };
-        words.split(' ').map(str::to_owned).chain([data.display().to_string()]).collect()
-    }
-
-    fn spawn(&self, arguments: &[String], log: &Path) -> Result<Child> {
-        let (Self::Quartet(program) | Self::Etcd(program)) = self;
-        let output = std::fs::OpenOptions::new().create(true).append(true).open(log)?;
-        let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        command.kill_on_drop(true).spawn().with_context(|| format!("start {}", program.display()))
+            System::JetStream => {
+                let settings = format!(
+                    "server_name: n{index}\nlisten: '{client}'\n\
+                     jetstream {{store_dir: '{index}', sync_interval: always}}\n\
+                     cluster {{name: bench, listen: '{peer}', routes: [{}]}}\n",
+                    all(|_, peer| format!("'nats://{peer}'"))
+                );
+                std::fs::write(self.folder.join(format!("{index}.conf")), settings)?;
+                format!("--config {index}.conf")
+            }
+            // The last argument is empty: no snapshots.
+            System::Redis => format!("--bind 127.0.0.1 --port {} --save ", redis.port()),
+        })
     }
 }

@@ -1,50 +1,35 @@
-//! The router of a ShardedDatabase compared with PgBouncer and with direct connections, as processes on this machine.
+//! The router of a ShardedDatabase, with and without TLS, compared with PgBouncer and with direct connections, as
+//! processes on this machine.
 //!
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
+mod servers;
+
 use std::fmt::Write;
-use std::net::TcpListener;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::processor;
 use super::rates::median;
+use super::{processor, settings};
 use crate::command::Command;
 use crate::machine::{packages, rust};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::wait::until;
+use servers::{Database, Process, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
+const PARTS: [&str; 5] = ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows"];
 const ROUNDS: usize = 3;
 const IDLE_CLIENTS: u32 = 5000;
 const COPIED_ROWS: u32 = 300_000;
 const START_DEADLINE: Duration = Duration::from_mins(2);
 
-const SPEC: &str = "
-kind: ShardedDatabase
-metadata: {name: bench}
-spec:
-  shards: 2
-  replicasPerShard: 0
-  databases: [{name: app}]
-  users: [{name: app, database: app}]
-  sharding:
-    - {table: data, column: id, range: [{shard: 0, to: 100001}, {shard: 1, from: 100001}]}
-    - {table: sharded_accounts, column: id, hash: {}}
-    - {table: sharded_tellers, column: id, hash: {}}
-    - {table: sharded_branches, column: id, hash: {}}
-    - {table: sharded_history, column: account, hash: {}}
-    - {table: sharded_copied, column: id, hash: {}}
-";
-
-const DATA: &str = "CREATE TABLE data (id bigint PRIMARY KEY, value text);
-    INSERT INTO data SELECT id, md5(id::text) FROM generate_series(1, 100000) AS id";
+const CREATE_DATA: &str = "CREATE TABLE IF NOT EXISTS data (id bigint PRIMARY KEY, value text)";
+const FILL_DATA: &str = "INSERT INTO data SELECT id, md5(id::text) FROM generate_series(1, 100000) AS id";
 
 /// `@` is `sharded` or `plain`.
 const TABLES: &str = "CREATE TABLE @_accounts (id int PRIMARY KEY, balance int);
@@ -77,53 +62,69 @@ const WORKLOADS: [(&str, &str, &str); 3] = [
     ("tpc_b", TPC_B, "prepared"),
 ];
 
-/// Stopped when it is dropped. `dev` then stops its servers.
-struct Process(std::process::Child);
-
 struct System<'a> {
     name: &'static str,
     port: u16,
     tables: &'static str,
     proxy: Option<&'a Process>,
+    /// With TLS, the file with the CA.
+    ca: Option<&'a Path>,
 }
 
 pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
+    let wanted = settings::selected(settings::TABLES, &PARTS)?;
     packages::install(paths, PROGRAMS).await?;
-    let node = rust::installed_node(paths).await?;
+    let node = settings::node(progress, rust::installed_node(paths)).await?;
     // The servers do not run as root, and may have no access to the checkout.
     let folder = std::env::temp_dir().join(format!("quartet-bench-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let result = measure(&node, &folder, progress).await;
+    let result = measure(&node, &folder, &wanted, progress).await;
     let result = result.with_context(|| format!("the logs are in {}", folder.display()))?;
     std::fs::remove_dir_all(&folder)?;
     Ok(result)
 }
 
-async fn measure(node: &Path, folder: &Path, progress: &Progress) -> Result<Value> {
-    let (dev, port) = start_database(node, folder)?;
-    let router = System { name: "router", port, tables: "sharded", proxy: Some(&dev) };
+async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progress) -> Result<Value> {
+    let plain = Database::start(node, &folder.join("plain"), false)?;
+    let router = System::router("router", &plain);
     let port = until("the database", START_DEADLINE, async || router.sql("SHOW port").await).await?;
-    let direct = System { name: "directly", port: port.trim().parse()?, tables: "plain", proxy: None };
+    let direct =
+        System { name: "directly", port: port.trim().parse()?, tables: "plain", proxy: None, ca: None };
     let (pgbouncer, port) = start_pgbouncer(direct.port, folder)?;
-    let bouncer = System { name: "PgBouncer", port, tables: "plain", proxy: Some(&pgbouncer) };
+    let bouncer = System { name: "PgBouncer", port, proxy: Some(&pgbouncer), ..direct };
     until("PgBouncer", START_DEADLINE, async || bouncer.sql("SELECT 1").await).await?;
+    let secured = Database::start(node, &folder.join("tls"), true)?;
+    let secured = System::router("router with TLS", &secured);
+    for system in [&router, &secured] {
+        until("both shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;
+    }
+    let encrypted = secured.sql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").await?;
+    ensure!(encrypted.trim() == "t", "the router's connection to a shard has no TLS: {encrypted}");
 
     // First, because filling the tables raises the router's highest memory.
-    let mut result = json!({"idle_clients": idle_clients(&router, &dev, folder).await?});
-    progress.note(&result.to_string());
-    for sql in [DATA, &TABLES.replace('@', "sharded"), &TABLES.replace('@', "plain"), "VACUUM ANALYZE"] {
-        router.sql(sql).await?;
+    let mut result = json!({});
+    if wanted.contains(&"idle_clients") {
+        result["idle_clients"] = idle_clients(&router, &plain.router, folder).await?;
+        progress.note(&result.to_string());
     }
-    let systems = [direct, bouncer, router];
-    for (name, script, protocol) in WORKLOADS {
+    router.sql(&TABLES.replace('@', "plain")).await?;
+    for system in [&router, &secured] {
+        for sql in [FILL_DATA, &TABLES.replace('@', "sharded"), "VACUUM ANALYZE"] {
+            system.sql(sql).await?;
+        }
+    }
+    let systems = [direct, bouncer, router, secured];
+    for (name, script, protocol) in WORKLOADS.into_iter().filter(|(name, ..)| wanted.contains(name)) {
         result[name] = compare(&systems, async |it| it.pgbench(script, protocol, folder).await).await?;
         progress.note(&format!("{name}: {}", result[name]));
     }
-    let mut rows = String::new();
-    (1..=COPIED_ROWS).try_for_each(|id| writeln!(rows, "{id}\t{id:0100}"))?;
-    let file = write(folder, "rows", &rows)?;
-    result["copy_rows"] = compare(&systems, async |it| it.copy(&file).await).await?;
-    progress.note(&format!("copy_rows: {}", result["copy_rows"]));
+    if wanted.contains(&"copy_rows") {
+        let mut rows = String::new();
+        (1..=COPIED_ROWS).try_for_each(|id| writeln!(rows, "{id}\t{id:0100}"))?;
+        let file = write(folder, "rows", &rows)?;
+        result["copy_rows"] = compare(&systems, async |it| it.copy(&file).await).await?;
+        progress.note(&format!("copy_rows: {}", result["copy_rows"]));
+    }
     Ok(result)
 }
 
@@ -133,7 +134,7 @@ async fn compare(
     work: impl AsyncFn(&System<'_>) -> Result<(f64, f64)>,
 ) -> Result<Value> {
     let mut runs = vec![(Vec::new(), Vec::new()); systems.len()];
-    for _ in 0..ROUNDS {
+    for _ in 0..settings::rounds(ROUNDS)? {
         for (system, (rates, cpu_us)) in systems.iter().zip(&mut runs) {
             let before = system.cpu_seconds()?;
             let (count, rate) = work(system).await.context(system.name)?;
@@ -149,20 +150,27 @@ async fn compare(
 }
 
 /// All clients connect, and then run two statements each within five seconds.
-async fn idle_clients(router: &System<'_>, dev: &Process, folder: &Path) -> Result<Value> {
-    let (script, before) = (write(folder, "script", "SELECT 1;\n")?, dev.memory_kib("VmRSS:")?);
+async fn idle_clients(router: &System<'_>, process: &Process, folder: &Path) -> Result<Value> {
+    let (script, before) = (write(folder, "script", "SELECT 1;\n")?, process.memory_kib("VmRSS:")?);
     let pgbench =
         Command::new("sh").args(["-c", "ulimit -n $(ulimit -Hn) && exec pgbench \"$@\"", "pgbench"]);
     let pgbench =
         pgbench.args(["-n", "-M", "prepared", "-j", "2", "-t", "2", "-R", "2000", "-f"]).arg(script);
     pgbench.args(["-c", &IDLE_CLIENTS.to_string(), &router.uri()]).deadline(START_DEADLINE).text().await?;
-    let each = (dev.memory_kib("VmHWM:")? - before) / f64::from(IDLE_CLIENTS);
+    let each = (process.memory_kib("VmHWM:")? - before) / f64::from(IDLE_CLIENTS);
     Ok(json!({"clients": IDLE_CLIENTS, "kib_each": (each * 10.0).round() / 10.0}))
 }
 
-impl System<'_> {
+impl<'a> System<'a> {
+    fn router(name: &'static str, database: &'a Database) -> Self {
+        let (proxy, ca) = (Some(&database.router), database.ca.as_deref());
+        Self { name, port: database.port, tables: "sharded", proxy, ca }
+    }
+
     fn uri(&self) -> String {
-        format!("postgresql://app:app@127.0.0.1:{}/app", self.port)
+        let mode =
+            self.ca.map_or("disable".to_owned(), |ca| format!("verify-full&sslrootcert={}", ca.display()));
+        format!("postgresql://app:app@127.0.0.1:{}/app?sslmode={mode}", self.port)
     }
 
     fn cpu_seconds(&self) -> Result<f64> {
@@ -188,64 +196,9 @@ impl System<'_> {
     }
 }
 
-fn start_database(node: &Path, folder: &Path) -> Result<(Process, u16)> {
-    let (mut dev, [port, http]) = (std::process::Command::new(node), free_ports()?);
-    dev.args(["dev", "--members", "1", "--storage-base", "0", "--console", "off", "--http-base"]);
-    dev.args([&http.to_string(), "--database", &format!("127.0.0.1:{port}"), "--database-spec"]);
-    dev.arg(write(folder, "spec.yaml", SPEC)?).arg("--data").arg(folder.join("data"));
-    Ok((Process::start(&mut dev, &folder.join("dev.log"))?, port))
-}
-
-/// It pools sessions, which costs it least. Before version 1.21, it has no other mode for prepared statements.
-fn start_pgbouncer(server_port: u16, folder: &Path) -> Result<(Process, u16)> {
-    let ([port, _], users) = (free_ports()?, write(folder, "users", "\"app\" \"app\"\n")?);
-    let config = format!(
-        "[databases]\napp = host=127.0.0.1 port={server_port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = session\n",
-        users.display()
-    );
-    let installed = Path::new("/usr/sbin/pgbouncer");
-    let mut pgbouncer =
-        std::process::Command::new(if installed.is_file() { installed } else { Path::new("pgbouncer") });
-    if std::fs::metadata(folder)?.uid() == 0 {
-        pgbouncer.args(["-u", "nobody"]);
-    }
-    pgbouncer.arg(write(folder, "pgbouncer.ini", &config)?);
-    Ok((Process::start(&mut pgbouncer, &folder.join("pgbouncer.log"))?, port))
-}
-
-impl Process {
-    fn start(command: &mut std::process::Command, log: &Path) -> Result<Self> {
-        let log = std::fs::File::create(log)?;
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-        child.map(Self).with_context(|| format!("start {}", command.get_program().display()))
-    }
-
-    fn folder(&self) -> PathBuf {
-        format!("/proc/{}", self.0.id()).into()
-    }
-
-    fn memory_kib(&self, field: &str) -> Result<f64> {
-        number_after(&std::fs::read_to_string(self.folder().join("status"))?, field)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if std::process::Command::new("kill").arg(self.0.id().to_string()).status().is_ok() {
-            self.0.wait().ok();
-        }
-    }
-}
-
 fn number_after(text: &str, label: &str) -> Result<f64> {
     let number = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
     number.with_context(|| format!("no number after \"{label}\" in:\n{text}"))
-}
-
-fn free_ports() -> Result<[u16; 2]> {
-    let (one, other) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
-    Ok([one.local_addr()?.port(), other.local_addr()?.port()])
 }
 
 fn write(folder: &Path, name: &str, content: &str) -> Result<PathBuf> {

@@ -1,0 +1,146 @@
+//! Runs a ShardedDatabase and PgBouncer as local processes.
+
+use std::fs::Permissions;
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result};
+use quartet_client::database::INTERNAL_USER;
+use quartet_client::security::{CA, KEY};
+use serde_json::json;
+
+use super::super::tls;
+use super::{number_after, write};
+
+/// Stopped when it is dropped.
+pub(super) struct Process(Child);
+
+/// One router and two shards without replicas. The user, password and database are `app`.
+pub(super) struct Database {
+    /// Stopped first, because a primary needs its lease to shut down cleanly.
+    _shards: Vec<Process>,
+    pub(super) router: Process,
+    pub(super) port: u16,
+    /// With TLS, the file with the CA.
+    pub(super) ca: Option<PathBuf>,
+}
+
+impl Database {
+    /// With `is_secured`, TLS is required of clients, and is mutual between the router and the shards.
+    pub(super) fn start(node: &Path, folder: &Path, is_secured: bool) -> Result<Self> {
+        let [port, http, peer, instances @ ..] = free_ports::<9>()?;
+        write_settings(folder, &format!("127.0.0.1:{http}"))?;
+        let mut common = "--passwords passwords --drain-timeout 1s".to_owned();
+        if is_secured {
+            tls::certificates(folder)?;
+            std::fs::set_permissions(folder.join(KEY), Permissions::from_mode(0o600))?;
+            common += " --tls . --tls-mode required";
+        }
+        let start = |name: &str, words: String| {
+            let mut command = Command::new(node);
+            command.args(words.split(' ')).args(common.split(' ')).current_dir(folder);
+            command
+                .arg("--data")
+                .arg(folder.join(name))
+                .env("QUARTET_RUN_DIR", folder.join(format!("run-{name}")));
+            Process::start(&mut command, &folder.join(format!("{name}.log")))
+        };
+        let router = start(
+            "router",
+            format!(
+                "router --id 0 --peers 0=127.0.0.1:{peer} --listen 127.0.0.1:{peer} --http 127.0.0.1:{http} \
+                 --postgres 127.0.0.1:{port} --settings router.json --topology-token-file token"
+            ),
+        )?;
+        let shards = instances.chunks(3).enumerate().map(|(shard, ports)| {
+            let [sql, http, admin] = [0, 1, 2].map(|at| format!("127.0.0.1:{}", ports[at]));
+            let words = format!(
+                "postgres --shard {shard} --id 0 --address {sql} --listen {sql} --http {http} --admin {admin} \
+                 --settings instances.json --admin-token-file token"
+            );
+            start(&format!("shard-{shard}"), words)
+        });
+        Ok(Self {
+            _shards: shards.collect::<Result<_>>()?,
+            router,
+            port,
+            ca: is_secured.then(|| folder.join(CA)),
+        })
+    }
+}
+
+/// The files that the operator would write.
+fn write_settings(folder: &Path, topology: &str) -> Result<()> {
+    let hashed = |table: &str, column: &str| json!({"table": table, "column": column, "hash": {}});
+    let router = json!({"shards": 2, "routers": 1, "topology": [topology], "users": ["app"], "tables": [
+        {"table": "data", "column": "id", "range": [{"shard": 0, "to": 100_001}, {"shard": 1, "from": 100_001}]},
+        hashed("sharded_accounts", "id"), hashed("sharded_tellers", "id"), hashed("sharded_branches", "id"),
+        hashed("sharded_history", "account"), hashed("sharded_copied", "id"),
+    ]});
+    let instances = json!({
+        "name": "bench", "instances": 1, "mode": "async", "topology": [topology],
+        "databases": [{"name": "app"}], "users": [{"name": "app", "database": "app"}],
+    });
+    std::fs::create_dir_all(folder.join("passwords"))?;
+    let secret = uuid::Uuid::new_v4().to_string();
+    for (name, content) in [
+        ("router.json", router.to_string().as_str()),
+        ("instances.json", &instances.to_string()),
+        ("token", &secret),
+        (&format!("passwords/{INTERNAL_USER}"), &secret),
+        ("passwords/app", "app"),
+    ] {
+        write(folder, name, content)?;
+    }
+    Ok(())
+}
+
+/// It pools sessions, which costs it least. Before version 1.21, it has no other mode for prepared statements.
+pub(super) fn start_pgbouncer(server_port: u16, folder: &Path) -> Result<(Process, u16)> {
+    let ([port], users) = (free_ports()?, write(folder, "users", "\"app\" \"app\"\n")?);
+    let config = format!(
+        "[databases]\napp = host=127.0.0.1 port={server_port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+         unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\npool_mode = session\n",
+        users.display()
+    );
+    let installed = Path::new("/usr/sbin/pgbouncer");
+    let mut pgbouncer = Command::new(if installed.is_file() { installed } else { Path::new("pgbouncer") });
+    if std::fs::metadata(folder)?.uid() == 0 {
+        pgbouncer.args(["-u", "nobody"]);
+    }
+    pgbouncer.arg(write(folder, "pgbouncer.ini", &config)?);
+    Ok((Process::start(&mut pgbouncer, &folder.join("pgbouncer.log"))?, port))
+}
+
+impl Process {
+    fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        let log = std::fs::File::create(log)?;
+        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
+        child.map(Self).with_context(|| format!("start {}", command.get_program().display()))
+    }
+
+    pub(super) fn folder(&self) -> PathBuf {
+        format!("/proc/{}", self.0.id()).into()
+    }
+
+    pub(super) fn memory_kib(&self, field: &str) -> Result<f64> {
+        number_after(&std::fs::read_to_string(self.folder().join("status"))?, field)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if Command::new("kill").arg(self.0.id().to_string()).status().is_ok() {
+            self.0.wait().ok();
+        }
+    }
+}
+
+/// All stay bound until all are chosen, so that they differ.
+fn free_ports<const N: usize>() -> Result<[u16; N]> {
+    let held = (0..N).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    let all = held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    Ok(std::array::from_fn(|at| all[at].port()))
+}

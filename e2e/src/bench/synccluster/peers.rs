@@ -1,0 +1,109 @@
+//! Throughput of locks, queues and the cache, compared with etcd, NATS JetStream and Redis.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::super::rates::{self, Length, Plan};
+use super::super::{data, settings};
+use super::clients::{BODY_BYTES, Work};
+use super::members::System::{Etcd, JetStream, Quartet, QuartetTls, Redis};
+use super::members::{Members, Program, System};
+use super::side::Side;
+use crate::paths::Paths;
+use crate::progress::Progress;
+
+const ROUNDS: usize = 3;
+const TIMED: Length = Length::Time(Duration::from_secs(2));
+/// In batches, and a multiple of each number of clients.
+const BACKLOG: Length = Length::Operations(512);
+
+struct Table {
+    name: &'static str,
+    /// What is counted.
+    unit: &'static str,
+    work: Work,
+    length: Length,
+    systems: &'static [System],
+}
+
+const fn table(
+    name: &'static str,
+    unit: &'static str,
+    work: Work,
+    length: Length,
+    systems: &'static [System],
+) -> Table {
+    Table { name, unit, work, length, systems }
+}
+
+const TABLES: [Table; 7] = [
+    table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
+    table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
+    table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
+    table("publish-100", "message", Work::Publish(100), TIMED, &[Quartet, JetStream]),
+    table("consume-100", "message", Work::Consume(100), BACKLOG, &[Quartet, JetStream]),
+    table("get", "hit", Work::Get(1), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("get-16", "hit", Work::Get(16), TIMED, &[Quartet, QuartetTls, Redis]),
+];
+
+pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
+    let wanted = settings::selected(settings::TABLES, &TABLES.map(|table| table.name))?;
+    let systems = settings::selected(settings::SYSTEMS, &System::ALL.map(System::name))?;
+    let wanted: Vec<_> = TABLES.iter().filter(|table| wanted.contains(&table.name)).collect();
+    let (mut programs, mut redis_tools) = (Vec::new(), PathBuf::new());
+    for system in System::ALL.into_iter().filter(|it| wanted.iter().any(|table| table.systems.contains(it))) {
+        if system == Redis {
+            redis_tools = system.program(paths, progress).await?.path.with_file_name("");
+        }
+        if systems.contains(&system.name()) {
+            programs.push(system.program(paths, progress).await?);
+        }
+    }
+    let (mut tables, folder) = (serde_json::Map::new(), data(paths));
+    for table in wanted {
+        let rows =
+            async { Ok((table.measure(&programs, &redis_tools, &folder, progress).await?, "done".into())) };
+        tables.insert(table.name.to_owned(), progress.step(table.name, Box::pin(rows)).await?);
+    }
+    Ok(json!({
+        "method": "three members each, and one Redis without persistence; members and clients on this machine; \
+            closed-loop clients with a connection each; medians of alternating rounds; etcd through its JSON gateway; \
+            one queue, or one work-queue stream with three replicas, sync_interval always, a pull consumer and \
+            confirmed acknowledgements; cache hits with redis-benchmark on one member",
+        "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
+        "body_bytes": BODY_BYTES,
+        "throughput": tables,
+    }))
+}
+
+impl Table {
+    /// Starts new members, so that no table depends on an earlier one.
+    async fn measure(
+        &self,
+        programs: &[Program],
+        redis_tools: &Path,
+        folder: &Path,
+        progress: &Progress,
+    ) -> Result<Value> {
+        let start = async |program: &Program| {
+            let count = if program.system == Redis { 1 } else { 3 };
+            Members::start(count, program, &folder.join(program.system.name())).await
+        };
+        let programs = programs.iter().filter(|program| self.systems.contains(&program.system));
+        let clusters = try_join_all(programs.map(start)).await?;
+        let mut sides = Vec::new();
+        for members in &clusters {
+            sides.push(Side::new(members.system().name(), members, self.work, redis_tools));
+            if (members.system(), self.work) == (Etcd, Work::Lock) {
+                sides.push(Side::new("etcd put if absent", members, Work::PutIfAbsent, redis_tools));
+            }
+        }
+        let clients = [if self.work == Work::HandOver { 2 } else { 1 }, 64];
+        let plan = Plan { operation: self.unit, clients: &clients, rounds: ROUNDS, length: self.length };
+        rates::compare(&sides, &plan, progress).await
+    }
+}

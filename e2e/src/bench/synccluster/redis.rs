@@ -1,0 +1,53 @@
+//! Cache hits, measured with `redis-benchmark`: a client in this unoptimized program would be slower than the servers.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::super::rates::Run;
+use super::clients::BODY_BYTES;
+use super::members::Members;
+use crate::command::Command;
+
+const KEYS: u32 = 100;
+
+/// All clients connect to the first member. `tools` is the folder with the programs of Redis.
+pub(super) async fn gets(
+    tools: &Path,
+    members: &Members,
+    clients: usize,
+    pipeline: usize,
+    duration: Duration,
+) -> Result<Run> {
+    let tool = |name: &str| Command::new(tools.join(name)).args(members.redis_options());
+    // As `redis-benchmark` names them.
+    let keys: Vec<_> = (0..KEYS).map(|number| format!("key:{number:012}")).collect();
+    let value = "x".repeat(BODY_BYTES);
+    tool("redis-cli").arg("MSET").args(keys.iter().flat_map(|key| [key, &value])).text().await?;
+
+    let measure = async |requests: f64| {
+        let options = format!("--csv -t get -r {KEYS} -c {clients} -P {pipeline} -n {requests:.0}");
+        let cpu = members.cpu_seconds()?;
+        let report = tool("redis-benchmark").args(options.split(' ')).text().await?;
+        let cpu_us = (members.cpu_seconds()? - cpu) * 1e6 / requests;
+        parse(&report, cpu_us).with_context(|| format!("redis-benchmark printed {report}"))
+    };
+    let batch = f64::from(u32::try_from(clients * pipeline)?);
+    // The tool takes no duration, so a first run finds the number of requests. Its rate would include the handshakes.
+    let first = measure(batch * 30.0 + 1000.0).await?;
+    let run = measure((duration.as_secs_f64() * 1e3 / first.median_ms.max(0.01)).ceil() * batch).await?;
+    // The tool does not tell hits from misses.
+    let found = tool("redis-cli").arg("EXISTS").args(&keys).text().await?;
+    ensure!(found.trim() == KEYS.to_string(), "{} of {KEYS} keys exist", found.trim());
+    Ok(run)
+}
+
+fn parse(report: &str, cpu_us: f64) -> Result<Run> {
+    let row = report.lines().find(|line| line.starts_with("\"GET\"")).context("no row for GET")?;
+    let figures = row.split(',').skip(1).map(|figure| figure.trim_matches('"').parse());
+    let [per_second, _, _, median_ms, _, p99_ms, _] = figures.collect::<Result<Vec<f64>, _>>()?[..] else {
+        bail!("the row for GET does not have seven figures")
+    };
+    Ok(Run { per_second, cpu_us, client_cpu_us: f64::NAN, median_ms, p99_ms })
+}
