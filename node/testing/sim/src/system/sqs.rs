@@ -262,7 +262,8 @@ fn decode(request: &QueueRequest, answer: &[u8]) -> Option<QueueAnswer> {
         && let QueueAnswer::Settled { stale } = &mut answer
     {
         for position in stale {
-            *position = deliveries.get(position.parse::<usize>().ok()?)?.id.clone();
+            let at: usize = position.parse().ok()?;
+            position.clone_from(&deliveries.get(at)?.id);
         }
     }
     Some(answer)
