@@ -6,11 +6,12 @@ mod storage;
 mod sync;
 mod valve;
 
-use quartet_backup::{Bucket, Folder, Restore, Target};
+use quartet_backup::{Bucket, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
 
-use crate::bucket::{Server, back_up};
+use crate::bucket::{Server, back_up, start_backup};
 use crate::processes::until;
+use members::Members;
 use valve::Valve;
 
 /// The bucket. Members reach it through the valve.
@@ -40,6 +41,18 @@ impl Remote {
 
     fn folder(&self, path: &str) -> Folder {
         self.server.prefix().child(path)
+    }
+
+    /// Restarts the member that takes the first backup of the cluster `old`, after it has sent this much.
+    async fn interrupt_backup(&self, old: &mut Members, bytes: usize) {
+        self.valve.close_after(bytes);
+        start_backup(&old.admin(2), &self.target("old")).await;
+        self.valve.closed().await;
+        old.restart(2);
+        self.valve.open();
+        old.all_ready().await;
+        let offered = catalog::list(&self.folder("old")).await.unwrap();
+        assert!(offered.is_empty(), "an incomplete backup is offered");
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::members::{Founder, Members};
 use super::model::{Model, Values};
 use super::{Remote, back_up_again, is_long_run, random, restore_error, with_wrong_key};
-use crate::bucket::{back_up, set_restore, set_target, start_backup};
+use crate::bucket::{back_up, set_restore, set_target};
 use crate::processes::until;
 
 const ROLE: &[&str] = &["storage"];
@@ -131,16 +131,7 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
     }
     model.changes(100).await;
 
-    remote.valve.close_after(random.usize(100_000..4_000_000));
-    start_backup(&old.admin(2), &target).await;
-    remote.valve.closed().await;
-    old.restart(2);
-    remote.valve.open();
-    old.all_ready().await;
-    assert!(
-        catalog::list(&remote.folder("old")).await.unwrap().is_empty(),
-        "an incomplete backup is offered"
-    );
+    remote.interrupt_backup(&mut old, random.usize(100_000..4_000_000)).await;
 
     let admin = old.admin(random.usize(..3));
     let (name, allowed) = model.during(back_up_again(&admin, &target)).await;

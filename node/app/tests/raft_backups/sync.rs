@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quartet_backup::{Restore, Target, catalog};
+use quartet_backup::{Restore, Target};
 use quartet_client::lock::{Acquire, Mode, Renew};
 use quartet_client::queue::{Consume, Publish, Settle};
 use quartet_client::{ClientError, SyncClient};
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::members::{Founder, Members};
 use super::model::{Model, Values};
 use super::{Remote, back_up_again, is_long_run, random, restore_error, with_wrong_key};
-use crate::bucket::{back_up, choose, set_restore, set_target, start_backup};
+use crate::bucket::{back_up, choose, set_restore, set_target};
 use crate::processes::until;
 
 const ROLE: &[&str] = &["sync", "--partitions", "3"];
@@ -136,16 +136,7 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     }
     model.changes(200).await;
 
-    remote.valve.close_after(random.usize(10_000..100_000));
-    start_backup(&old.admin(2), &target).await;
-    remote.valve.closed().await;
-    old.restart(2);
-    remote.valve.open();
-    old.all_ready().await;
-    assert!(
-        catalog::list(&remote.folder("old")).await.unwrap().is_empty(),
-        "an incomplete backup is offered"
-    );
+    remote.interrupt_backup(&mut old, random.usize(10_000..100_000)).await;
 
     let first = client(&old, 0);
     let held = once(&first, async |client| client.acquire(&acquire("held", "a", 0)).await).await;
