@@ -28,7 +28,7 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<E
     } else {
         needs::check(paths, progress, Work::Checks, &options.up).await?;
         let first = first_checks(paths, progress, options).await;
-        let rest = on_cluster(paths, progress, options, chosen, local_checks(paths, progress));
+        let rest = on_cluster(paths, progress, options, chosen, local_checks(paths, progress, options.all));
         let (background, rest) = tokio::join!(checks::in_background(paths, options), Box::pin(rest));
         [first, background, rest].concat()
     };
@@ -92,10 +92,14 @@ async fn first_checks(paths: &Paths, progress: &Progress, options: &Test) -> Vec
 }
 
 /// They need the node's program of the images, but no cluster.
-async fn local_checks(paths: &Paths, progress: &Progress) -> Vec<Outcome> {
+async fn local_checks(paths: &Paths, progress: &Progress, all: bool) -> Vec<Outcome> {
     vec![
         checks::one("readme", readme::check(paths)).await,
-        checks::one("clients", clients::check(paths, progress)).await,
+        if all {
+            checks::one("clients", clients::check(paths, progress)).await
+        } else {
+            Outcome::skipped("clients", checks::ONLY_WITH_ALL)
+        },
         checks::one("workflows", checks::workflows(paths, progress)).await,
         checks::one("console-pages", Box::pin(console::check(paths))).await,
     ]

@@ -18,6 +18,7 @@ const DEADLINE: Duration = Duration::from_hours(1);
 /// Seeds of the simulation. 200 take half a minute on 2 cores.
 const SEEDS: u64 = 200;
 const ALL_SEEDS: u64 = 1000;
+pub const ONLY_WITH_ALL: &str = "only with --all";
 
 /// The quick checks and the unit tests.
 pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
@@ -56,6 +57,9 @@ pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Ou
     let mut tests = Vec::new();
     outcomes.push(one("programs", async { unit::build(paths).await.map(|built| tests = built) }).await);
     outcomes.push(one("unit-tests", unit::run(paths, progress, &tests, options.all)).await);
+    if !options.all {
+        outcomes.push(Outcome::skipped(&format!("{} long unit tests", unit::LONG.len()), ONLY_WITH_ALL));
+    }
     let crds = ["crds", "--out", "crds", "--chart", "charts/quartet", "--check"];
     outcomes.push(
         logged(paths, "crds-up-to-date", Command::new(built(paths, "quartet-operator")).args(crds)).await,
@@ -92,7 +96,7 @@ async fn logged(paths: &Paths, name: &str, command: Command) -> Outcome {
 
 /// Checks the syntax and the expressions of the workflows.
 pub async fn workflows(paths: &Paths, progress: &Progress) -> Result<()> {
-    tools::ensure(paths, progress, tools::Need::Clients).await?;
+    tools::ensure(paths, progress, tools::Need::Only("actionlint")).await?;
     let folder = paths.checkout().join(".github/workflows");
     let files = std::fs::read_dir(folder)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
     let lint = Command::new(tools::path(paths, "actionlint")).args(files);

@@ -15,6 +15,31 @@ use crate::progress::Progress;
 /// Its tests start real servers, and mostly wait for them. They run beside those of all other packages, but not beside
 /// each other: on an overloaded machine, leases expire.
 const WAITING: &str = "node/app";
+/// Beginnings of the names of tests that run only with `--all`. Never list the only test of a guarantee about data or
+/// access.
+pub(super) const LONG: &[&str] = &[
+    // node/app
+    "dev::a_wrong_spec_is_named",
+    "shard::elections::a_replica_that_received_more",
+    "shard::operation::a_router_accepts_clients_until",
+    "shard::parameters::a_database_has_its_extensions",
+    "shard::parameters::limits_are_lowered_and_raised",
+    "shard::space::a_shard_survives_a_statement_larger",
+    "shard::space::an_old_primary_is_copied",
+    "shard::space::wal_is_kept_for_a_replica",
+    "asyncpg::the_default_pool_works",
+    "django::migrations_queries_and_the_admin",
+    "jdbc::a_fetch_size_reads_more",
+    "node_postgres::a_cursor_reads_more",
+    // node/storage
+    "layout::of_six_members_five_vote",
+    // node/testing/sim. The check `simulation` includes the first.
+    "runs_violate_no_invariant",
+    "the_same_seed_gives_the_same_run",
+    // operator
+    "crds::an_upgrade_leaves_out_only",
+    "rendering::optional_objects_can_be_enabled",
+];
 /// Faster test programs are not shown.
 const SLOW_SECONDS: u64 = 20;
 
@@ -65,7 +90,8 @@ pub(super) async fn run(
                 Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
             // Only the end of the log is shown, and a backtrace would push the message out of it.
             let test = test.env("RUST_BACKTRACE", "0");
-            let test = if all { test.env(args::ALL, "true") } else { test };
+            let without_long = LONG.iter().map(|name| format!("--skip={name}"));
+            let test = if all { test.env(args::ALL, "true") } else { test.args(without_long) };
             failures.extend(test.deadline(DEADLINE).logged(&log).await.err().map(|error| error.to_string()));
             if began.elapsed().as_secs() >= SLOW_SECONDS {
                 progress.took(began, &name);

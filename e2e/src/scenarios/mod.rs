@@ -101,15 +101,16 @@ impl Scenario {
     }
 }
 
-/// All scenarios. A kind with a folder has its list there.
+/// All scenarios. A kind with a folder has its list there. They start in this order, so the longest default
+/// scenario comes first.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    [ALL, backup::SCENARIOS, file_layout::SCENARIOS, galera::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS]
+    [galera::SCENARIOS, ALL, backup::SCENARIOS, file_layout::SCENARIOS, limits::SCENARIOS, managed::SCENARIOS]
         .into_iter()
         .flatten()
 }
 
 const ALL: &[Scenario] = scenarios! {
-    "console" = console::used, on_kind, by_default:
+    "console" = console::used, on_kind:
         "two users with separate browsers change the same table and see a member hang";
     "faults-processes-and-volumes" = faults::processes_and_volumes, on_kind:
         "kill, pause, fill and wipe affect one pod and nothing else";
@@ -151,6 +152,10 @@ const ALL: &[Scenario] = scenarios! {
         "PostgreSQL 17 with extensions and a locale; switchovers and changed parameters lose no confirmed row";
     "sharded-postgres-18" = sharded_settings::with_18, on_kind:
         "the same with PostgreSQL 18";
+    "quickstart" = quickstart::first_kind, by_default:
+        "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
+    "quickstart-other-kinds" = quickstart::other_kinds:
+        "the same for the other three kinds";
     "admission-rules" = admission::rules, by_default:
         "each validation rule of the CRDs rejects what it should, and nothing else";
     "examples" = examples::accepted:
@@ -181,10 +186,6 @@ const ALL: &[Scenario] = scenarios! {
         "children that others edit or delete are restored within 10 s, and no volume is lost";
     "foreign-token" = foreign::token:
         "a deleted or emptied token is replaced, and members use the new one without a restart";
-    "quickstart" = quickstart::first_kind, by_default:
-        "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
-    "quickstart-other-kinds" = quickstart::other_kinds:
-        "the same for the other three kinds";
     "operator-killed" = convergence::killed_at_random, on_kind, exclusive:
         "the operator killed at random moments of creation, scaling, rollout and hibernation: all clusters converge";
     "operator-killed-beside-losses" = convergence::killed_beside_losses, on_kind, exclusive:

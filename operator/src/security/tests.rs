@@ -19,7 +19,7 @@ use crate::{
         Parent,
         secrets::{admin, secret, text},
     },
-    fixture::settings,
+    fixture::{seeds, settings},
     members::Members,
     plan::{Child, Object, Plan},
     reconcile::Inputs,
@@ -138,7 +138,7 @@ fn can_connect(from: &Files, to: &Files) -> bool {
 
 #[test]
 fn members_and_the_operator_can_always_connect_and_end_as_the_spec_says() {
-    for seed in 0..25 {
+    for seed in seeds(25) {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut world = World::new(tls(random.bool(), random.bool()));
         world.settle();

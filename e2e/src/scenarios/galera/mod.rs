@@ -37,7 +37,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "hibernated and resumed, deleted and recreated on its volumes: the same UUID, and no data is lost";
     "galera-killed" = kills::one_and_two, on_kind, exclusive, within_mins(20):
         "one member killed: clients wait at most 2 s; any two of three servers or pods killed: writable within 30 s";
-    "galera-emptied-volume" = wrong::emptied, on_kind, exclusive, by_default:
+    "galera-emptied-volume" = wrong::emptied, on_kind, exclusive:
         "all killed and a volume emptied: no member bootstraps until the user follows the status message";
     "galera-forged-volume" = wrong::forged, on_kind, exclusive, within_mins(20):
         "all killed with a forged grastate.dat: the cluster never bootstraps from that member";

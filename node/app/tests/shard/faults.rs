@@ -1,6 +1,6 @@
 //! Random sequences of faults under transfers between two shards, one with one replica and one with two.
 //!
-//! It runs for a minute. `QUARTET_FAULTS=200` sets a number of faults instead, and `QUARTET_SEED` another sequence.
+//! `QUARTET_FAULTS` sets the number of faults: 12 by default, 200 with `QUARTET_ALL`. `QUARTET_SEED` gives another sequence.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,7 @@ fn variable(name: &str) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn random_faults_lose_no_transfer_and_tear_none() {
     let seed = variable("QUARTET_SEED").unwrap_or(1);
-    let wanted = variable("QUARTET_FAULTS").or(std::env::var_os("QUARTET_ALL").map(|_| 200));
+    let wanted = variable("QUARTET_FAULTS").unwrap_or(std::env::var_os("QUARTET_ALL").map_or(12, |_| 200));
     println!("QUARTET_SEED={seed}");
     let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
     let mut runner = TestRunner::new_with_rng(Config::default(), random);
@@ -84,7 +84,7 @@ async fn random_faults_lose_no_transfer_and_tear_none() {
     let bank = Bank::open(&cluster).await;
     let (began, mut count) = (Instant::now(), 0);
     lose_host(&mut cluster, &bank, usize::from(seed % 4 > 1)).await;
-    while wanted.map_or(began.elapsed() < Duration::from_mins(1), |wanted| count < wanted) {
+    while count < wanted {
         let (faults, shards) = burst().new_tree(&mut runner).unwrap().current();
         count += faults.len() as u64;
         inject(&mut cluster, &faults, &shards).await;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `QUARTET_SQL_SEED` | 0 | another number gives other sessions |
 //! | `QUARTET_SQL_SECONDS` | | runs this long, instead of a fixed number of sessions |
-//! | `QUARTET_SQL_SHARDS` | `1,2,3` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
+//! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `QUARTET_ALL` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
 //! | `QUARTET_SQL_KEEP_GOING` | | if set, prints one example of each kind of difference instead of ending at the first |
 //! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
 //! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
@@ -82,7 +82,8 @@ impl Options {
             text(name)
                 .map(|text| text.parse().unwrap_or_else(|_| panic!("QUARTET_SQL_{name} must be a number")))
         };
-        let shards = text("SHARDS").unwrap_or("1,2,3".into());
+        let shards = if std::env::var_os("QUARTET_ALL").is_some() { "1,2,3" } else { "2" };
+        let shards = text("SHARDS").unwrap_or(shards.into());
         Self {
             seed: number("SEED").unwrap_or(0),
             duration: number("SECONDS").map(Duration::from_secs),
