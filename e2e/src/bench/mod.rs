@@ -56,6 +56,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "puts and gets through S3, with and without TLS, compared with MinIO, Garage and SeaweedFS";
     "storage-files" = storage::files:
         "memory, restart, listing and the longest pause with 100,000 and 1,000,000 files";
+    "sync-backlog" = synccluster::backlog::run:
+        "memory and pauses of locks with 1,000,000 messages of 1 KiB: publishing, catching up and restarting";
     "sync-load" = synccluster::load:
         "30 clients with 500 operations each of locks, queue and cache, on three members and on one";
     "synccluster" = synccluster::run:

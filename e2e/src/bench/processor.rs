@@ -1,7 +1,7 @@
-//! CPU time of processes. The pods of a kind cluster are processes on this machine.
+//! CPU time and memory of processes. The pods of a kind cluster are processes on this machine.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
@@ -28,6 +28,16 @@ pub(super) fn of_containers(ids: &[String]) -> Result<f64> {
     }
     ensure!(found.len() == ids.len(), "{} of {} containers run on this machine", found.len(), ids.len());
     Ok(sum)
+}
+
+/// The largest value of this line of /proc/PID/status.
+pub(super) fn memory_mib(folders: &[PathBuf], line: &str) -> Result<f64> {
+    folders.iter().try_fold(0.0, |most: f64, folder| {
+        let status = std::fs::read_to_string(folder.join("status"))?;
+        let kib =
+            status.split(line).nth(1).and_then(|rest| rest.split_whitespace().next()).context("no memory")?;
+        Ok(most.max(kib.parse::<f64>()? / 1024.0))
+    })
 }
 
 /// User and system time. They follow the program's name, which may contain any character.

@@ -37,7 +37,7 @@ mod full_disk;
 mod galera;
 mod growth;
 mod image_change;
-mod limits;
+pub(crate) mod limits;
 mod loaded;
 mod managed;
 mod members_lost;

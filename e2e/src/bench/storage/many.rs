@@ -1,10 +1,9 @@
 //! What many files cost. Each has one copy, which saves disk space; every member keeps all records anyway.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use quartet_client::StorageClient;
 use quartet_client::storage::LIST_LIMIT_MAX;
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::super::http::Connection;
+use super::super::processor::memory_mib;
 use super::stores::Store;
 use crate::paths::Paths;
 use crate::progress::Progress;
@@ -72,14 +72,4 @@ async fn write(address: SocketAddr, files: usize) -> Result<Duration> {
         longest = longest.max(began.elapsed());
     }
     Ok(longest)
-}
-
-/// The largest value of this line of /proc/PID/status.
-fn memory_mib(folders: &[PathBuf], line: &str) -> Result<f64> {
-    folders.iter().try_fold(0.0, |most: f64, folder| {
-        let status = std::fs::read_to_string(folder.join("status"))?;
-        let kib =
-            status.split(line).nth(1).and_then(|rest| rest.split_whitespace().next()).context("no memory")?;
-        Ok(most.max(kib.parse::<f64>()? / 1024.0))
-    })
 }

@@ -142,12 +142,11 @@ impl Members {
 
     /// The CPU time that all members have used, in seconds.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
-        let mut sum = 0.0;
-        for process in &self.processes {
-            let pid = process.id().context("a member has ended")?;
-            sum += processor::of_process(Path::new(&format!("/proc/{pid}")))?;
-        }
-        Ok(sum)
+        (0..self.processes.len()).map(|index| processor::of_process(&self.process_folder(index)?)).sum()
+    }
+
+    pub(super) fn process_folder(&self, index: usize) -> Result<PathBuf> {
+        Ok(format!("/proc/{}", self.processes[index].id().context("a member has ended")?).into())
     }
 
     /// Sends SIGKILL to the member with this index.
@@ -157,8 +156,13 @@ impl Members {
 
     /// Restarts the member with its data and waits until it serves.
     pub(super) async fn restart(&mut self, index: usize) -> Result<()> {
-        self.processes[index] = self.spawn(index)?;
+        self.start_again(index)?;
         self.wait_serving(index).await
+    }
+
+    pub(super) fn start_again(&mut self, index: usize) -> Result<()> {
+        self.processes[index] = self.spawn(index)?;
+        Ok(())
     }
 
     async fn wait_serving(&self, index: usize) -> Result<()> {

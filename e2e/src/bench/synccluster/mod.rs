@@ -1,5 +1,6 @@
 //! Benchmarks of SyncCluster: time until Ready, failover, and the throughput of locks, queues and the cache.
 
+pub(super) mod backlog;
 mod clients;
 mod failover;
 mod jetstream;

@@ -48,7 +48,7 @@ impl Saved for Messages {
     /// The backup knows neither these tokens, nor that a queue was emptied.
     async fn write_late(&mut self, cluster: &Cluster) -> Result<Option<String>> {
         let client = client(cluster).await?;
-        ensure!(drain(&client, 0).await? == self.published[0], "queue 0 has other messages");
+        ensure!(drain(&client, 0, MESSAGE_BYTES).await? == self.published[0], "queue 0 has other messages");
         ensure!(publish(&client, 1, self.published[1].len()).await?, "queue 1 is full");
         self.tokens.extend(acquire(cluster, &client, "late", "old").await?);
         Ok(None)
@@ -57,7 +57,7 @@ impl Saved for Messages {
     async fn check(&self, cluster: &Cluster) -> Result<()> {
         let client = client(cluster).await?;
         for (queue, published) in self.published.iter().enumerate() {
-            let found = drain(&client, queue).await?;
+            let found = drain(&client, queue, MESSAGE_BYTES).await?;
             ensure!(found == *published, "queue {queue} has {} messages of {}", found.len(), published.len());
         }
         let highest = self.tokens.values().max();

@@ -6,7 +6,7 @@
 pub(super) mod galera_cluster;
 mod sharded_database;
 mod storage_cluster;
-pub(super) mod sync_cluster;
+pub(crate) mod sync_cluster;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -57,7 +57,7 @@ impl Filled for Backlog {
 
     async fn delete(&mut self, cluster: &Cluster) -> Result<()> {
         let client = cluster.client().await?;
-        let consumed = try_join_all((0..QUEUES).map(|queue| drain(&client, queue))).await?;
+        let consumed = try_join_all((0..QUEUES).map(|queue| drain(&client, queue, MESSAGE_BYTES))).await?;
         ensure!(consumed == self.0, "the consumed messages differ from the published ones");
         for ordinal in 0..3 {
             let volume = cluster.volume(ordinal).await?;
@@ -75,18 +75,21 @@ impl Filled for Backlog {
         let client = cluster.client().await?;
         for queue in 0..QUEUES {
             ensure!(publish(&client, queue, 0).await?, "queue {queue} is still full");
-            ensure!(drain(&client, queue).await? == (0..BATCH).collect(), "queue {queue} has other messages");
+            ensure!(
+                drain(&client, queue, MESSAGE_BYTES).await? == (0..BATCH).collect(),
+                "queue {queue} has other messages"
+            );
         }
         Ok(())
     }
 }
 
-fn name(queue: usize) -> String {
+pub fn name(queue: usize) -> String {
     format!("backlog-{queue}")
 }
 
-fn body(number: usize) -> String {
-    format!("{number:08}").repeat(MESSAGE_BYTES / 8)
+pub fn body(number: usize, bytes: usize) -> String {
+    format!("{number:08}").repeat(bytes / 8)
 }
 
 async fn fill(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
@@ -99,7 +102,8 @@ async fn fill(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
 
 /// False if the batch was refused for lack of room.
 pub async fn publish(client: &SyncClient, queue: usize, first: usize) -> Result<bool> {
-    let messages = (first..first + BATCH).map(|number| NewMessage::text(body(number))).collect();
+    let messages =
+        (first..first + BATCH).map(|number| NewMessage::text(body(number, MESSAGE_BYTES))).collect();
     let (client, batch) = (client.keyed(uuid::Uuid::new_v4()), Publish::batch(name(queue), messages));
     until("an answer to a publish", SOON, async || match client.publish(&batch).await {
         Ok(_) => Ok(true),
@@ -110,7 +114,7 @@ pub async fn publish(client: &SyncClient, queue: usize, first: usize) -> Result<
 }
 
 /// Returns the numbers of the messages, after checking their bodies.
-pub async fn drain(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>> {
+pub async fn drain(client: &SyncClient, queue: usize, message_bytes: usize) -> Result<BTreeSet<usize>> {
     let consume =
         Consume { queue: name(queue), max: Some(100), wait_ms: None, visibility_timeout_ms: Some(600_000) };
     let mut numbers = BTreeSet::new();
@@ -122,7 +126,7 @@ pub async fn drain(client: &SyncClient, queue: usize) -> Result<BTreeSet<usize>>
         }
         for text in messages.iter().map(|message| message.body.as_deref().unwrap_or_default()) {
             let number = text.get(..8).context("a body is too short")?.parse()?;
-            ensure!(text == body(number), "message {number} has changed");
+            ensure!(text == body(number, message_bytes), "message {number} has changed");
             ensure!(numbers.insert(number), "message {number} was delivered twice");
         }
         let (keyed, settle) = (client.keyed(uuid::Uuid::new_v4()), Settle::all(name(queue), &messages));
