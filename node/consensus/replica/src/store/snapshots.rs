@@ -57,12 +57,11 @@ impl<D: Disk> Store<D> {
             self.skipped.insert(first.group, first.meta.last.index);
             return Ok(!self.pending_snapshots.is_empty());
         };
-        if let Some((number, data)) = first.packs.data.get(first.packs_written) {
-            match self.write_pack(first.group, *number, data) {
+        if first.packs_written < first.packs.data.len() {
+            match self.write_next_packs(&mut first) {
                 Err(StoreError::Io { source, .. }) if is_full(&source) => self.skip(first)?,
                 written => {
                     written?;
-                    first.packs_written += 1;
                     self.pending_snapshots.push_front(first);
                 }
             }
@@ -77,6 +76,19 @@ impl<D: Disk> Store<D> {
         self.finish_snapshot(first.group, &first.meta, writer)?;
         self.sync()?;
         Ok(!self.pending_snapshots.is_empty())
+    }
+
+    /// Several if they are small, to keep up with the log.
+    fn write_next_packs(&mut self, own: &mut PendingSnapshot<D::File>) -> Result<(), StoreError> {
+        let mut left_bytes = self.settings.segment_bytes.min(PART_BYTES as u64) / 2;
+        while left_bytes > 0
+            && let Some((number, data)) = own.packs.data.get(own.packs_written)
+        {
+            self.write_pack(own.group, *number, data)?;
+            own.packs_written += 1;
+            left_bytes = left_bytes.saturating_sub(data.len() as u64);
+        }
+        Ok(())
     }
 
     pub(crate) fn has_pending_snapshots(&self) -> bool {

@@ -12,6 +12,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use quartet_replica::disk::{Disk, MemoryDisk};
+use quartet_replica::engine::EngineSettings;
+use quartet_replica::store::StoreSettings;
 
 use member::{Member, PARTITIONS};
 
@@ -105,6 +107,20 @@ impl Backlog {
     fn used_bytes(&self) -> u64 {
         self.member.disk.total_bytes().unwrap() - self.member.disk.free_bytes().unwrap()
     }
+}
+
+#[test]
+fn the_memory_limits_the_number_of_messages_and_not_their_bodies() {
+    const STATE_BYTES: u64 = 1 << 20;
+    let store = StoreSettings::for_volume(VOLUME_BYTES);
+    let engine = EngineSettings { state_bytes_max: STATE_BYTES, ..EngineSettings::default() };
+    let member = Member::found_with(MemoryDisk::new(VOLUME_BYTES), (store, engine));
+    let mut backlog = Backlog { member, published: BTreeMap::new() };
+    backlog.fill(&Fill { partitions: vec![0], message_bytes: 500 });
+    let messages = backlog.published.len() as u64;
+    assert!((2 * STATE_BYTES / 500..STATE_BYTES / 160).contains(&messages), "{messages} were accepted");
+    while backlog.consume(0) {}
+    assert_eq!(backlog.published.len(), 0, "messages are lost");
 }
 
 /// A fixed seed, or many more cases with a random one if `QUARTET_ALL` is set.
