@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quartet_client::security::CA;
 use quartet_security::Security;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::super::http::Connection;
 use super::super::rates::Client as _;
 use super::super::{processor, settings, tls};
 use super::clients::{Client, Work};
@@ -168,7 +169,12 @@ impl Members {
     async fn wait_serving(&self, index: usize) -> Result<()> {
         let serves = async || {
             let work = match self.system() {
-                System::Quartet | System::QuartetTls => Work::Lock,
+                System::Quartet | System::QuartetTls => {
+                    // Until then, leaders move.
+                    let mut member = Connection::secured(self.ports[index].client, &self.security).await?;
+                    ensure!(member.get("/readyz").await?.0 == 200, "it is not ready");
+                    Work::Lock
+                }
                 System::Etcd => Work::PutIfAbsent,
                 System::Redis => return Ok(TcpStream::connect(self.ports[index].redis).await.map(drop)?),
                 System::JetStream => {

@@ -38,8 +38,8 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
     let lock_default_ttl_ms = u64::try_from(settings.lock_default_ttl.as_millis()).unwrap_or(u64::MAX);
     let limit = settings.memory_limit_bytes.or_else(container_limit);
     let budget = Budget::new(limit, settings.cache.bytes_max as u64);
+    avoid_huge_pages();
     if let Some(limit) = limit {
-        avoid_huge_pages();
         tracing::info!(limit, state = budget.state, cache = budget.cache, "bytes of memory");
     }
     let bytes_max = usize::try_from(budget.cache).unwrap_or(usize::MAX);

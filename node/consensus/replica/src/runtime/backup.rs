@@ -75,12 +75,17 @@ impl Handle {
             }
             sleep(BETWEEN_ATTEMPTS / 10).await;
         };
+        self.reach(&wanted).await;
+        wanted
+    }
+
+    /// Waits until this member has applied these indexes, one for each group.
+    pub(super) async fn reach(&self, wanted: &[Index]) {
         loop {
             let own = self.report().await.groups;
-            if own.len() == wanted.len()
-                && own.iter().zip(&wanted).all(|(own, wanted)| own.applied >= *wanted)
+            if own.len() == wanted.len() && own.iter().zip(wanted).all(|(own, wanted)| own.applied >= *wanted)
             {
-                return wanted;
+                return;
             }
             sleep(POLL).await;
         }
@@ -106,7 +111,11 @@ impl Handle {
         Ok(Some(all))
     }
 
-    async fn all_applied(&self, groups: &[GroupId], pause_seconds: u8) -> Result<Vec<Index>, String> {
+    pub(super) async fn all_applied(
+        &self,
+        groups: &[GroupId],
+        pause_seconds: u8,
+    ) -> Result<Vec<Index>, String> {
         try_join_all(groups.iter().map(|group| self.applied(*group, pause_seconds))).await
     }
 

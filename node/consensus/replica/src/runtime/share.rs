@@ -35,6 +35,11 @@ impl Handle {
     }
 
     async fn take_groups(&self) {
+        // Installing a large snapshot would delay the groups that it leads.
+        let groups: Vec<GroupId> = (0..self.identity().groups).map(GroupId).collect();
+        if let Ok(applied) = self.all_applied(&groups, 0).await {
+            self.reach(&applied).await;
+        }
         loop {
             let report = self.report().await;
             if report.short_of_space || report.trouble.is_some() {

@@ -89,9 +89,9 @@ impl Run {
         for step in 0..24 {
             let publishes = self.random.u8(..24) >= step;
             if publishes {
-                self.publish()?
+                self.publish()?;
             } else {
-                _ = self.consume(5)?
+                self.consume(5)?;
             }
             self.packs_seen.extend(self.packs());
         }
