@@ -78,12 +78,12 @@ async fn one_wiped(cluster: &Cluster) -> Result<()> {
 /// Waits until the member's new incarnation votes in all groups. Returns whether it was a learner before.
 async fn wait_voter(cluster: &Cluster, victim: u16, old: Uuid) -> Result<bool> {
     let (started, mut learned) = (Instant::now(), false);
-    let others: Vec<_> = (0..MEMBERS).filter(|ordinal| *ordinal != victim).collect();
     while started.elapsed() < RECOVERY_DEADLINE {
         let mut votes_in = 0;
-        for ordinal in &others {
+        // The victim too, which takes its share of the partitions when it votes.
+        for ordinal in 0..MEMBERS {
             // Retry after an error.
-            let Ok(report) = cluster.report(*ordinal).await else { continue };
+            let Ok(report) = cluster.report(ordinal).await else { continue };
             let own = Some(Peer { ordinal: report.ordinal, incarnation: report.incarnation });
             let new = |peer: &Peer| peer.ordinal == victim && peer.incarnation != old;
             for group in report.groups.iter().filter(|group| group.leader == own) {

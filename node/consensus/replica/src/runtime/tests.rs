@@ -63,8 +63,13 @@ impl Member {
     }
 }
 
+/// Below the kernel's ephemeral ports, so that a restarted member finds its port free, and apart from those of other
+/// test programs.
 fn address() -> SocketAddr {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(9200);
+    let ports = std::iter::repeat_with(|| NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
+    let mut addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    addresses.find(|address| std::net::TcpListener::bind(address).is_ok()).unwrap()
 }
 
 fn cluster_settings(members: u16, data: &Path) -> Vec<RuntimeSettings> {
