@@ -25,6 +25,7 @@ const BATCH: usize = 100;
 const CLIENTS: usize = 4;
 /// Each has its own lock, so that they reach all partitions.
 const LOCKERS: usize = 32;
+/// Paces the locks, so that they leave the cores to the backlog.
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_mins(5);
 

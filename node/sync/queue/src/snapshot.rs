@@ -119,7 +119,7 @@ impl Snapshot {
 }
 
 impl Table {
-    /// From now on, snapshots have no bodies. Earlier versions cannot read them.
+    /// Leaves the bodies out of snapshots, for good. Call it only when all members can read such snapshots.
     pub fn keep_bodies_apart(&mut self) {
         self.are_bodies_apart = true;
     }

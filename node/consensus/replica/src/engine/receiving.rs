@@ -232,7 +232,7 @@ impl<S: StateMachine> Group<S> {
 }
 
 impl Incoming {
-    /// The space that it needs on disk from now on, if that is known yet.
+    /// The space that its remaining bytes need on disk. None until the list of packs is complete.
     fn needed_bytes(&self) -> Option<u64> {
         self.data.passed().map(|passed| self.total.saturating_sub(passed))
     }
