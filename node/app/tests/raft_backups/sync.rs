@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use quartet_backup::{Restore, Target};
 use quartet_client::lock::{Acquire, Mode, Renew};
@@ -237,6 +238,10 @@ async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
     backup.put(piece, good).await.unwrap();
     set_restore(new.folder(), &Restore { s3: with_wrong_key(&chosen.s3), ..chosen.clone() });
     fails(&mut new, &["SignatureDoesNotMatch"]).await;
+    let mut early = chosen.clone();
+    early.chosen.as_mut().unwrap().at += Duration::from_hours(1);
+    set_restore(new.folder(), &early);
+    fails(&mut new, &["chosen.at is", "must not be after"]).await;
     set_restore(new.folder(), &chosen);
     new.all_ready().await;
     assert_eq!(drain(&new).await, [("q0-0".to_owned(), 0)].into());

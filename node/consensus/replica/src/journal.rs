@@ -3,15 +3,17 @@
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
 
+use crate::blobs::Blobs;
 use crate::{Absence, At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
 /// Appends commands to a list. `wait:N` is settled N milliseconds of replicated time later. It and `grow` can make the
 /// state larger. A wait that ends after [`CANCELLABLE_MS`] is cancelled if its member may be absent, any other one if that
-/// is certain.
+/// is certain. The rest of a command that starts with `blob:` is a blob, and its line has the key instead.
 #[derive(Default)]
 pub(crate) struct Journal {
     pub(crate) lines: Vec<String>,
     pub(crate) waiting: Vec<(Index, u64)>,
+    pub(crate) blobs: Blobs,
 }
 
 pub(crate) const CANCELLABLE_MS: u64 = 1 << 40;
@@ -28,7 +30,11 @@ impl StateMachine for Journal {
     }
 
     fn apply(&mut self, at: At, command: &[u8], settled: &mut Settled) {
-        let text = String::from_utf8(command.to_vec()).unwrap();
+        let mut text = String::from_utf8(command.to_vec()).unwrap();
+        if let Some(blob) = text.strip_prefix("blob:") {
+            self.blobs.insert(at.index.0, blob.to_owned().into());
+            text = format!("blob:{}", at.index.0);
+        }
         if let Some(wait) = text.strip_prefix("wait:") {
             self.waiting.push((at.index, at.time.0 + wait.parse::<u64>().unwrap()));
             return;
@@ -69,6 +75,14 @@ impl StateMachine for Journal {
         self.waiting.iter().map(|(_, until)| LogTime(*until)).min()
     }
 
+    fn blobs(&self) -> Option<&Blobs> {
+        Some(&self.blobs)
+    }
+
+    fn blobs_mut(&mut self) -> Option<&mut Blobs> {
+        Some(&mut self.blobs)
+    }
+
     fn snapshot(&self) -> Pieces {
         let waiting: Vec<_> =
             self.waiting.iter().map(|(ticket, until)| format!("{}:{until}", ticket.0)).collect();
@@ -82,6 +96,9 @@ impl StateMachine for Journal {
             text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>()
         };
         self.lines = parts(lines);
+        for key in self.lines.iter().filter_map(|line| line.strip_prefix("blob:")) {
+            self.blobs.expect(key.parse().unwrap());
+        }
         self.waiting = parts(waiting)
             .iter()
             .map(|pair| pair.split_once(':').unwrap())

@@ -1,7 +1,7 @@
 //! Byte strings of a state machine that need not stay in memory, such as the bodies of messages.
 //!
 //! A new blob is in memory and in the log. The next snapshot writes it to a *pack*, a file that never changes, and has
-//! only its key. Each member has its own packs. A pack that is less than half used is read back into memory, so that
+//! only its key. Each member has its own packs. A pack that is small or partly unused is read back into memory, so that
 //! the next snapshot replaces it. Nothing here does IO: the engine asks for it.
 
 pub(crate) mod pack;
@@ -185,9 +185,11 @@ impl Blobs {
         Ok(())
     }
 
-    /// A pack with fewer used bytes than this.
+    /// A pack with fewer used bytes than this, or of which a quarter is unused. With more unused bytes, the volume of a
+    /// member that catches up would have no room for its old and its new packs.
     pub(crate) fn sparse_pack(&self, used_bytes: u64) -> Option<Extent> {
-        self.packs.values().find(|used| used.bytes < used_bytes).map(|used| Extent::whole(&used.file))
+        let is_sparse = |used: &&Used| used.bytes < used_bytes.max(u64::from(used.file.bytes) / 4 * 3);
+        self.packs.values().find(is_sparse).map(|used| Extent::whole(&used.file))
     }
 
     /// Moves the blobs of a pack, which was read and checked, to memory.

@@ -20,6 +20,7 @@ use crate::{At, CorruptSnapshot, GroupId, Pieces, Settled, StateMachine};
 
 /// The refusal of [`super::MemberCommand::Found`] by a member that restores and does not have the backup.
 pub const WAITS_FOR_BACKUP: &str = "this member waits for the restore of a backup";
+const NO_ROOM: &str = "the volume has no room for the backup; increase spec.storage.size";
 
 /// Begins a query that the engine answers itself, and its answer. No protobuf message starts with 0.
 const APPLIED: &[u8] = b"\0applied";
@@ -113,7 +114,7 @@ impl<S: StateMachine> Engine<S> {
             loaded.files.remove_unused(&mut self.outbox);
         }
         if self.short_of_space {
-            return Err("the volume has no room for the backup; increase spec.storage.size".into());
+            return Err(NO_ROOM.into());
         }
         loaded.packs.push(loaded.files.write(slots, pack.into(), &mut self.outbox));
         Ok(())
@@ -131,6 +132,8 @@ impl<S: StateMachine> Engine<S> {
         self.check_is_empty()?;
         let (SavedGroup { head, state, .. }, mut machine) = (saved, (self.make)(group));
         machine.restore_backup(state, time_us).map_err(|corrupt| corrupt.to_string())?;
+        let others = self.loaded.iter().filter(|(other, _)| **other != group);
+        let others: usize = others.filter_map(|(_, it)| it.saved.as_ref()).map(|it| it.state.len()).sum();
         let loaded = self.loaded.entry(group).or_insert_with(|| Loaded::new(group));
         if let Some(blobs) = machine.blobs_mut() {
             blobs.find(&loaded.packs, None).map_err(|corrupt| corrupt.to_string())?;
@@ -138,7 +141,11 @@ impl<S: StateMachine> Engine<S> {
         let at = At { index: Index(head.index), time: LogTime(head.time_ms) };
         let waits: Vec<Index> = head.waits.iter().copied().map(Index).collect();
         machine.abandon(at, &waits, &mut Settled::default());
-        loaded.saved = Some(SavedGroup { head, state: machine.snapshot(), packs: Vec::new() });
+        let state = machine.snapshot();
+        if self.space.is_some_and(|space| !space.fits((others + state.len()) as u64, 0)) {
+            return Err(NO_ROOM.into());
+        }
+        loaded.saved = Some(SavedGroup { head, state, packs: Vec::new() });
         Ok(())
     }
 

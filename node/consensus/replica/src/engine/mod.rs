@@ -17,6 +17,7 @@ mod reads;
 mod receiving;
 mod requests;
 mod room;
+mod routing;
 mod share;
 mod state;
 mod stream;
@@ -51,13 +52,12 @@ use backup::Loaded;
 #[cfg(not(feature = "broken-rules"))]
 use broken::BrokenRule;
 use disk::DiskWatch;
-use envelope::Envelope;
-use group::{Group, Requester};
+use group::Group;
 use members::Joining;
 use orphans::Suspicions;
 use outbox::{Install, Outbox};
 use receiving::Chunk;
-use requests::{Leader, Requests, Step};
+use requests::Requests;
 
 /// One member.
 pub struct Engine<S> {
@@ -324,91 +324,6 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn receive_forward(&mut self, from: MemberId, id: u64, group: GroupId, request: Forwarded) {
-        let refuse = |failure| (from, PeerMessage::ForwardReply { id, result: Err(failure) });
-        let Some(group) = self.groups.get_mut(&group).filter(|group| group.leads()) else {
-            self.outbox.send.push(refuse(Failure::Unavailable));
-            return;
-        };
-        if group.commands.len() + group.queries.len() >= self.settings.requests_max {
-            self.outbox.send.push(refuse(Failure::Full));
-            return;
-        }
-        // Only members of the group have sessions. A removed member must not appear to work.
-        if !group.raft.configuration().contains(from) {
-            self.outbox.send.push(refuse(Failure::NotMember));
-            return;
-        }
-        let requester = Requester::Peer { member: from, id };
-        match request {
-            Forwarded::Query { query } => group.queries.push((requester, query)),
-            Forwarded::Execute { entry } => match Envelope::decode(entry.clone()) {
-                Some(envelope) if envelope.session.member == from => {
-                    let group = group.id;
-                    if let Err(failure) = self.submit(group, requester, envelope.session, entry) {
-                        self.outbox.send.push(refuse(failure));
-                    }
-                }
-                _ => self.outbox.send.push(refuse(Failure::Unavailable)),
-            },
-        }
-    }
-
-    fn request(&mut self, now: Duration, id: RequestId, timeout: Duration, request: Request) {
-        // Keeps room for requests that free resources, because others may be waiting for them.
-        let growing_max = self.settings.requests_max / 4 * 3;
-        let limit = match &request {
-            // The count first, because `may_grow` decodes the whole command.
-            Request::Execute { group, command, .. }
-                if self.requests.count() >= growing_max && self.may_grow(*group, command) =>
-            {
-                growing_max
-            }
-            _ => self.settings.requests_max,
-        };
-        match self.requests.begin(now, id, timeout, request, limit) {
-            None => self.answers.push((id, Err(Failure::Full))),
-            Some(sequence) => self.route(now, sequence),
-        }
-    }
-
-    fn may_grow(&self, group: GroupId, command: &[u8]) -> bool {
-        self.groups.get(&group).is_none_or(|group| group.machine.may_grow(command))
-    }
-
-    fn route(&mut self, now: Duration, sequence: u64) {
-        // The run number, which orders this member's sessions, must be on disk first.
-        if self.synced == 0 {
-            return;
-        }
-        let Some(group) = self.requests.group(sequence).and_then(|group| self.groups.get_mut(&group)) else {
-            return;
-        };
-        let leader = match group.leader() {
-            Some(leader) if leader == self.identity.id => Leader::Here(group.raft.standing().term),
-            Some(leader) => Leader::There(leader),
-            None => Leader::Unknown,
-        };
-        let members = group.raft.configuration();
-        let is_removed = !members.voters.is_empty() && !members.contains(self.identity.id);
-        // A removed member learns of no new leader. A request that is in no log was not executed.
-        if matches!(leader, Leader::Unknown) && is_removed && !self.requests.is_in_doubt(sequence) {
-            self.answers.extend(self.requests.refused(now, sequence, Failure::NotMember));
-            return;
-        }
-        match self.requests.route(now, sequence, leader) {
-            Step::Wait => {}
-            Step::Propose { session, entry } => {
-                let group = group.id;
-                if let Err(failure) = self.submit(group, Requester::Here { sequence }, session, entry) {
-                    self.answers.extend(self.requests.refused(now, sequence, failure));
-                }
-            }
-            Step::Query { sequence, query } => group.queries.push((Requester::Here { sequence }, query)),
-            Step::Forward { to, message } => self.outbox.send.push((to, message)),
-        }
-    }
-
     /// Batches up to this one are on disk. Continues everything that waited for them.
     fn handle_synced(&mut self, now: Duration, batch: u64, written: &Written) {
         let first = self.synced == 0;
@@ -449,61 +364,6 @@ impl<S: StateMachine> Engine<S> {
             }
             if written.pinning.contains(id) || (written.holding.contains(id) && group.is_small()) {
                 group.take_snapshot_if_due(true, &mut self.outbox);
-            }
-        }
-    }
-
-    /// Delivers results to the requesters, and routes the requests of groups whose leader changed.
-    fn deliver_results(&mut self, now: Duration) {
-        loop {
-            for session in std::mem::take(&mut self.outbox.proposed) {
-                if self.requests.is_own(session) {
-                    self.requests.proposed(session);
-                }
-            }
-            for (group, session, outcome) in std::mem::take(&mut self.outbox.settled) {
-                let Some(group) = self.groups.get(&group) else { continue };
-                let requester = if self.requests.is_own(session) {
-                    Requester::Here { sequence: session.sequence }
-                } else if group.leads() {
-                    Requester::Peer { member: session.member, id: session.sequence }
-                } else {
-                    continue;
-                };
-                match (outcome, requester) {
-                    (Ok(answer), _) => {
-                        self.outbox.reply(requester, group.machine.attach(group.machine.complete(answer)));
-                    }
-                    // Final, unlike a refusal.
-                    (failed, Requester::Here { sequence }) => {
-                        self.answers.extend(self.requests.finish(sequence, failed));
-                    }
-                    (failed, Requester::Peer { .. }) => self.outbox.replies.push((requester, failed)),
-                }
-            }
-            for (requester, outcome) in std::mem::take(&mut self.outbox.replies) {
-                match requester {
-                    Requester::Here { sequence } => self.answers.extend(match outcome {
-                        Ok(body) => self.requests.finish(sequence, Ok(body)),
-                        Err(failure) => self.requests.refused(now, sequence, failure),
-                    }),
-                    Requester::Peer { member, id } => {
-                        self.outbox.send.push((member, PeerMessage::ForwardReply { id, result: outcome }));
-                    }
-                }
-            }
-            let stood = std::mem::take(&mut self.outbox.stood);
-            if stood.is_empty() {
-                return;
-            }
-            for id in stood {
-                self.stood.extend(self.groups.get(&id).map(|group| (id, group.raft.standing())));
-                for sequence in self.requests.of_group(id) {
-                    self.route(now, sequence);
-                }
-                if let Some(group) = self.groups.get_mut(&id) {
-                    group.flush(now, &mut self.outbox);
-                }
             }
         }
     }

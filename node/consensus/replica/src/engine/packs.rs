@@ -102,7 +102,7 @@ impl<S: StateMachine> Group<S> {
         blobs.memory_bytes() > self.saved.snapshot_bytes.min(others).max(2 * self.settings.pack_bytes())
     }
 
-    /// Removes unused packs, and reads back one that is mostly unused.
+    /// Removes unused packs, and reads back one that wastes space.
     pub(super) fn tidy_packs(&mut self, out: &mut Outbox) {
         self.packs.remove_unused(out);
         let blobs = self.machine.blobs().filter(|blobs| !self.has_too_many_in_memory(blobs));

@@ -111,8 +111,7 @@ impl<S: StateMachine> Group<S> {
         if let Some((space, needed)) = space.zip(incoming.needed_bytes())
             && !space.fits(needed + arrived, self.saved.snapshot_bytes)
         {
-            let why = format!("the volume has no room for its {} bytes", chunk.total);
-            return self.refuse(chunk.meta.last, why, NO_ROOM_TICKS);
+            return self.refuse(chunk.meta.last, no_room(chunk.total), NO_ROOM_TICKS);
         }
         if incoming.data.buffered() > SNAPSHOT_BYTES_MAX {
             return self.refuse(chunk.meta.last, "it is too large".into(), REFUSED_TICKS);
@@ -133,7 +132,7 @@ impl<S: StateMachine> Group<S> {
         incoming.writing = true;
         // Otherwise a newer one is already being written.
         if index > self.snapshot_submitted
-            && let Err(why) = self.submit_received(make(), out)
+            && let Err(why) = self.submit_received(make(), space.map(|space| space.without(arrived)), out)
         {
             self.refuse(chunk.meta.last, why.to_string(), REFUSED_TICKS);
         }
@@ -171,11 +170,24 @@ impl<S: StateMachine> Group<S> {
     }
 
     /// Decodes the complete snapshot, and writes it with all its blobs.
-    fn submit_received(&mut self, empty: S, out: &mut Outbox) -> Result<(), CorruptSnapshot> {
+    fn submit_received(
+        &mut self,
+        empty: S,
+        space: Option<Space>,
+        out: &mut Outbox,
+    ) -> Result<(), CorruptSnapshot> {
         let Some(incoming) = &mut self.incoming else { return Ok(()) };
+        let snapshot_bytes = incoming.data.buffered();
         let mut state = State::decode(incoming.data.take_snapshot(), empty)?;
         if let Some(blobs) = state.machine.blobs_mut() {
             blobs.find(&std::mem::take(&mut incoming.packs), self.machine.blobs())?;
+            // Blobs that this member had only in memory were not sent, but need space too.
+            let needed = snapshot_bytes + blobs.memory_bytes();
+            if space.is_some_and(|space| !space.fits(needed, self.saved.snapshot_bytes)) {
+                let last = incoming.meta.last;
+                self.refuse(last, no_room(needed), NO_ROOM_TICKS);
+                return Ok(());
+            }
             let unwritten = blobs.unwritten(self.settings.pack_bytes());
             let written: Vec<Pack> =
                 unwritten.map(|(slots, data)| self.packs.write(slots, data, out)).collect();
@@ -229,6 +241,10 @@ impl<S: StateMachine> Group<S> {
             self.id.0, last.index.0
         ))
     }
+}
+
+fn no_room(bytes: u64) -> String {
+    format!("the volume has no room for its {bytes} bytes")
 }
 
 impl Incoming {

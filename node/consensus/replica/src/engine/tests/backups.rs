@@ -42,6 +42,20 @@ fn a_pause_that_nobody_ends_only_delays_commands() {
 }
 
 #[test]
+fn a_backup_is_refused_without_room_for_the_snapshots_of_all_groups() {
+    let (backup, mut net) = (backup(), Net::empty(&[]));
+    // Enough for the first group, "a,b|".
+    net.space.insert(member(0), Space { total_bytes: 1 << 30, usable_bytes: 4, reserve_bytes: 0 });
+    net.start(member(0), Opened::default());
+    let mut load = |group: u16| {
+        let saved = backup[usize::from(group)].clone();
+        net.command(member(0), MemberCommand::Load { group: GroupId(group), saved, time_us: 0 })
+    };
+    assert_eq!(load(0), Ok(vec![]));
+    assert!(load(1).unwrap_err().contains("the volume has no room"));
+}
+
+#[test]
 fn no_member_leads_without_the_backup_whatever_happens_during_the_restore() {
     let (backup, ids) = (backup(), [0, 1, 2].map(member));
     let found = MemberCommand::Found { cluster: CLUSTER, members: ids.map(address).into() };

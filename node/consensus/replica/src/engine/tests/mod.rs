@@ -13,6 +13,7 @@ use crate::wire::Key;
 
 mod backups;
 mod members;
+mod packs;
 mod requests;
 mod room;
 mod snapshots;
@@ -25,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 struct Node {
     engine: Engine<Journal>,
     disk: Opened,
+    /// Lost in a crash.
+    packs: packs::Files,
     batches: VecDeque<Batch>,
 }
 
@@ -42,6 +45,8 @@ struct Net {
     short_of_space: bool,
     space: BTreeMap<MemberId, Space>,
     chunks: usize,
+    /// Size of all chunks.
+    sent_bytes: usize,
     /// Receiver and last index of each snapshot that was sent.
     snapshots_sent: BTreeSet<(MemberId, Index)>,
     /// Number of snapshot chunks to lose next.
@@ -76,6 +81,7 @@ impl Net {
             short_of_space: false,
             space: BTreeMap::new(),
             chunks: 0,
+            sent_bytes: 0,
             snapshots_sent: BTreeSet::new(),
             lose_chunks: 0,
             garble_chunks: false,
@@ -106,7 +112,8 @@ impl Net {
         let mut settings = self.settings.clone();
         settings.raft.seed = id.ordinal.into();
         let engine = Engine::new(settings, identity, disk.clone(), |_| Journal::default(), self.now).unwrap();
-        self.nodes.insert(id, Node { engine, disk, batches: VecDeque::new() });
+        self.nodes
+            .insert(id, Node { engine, disk, packs: packs::Files::default(), batches: VecDeque::new() });
         self.run();
     }
 
@@ -138,11 +145,17 @@ impl Net {
             self.answers.extend(output.answers);
             self.results.extend(output.command_results);
             node.batches.extend(output.batch);
+            for read in output.reads {
+                let bytes = read.extents.iter().map(|extent| node.packs.read(extent)).collect();
+                node.engine.handle(self.now, Event::Read { read, bytes });
+                busy = true;
+            }
             if self.stuck.contains(id) {
                 continue;
             }
             while let Some(batch) = node.batches.pop_front() {
                 node.disk.write(&batch);
+                node.packs.write(&batch);
                 busy = true;
                 let snapshots =
                     node.disk.groups.iter().map(|(id, group)| (*id, group.recovered.snapshot.last.index));
@@ -166,6 +179,7 @@ impl Net {
             busy = true;
             if let PeerMessage::SnapshotChunk { group: G0, meta, data, .. } = &mut message {
                 self.chunks += 1;
+                self.sent_bytes += data.len();
                 self.snapshots_sent.insert((to, meta.last.index));
                 if self.garble_chunks {
                     *data = vec![0xff; data.len()].into();

@@ -5,7 +5,7 @@ use quartet_raft::{Body, Message, Position, SnapshotMeta};
 use super::*;
 
 /// Members that take snapshots often and send them in many chunks.
-fn taking_snapshots() -> Net {
+pub(super) fn taking_snapshots() -> Net {
     let mut net = Net::founded(&[0, 1, 2]);
     net.settings.snapshot_after_bytes = 500;
     net.settings.keep_entries = 0;
