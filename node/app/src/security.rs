@@ -29,7 +29,7 @@ impl Tls {
 
 #[derive(Debug, Args)]
 pub(crate) struct Tokens {
-    /// JSON file with the tokens that HTTP clients need, {"tokens": [{"name", "token", "readOnly"?}]}; changes are
+    /// JSON file with the tokens that clients need, {"tokens": [{"name", "token", "readOnly"?}]}; changes are
     /// applied [default: no token is needed]
     #[arg(long, env = "QUARTET_TOKENS")]
     tokens: Option<PathBuf>,

@@ -179,8 +179,8 @@ impl Desired {
                 ..EnvFromSource::default()
             }]),
             ports: Some(ports.chain([pod::port("admin", admin::PORT)]).collect()),
-            // Reading a long log takes time, so a start may take ten minutes.
-            startup_probe: Some(probe("/healthz", http, 1, 600)),
+            // A member checks all its data first, and a restart would only begin that again.
+            startup_probe: Some(probe("/healthz", http, 1, 24 * 60 * 60)),
             liveness_probe: Some(probe("/healthz", http, 10, 6)),
             readiness_probe: Some(probe("/readyz", http, 2, 2)),
             resources: Some(pod::resources(&self.resources, self.requests.0, self.requests.1)),

@@ -32,7 +32,7 @@ pub(crate) struct Dev {
     /// Data directory [default: a temporary one, deleted at the end]
     #[arg(long, env = "QUARTET_DATA")]
     data: Option<PathBuf>,
-    /// IP address of the members' HTTP ports and of the console. The members have no authentication
+    /// IP address of the members' ports for clients and of the console. The members have no authentication
     #[arg(long, env = "QUARTET_DEV_LISTEN", default_value = "127.0.0.1", value_parser = ip, value_name = "IP")]
     listen: IpAddr,
     #[command(flatten)]

@@ -37,6 +37,7 @@ struct State<S> {
     failing: Option<Failure>,
     answers_after: Duration,
     short_of_space: bool,
+    damage: Option<String>,
     commands: Vec<MemberCommand>,
     cluster: Option<u128>,
     learns: bool,
@@ -62,6 +63,7 @@ impl<S: StateMachine> Single<S> {
             failing: None,
             answers_after: Duration::ZERO,
             short_of_space: false,
+            damage: None,
             commands: Vec::new(),
             cluster: Some(9),
             learns: false,
@@ -85,6 +87,11 @@ impl<S: StateMachine> Single<S> {
     /// Simulates a disk that is almost full.
     pub fn fill_disk(&self) {
         self.with(|state| state.short_of_space = true);
+    }
+
+    /// Simulates a volume that cannot be read.
+    pub fn damage(&self, why: &str) {
+        self.with(|state| (state.damage, state.failing) = (Some(why.to_owned()), Some(Failure::Unavailable)));
     }
 
     /// Simulates an empty volume.
@@ -221,7 +228,7 @@ impl<S: StateMachine> Member for Single<S> {
         self.with(|state| Report {
             id: ID,
             cluster: state.cluster,
-            damage: None,
+            damage: state.damage.clone(),
             trouble: None,
             short_of_space: false,
             size: quartet_replica::Size::default(),

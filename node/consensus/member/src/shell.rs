@@ -105,7 +105,8 @@ impl Shell {
 
     /// The same for a member that is meant to stay a learner.
     pub async fn serves(&self, word: &str) -> Result<(), String> {
-        self.0.readiness.check(&**self, word).await
+        let Err(why) = self.0.readiness.check(&**self, word).await else { return Ok(()) };
+        Err(self.report().await.damage.map_or(why, |damage| format!("the volume is damaged: {damage}")))
     }
 
     /// The member is not ready until the future has ended. Leaderships do not move later, because a role may lose its cache with

@@ -384,6 +384,17 @@ async fn a_learner_serves_requests_but_is_not_ready() {
 }
 
 #[tokio::test]
+async fn a_damaged_member_names_the_file() {
+    let bench = Bench::new();
+    bench.member.damage("pack-1: wrong checksum");
+    let (status, answer) = bench.ask("GET", "/readyz", "").await;
+    assert_eq!(
+        (status, answer["error"]["message"].as_str()),
+        (503, Some("the volume is damaged: pack-1: wrong checksum"))
+    );
+}
+
+#[tokio::test]
 async fn a_member_without_a_cluster_is_alive_and_unavailable() {
     let bench = Bench::new();
     bench.member.empty();
