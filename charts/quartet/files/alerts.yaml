@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: has received no clients for 10 minutes"
       - alert: QuartetGaleraVolumeFull
-        expr: galera_volume_free_bytes < 256 * 1024 * 1024
+        expr: galera_volume_free_bytes < 256 * 1024 * 1024 or galera_volume_free_bytes < galera_volume_size_bytes / 10
         for: 5m
         labels: {severity: critical}
         annotations:

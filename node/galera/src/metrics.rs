@@ -58,6 +58,8 @@ pub(crate) fn registry(published: &Published) -> Registry {
     let bytes = |bytes: u64| ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
     let free = bytes(published.member.disk_free_bytes);
     registry.register_with_unit("galera_volume_free", "Free space on the volume", Unit::Bytes, free);
+    let size = bytes(published.member.disk_total_bytes);
+    registry.register_with_unit("galera_volume_size", "Size of the volume", Unit::Bytes, size);
     if let Some(status) = &published.status {
         for (name, help) in GAUGES {
             if let Some(value) = status.number::<f64>(name) {
