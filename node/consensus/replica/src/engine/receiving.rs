@@ -32,6 +32,8 @@ pub(super) struct Incoming {
     packs: Vec<Pack>,
     /// The snapshot is complete and is being written to disk.
     writing: bool,
+    /// A chunk was acknowledged since the last tick.
+    answered: bool,
 }
 
 /// A received snapshot that cannot be restored, because it is damaged, from another version or too large. It is not
@@ -71,6 +73,9 @@ impl<S: StateMachine> Group<S> {
             refused.ticks -= 1;
             self.refused.take_if(|refused| refused.ticks == 0);
         }
+        if let Some(incoming) = &mut self.incoming {
+            incoming.answered = false;
+        }
         // The log has caught up without it.
         let committed = self.raft.committed();
         self.incoming.take_if(|incoming| incoming.meta.last.index <= committed);
@@ -102,6 +107,10 @@ impl<S: StateMachine> Group<S> {
             return;
         }
         let Some(incoming) = self.incoming.as_mut() else { return };
+        // The sender takes a repeated acknowledgment for a gap. Its resends would be duplicates again, to the end.
+        if std::mem::replace(&mut incoming.answered, true) && chunk.offset < incoming.data.received() {
+            return;
+        }
         let mut packs = Vec::new();
         if chunk.offset == incoming.data.received() {
             // Keys only increase. So an older blob that the snapshot needs is still in this member's state.
@@ -160,7 +169,8 @@ impl<S: StateMachine> Group<S> {
         }
         let (term, meta, total) = (chunk.term, chunk.meta.clone(), chunk.total);
         let (data, packs) = (Sink::default(), Vec::new());
-        self.incoming = Some(Incoming { from, term, meta, total, data, packs, writing: false });
+        self.incoming =
+            Some(Incoming { from, term, meta, total, data, packs, writing: false, answered: false });
         true
     }
 

@@ -29,9 +29,8 @@ pub(super) struct Outgoing {
     /// Ticks without progress.
     quiet_ticks: u32,
     resends: u32,
-    /// Chunks up to here were resent after a gap. Those that arrive twice are acknowledged like a gap, so resending
-    /// for them would double all further chunks.
-    rewound_from: Option<u64>,
+    /// Chunks after a gap were already resent since the last progress.
+    rewound: bool,
     /// The last acknowledged size, if it is lower than an earlier one. Either the acknowledgment was delayed or the
     /// receiver has restarted the transfer. Resending starts here if nothing else arrives until the timeout.
     fell_back_to: Option<u64>,
@@ -97,7 +96,7 @@ impl<S: StateMachine> Group<S> {
             if outgoing.quiet_ticks > RESEND_TICKS {
                 outgoing.quiet_ticks = 0;
                 outgoing.resends += 1;
-                outgoing.rewound_from = None;
+                outgoing.rewound = false;
                 outgoing.acknowledged = outgoing.fell_back_to.take().unwrap_or(outgoing.acknowledged);
                 outgoing.sent = outgoing.acknowledged;
                 if outgoing.resends > RESENDS_MAX { failed.push(*to) } else { resend.push(*to) }
@@ -129,15 +128,16 @@ impl<S: StateMachine> Group<S> {
                 Ordering::Greater => {
                     outgoing.quiet_ticks = 0;
                     outgoing.resends = 0;
+                    outgoing.rewound = false;
                     outgoing.fell_back_to = None;
                     outgoing.acknowledged = received;
                     outgoing.sent = outgoing.sent.max(received);
                 }
                 // A chunk was lost. Every chunk after the gap causes the same acknowledgment, so only the first one
                 // triggers a resend.
-                Ordering::Equal if outgoing.rewound_from < Some(received) => {
-                    outgoing.rewound_from = Some(outgoing.sent);
+                Ordering::Equal if !outgoing.rewound => {
                     outgoing.sent = received;
+                    outgoing.rewound = true;
                 }
                 Ordering::Equal => return,
                 Ordering::Less => {
