@@ -83,7 +83,7 @@ impl<S: StateMachine> Engine<S> {
         }
         if !group.machine.may_grow(&envelope.command) {
             // As when the table of keys is full: a command that frees resources is applied without its key.
-            let drops_key = envelope.key.is_some() && !room.other;
+            let drops_key = envelope.key.is_some() && !room.other && group.knows_earlier_terms();
             return Ok(if drops_key { Envelope { key: None, ..envelope }.encode() } else { entry });
         }
         let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
@@ -131,6 +131,11 @@ impl<S: StateMachine> Group<S> {
     pub(super) fn memory_size(&self) -> Size {
         let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
         Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }
+    }
+
+    /// Until then, the first attempt of a request may be in the log although its key is not known yet.
+    fn knows_earlier_terms(&self) -> bool {
+        self.raft.meta_at(self.applied).is_some_and(|meta| meta.last.term == self.raft.standing().term)
     }
 
     /// Size of the commands that are admitted but not applied yet.
