@@ -14,6 +14,7 @@ use mysql_async::{Conn, OptsBuilder, SslOpts};
 use quartet_client::admin::{self, AdminClient, MemberClient};
 use quartet_client::galera::{Bootstrap, CHECK_PORT, MemberReport, MemberState, passwords};
 use quartet_client::manager::ManagerClient;
+use quartet_galera::server::config::SOCKET;
 use quartet_security::{Mode, Security, Sources};
 use serde_json::json;
 use uuid::Uuid;
@@ -188,6 +189,17 @@ impl Cluster {
         assert_eq!(schema.faults, []);
     }
 
+    /// With all privileges.
+    pub(super) async fn connect_as_manager(&self, member: usize) -> Conn {
+        let socket = self.folder().join(format!("{member}.run")).join(SOCKET);
+        Conn::new(OptsBuilder::default().socket(socket.to_str()).user(Some("mysql"))).await.unwrap()
+    }
+
+    pub(super) fn log(&self, member: usize) -> String {
+        let log = fs::read(self.folder().join(format!("{member}.log"))).unwrap_or_default();
+        String::from_utf8_lossy(&log).into_owned()
+    }
+
     pub(super) async fn connect(
         &self,
         member: usize,
@@ -213,8 +225,8 @@ impl Drop for Cluster {
         for member in 0..self.shape.members {
             self.kill(member);
             if std::thread::panicking() {
-                let log = fs::read(self.folder().join(format!("{member}.log"))).unwrap_or_default();
-                let end = String::from_utf8_lossy(&log[log.len().saturating_sub(8000)..]);
+                let log = self.log(member);
+                let end = String::from_utf8_lossy(&log.as_bytes()[log.len().saturating_sub(8000)..]);
                 println!("--- member {member} of {:?}\n{end}", self.shape);
             }
         }

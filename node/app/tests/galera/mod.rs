@@ -3,6 +3,7 @@
 
 mod gate;
 mod member;
+mod upgrade;
 
 use std::collections::BTreeMap;
 

@@ -158,6 +158,19 @@ impl Sql {
         Ok(())
     }
 
+    /// Cancels a statement of this user on the system tables, if both it and a replicated statement wait for a lock.
+    /// Returns whether there was one.
+    pub async fn cancel_deadlocked_upgrade(&self) -> Result<bool, SqlError> {
+        let mut connection = self.connect().await?;
+        let statement: Option<u64> = within(ROUND, connection.query_first(DEADLOCKED)).await?;
+        if let Some(statement) = statement {
+            // It may have ended meanwhile.
+            let _ = within(ROUND, connection.query_drop(format!("KILL QUERY ID {statement}"))).await;
+        }
+        disconnect(connection).await;
+        Ok(statement.is_some())
+    }
+
     /// Turning it on waits for running writes, and blocks new ones meanwhile.
     pub async fn set_read_only(&self, read_only: bool) -> Result<(), SqlError> {
         let mut connection = self.connect().await?;
@@ -237,6 +250,10 @@ const OF_CLIENTS: &str = "USER <> 'system user' AND HOST <> 'localhost' AND HOST
 const TABLES_NOT_REPLICATED: &str = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES \
      WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' \
      AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1 LIMIT 8";
+const DEADLOCKED: &str = "WITH waiting AS (SELECT * FROM information_schema.PROCESSLIST \
+     WHERE STATE LIKE 'Waiting for table%lock') \
+     SELECT QUERY_ID FROM waiting WHERE HOST = 'localhost' AND DB = 'mysql' AND TIME_MS > 500 \
+     AND EXISTS (SELECT 1 FROM waiting WHERE USER = 'system user')";
 const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX";
 
 /// A single statement, because each one waits for its turn on a busy server.

@@ -2,12 +2,15 @@
 
 use std::io;
 use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
 
 use tokio::process::Command;
 
 use super::Children;
 use super::install::end_of;
 use super::installed::{Version, VersionError, run};
+use super::sql::Sql;
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
@@ -32,6 +35,11 @@ if $2; then mariadb-upgrade $client --upgrade-system-tables --force; fi
 if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
   mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null | mariadb $client mysql
 fi";
+
+/// `mariadb-upgrade` can deadlock with a replicated statement on accounts, and MariaDB does not notice it (10.11.19). Its
+/// waiting statement is then cancelled, and it runs again.
+const ATTEMPTS_MAX: u32 = 10;
+const DEADLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The version of the system tables in this data directory, if known.
 fn version_of(data: &Path) -> Option<Version> {
@@ -63,9 +71,30 @@ pub async fn upgrade(
     tracing::info!(%version, founded, "upgrading the system tables");
     let mut command = Command::new("bash");
     command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());
-    let (status, output) = run(children, &mut command).await.map_err(UpgradeError::Run)?;
-    if !status.success() {
-        return Err(UpgradeError::Failed(end_of(&output)));
+    for _ in 0..ATTEMPTS_MAX {
+        let mut script = pin!(run(children, &mut command));
+        let mut deadlocked = false;
+        let (status, output) = loop {
+            if let Ok(ended) = tokio::time::timeout(DEADLOCK_CHECK_INTERVAL, &mut script).await {
+                break ended.map_err(UpgradeError::Run)?;
+            }
+            // If it fails, the next check tries again.
+            deadlocked |= Sql::new(socket).cancel_deadlocked_upgrade().await.unwrap_or(false);
+        };
+        if deadlocked {
+            tracing::warn!("the upgrade has blocked a replicated statement, repeating it");
+        } else if status.success() {
+            return std::fs::write(
+                data.join(NOTE),
+                format!(
+                    "{version}
+"
+                ),
+            )
+            .map_err(UpgradeError::Note);
+        } else {
+            return Err(UpgradeError::Failed(end_of(&output)));
+        }
     }
-    std::fs::write(data.join(NOTE), format!("{version}\n")).map_err(UpgradeError::Note)
+    Err(UpgradeError::Failed(format!("accounts were changed during each of {ATTEMPTS_MAX} attempts")))
 }

@@ -1,0 +1,49 @@
+//! The upgrade of a member's system tables.
+
+use mysql_async::prelude::Queryable;
+use quartet_client::galera::MemberState;
+use quartet_security::Mode;
+
+use super::member::{Cluster, Shape, Spec};
+use crate::processes::pause;
+
+const NOTE: &str = "mysql/quartet.opt";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn system_tables_are_upgraded_while_accounts_change() {
+    let spec = Spec { init_sql: "DO 1", users: &["app"], password: "secret", revision: 1 };
+    let mut cluster = Cluster::new(Shape { members: 2, sst: "mariabackup", tls: Mode::Off }, &spec).await;
+    cluster.start(0);
+    cluster.grant(MemberState::Empty).await;
+    cluster.reaches(0, MemberState::Synced).await;
+    // The second member receives tables of an unknown version.
+    std::fs::remove_file(cluster.data(0).join(NOTE)).unwrap();
+    cluster.start(1);
+    let mut first = cluster.connect_as_manager(0).await;
+    let changing = async {
+        while !cluster.log(1).contains("upgrading the system tables") {
+            pause().await;
+        }
+        for user in (0..).take_while(|_| !cluster.log(1).contains("has blocked a replicated statement")) {
+            let statements =
+                format!("CREATE USER a{user}, b{user}; GRANT SELECT ON shop.* TO a{user}; DROP USER b{user}");
+            first.query_drop(statements).await.unwrap();
+            pause().await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = changing => {}
+        _ = cluster.reaches(1, MemberState::Synced) => {}
+    }
+    assert!(cluster.data(1).join(NOTE).exists(), "the upgrade has failed");
+    first.ping().await.unwrap();
+    let mut accounts = Vec::new();
+    for mut connection in [first, cluster.connect_as_manager(1).await] {
+        connection.query_drop("SET SESSION wsrep_sync_wait = 15").await.unwrap();
+        let query = "SELECT User, Db FROM mysql.global_priv LEFT JOIN mysql.db USING (User) ORDER BY 1, 2";
+        accounts.push(connection.query::<(String, Option<String>), _>(query).await.unwrap());
+    }
+    assert!(accounts[0].contains(&("a0".into(), Some("shop".into()))));
+    assert_eq!(accounts[0], accounts[1]);
+}
