@@ -45,11 +45,15 @@ pub(super) async fn incremental_transfer_fails(stage: Stage) -> Result<()> {
 /// The fault lasts until the member has caught up from another donor.
 async fn catches_up(test: &LoadedCluster, joiner: u16, failure: Failure) -> Result<()> {
     let cluster = &test.cluster;
-    // The last one, because the first is the writer.
-    let donor = all_except(joiner).last().context("no donor")?;
+    let paused = miss_transactions(test, joiner).await?;
+    let donor = until("another member to be the writer", SOON, async || {
+        let writer = cluster.status().await?.primary.context("the status has no writer")?;
+        ensure!(writer != cluster.pod(joiner), "it is still {writer}");
+        all_except(joiner).find(|member| cluster.pod(*member) != writer).context("no donor")
+    })
+    .await?;
     let (from, to) = (cluster.target(donor).await?, cluster.target(joiner).await?);
     let (stream, since) = (Stream { from: &from, to: &to, ports: PORT }, Timestamp::now());
-    let paused = miss_transactions(test, joiner, donor).await?;
     let fault = match failure {
         Failure::Refused => stream.refuse().await?,
         Failure::BrokenOff => stream.break_after(PARTIAL_BYTES).await?,
@@ -168,7 +172,8 @@ async fn synced(test: &LoadedCluster, member: u16) -> Result<()> {
 }
 
 /// Kills the server and pauses its manager until the others have committed [`MISSED`] transactions.
-async fn miss_transactions(test: &LoadedCluster, joiner: u16, other: u16) -> Result<Fault> {
+async fn miss_transactions(test: &LoadedCluster, joiner: u16) -> Result<Fault> {
+    let other = (joiner + 1) % MEMBERS;
     let target = test.cluster.target(joiner).await?;
     let paused = process::pause(&target).await?;
     process::kill_named(&target, SERVER).await?;

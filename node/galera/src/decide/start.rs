@@ -138,25 +138,25 @@ fn donor_clients(view: &View, primaries: &[(&Peer, &PeerReport)], donors: &[u16]
     (is_in_use && serves(Some(donor))).then_some(Waiting::DonorClients(Some(donor)))
 }
 
-/// Possible donors, the preferred one first. Members that already are donors come last. The Synced member with the
-/// lowest ordinal is left out if there is another one: it is the single writer, and Galera respects the order of the
-/// names only for a full copy.
+/// Possible donors, the preferred one first. Members that already are donors come last. The writer, which is the
+/// candidate with the lowest ordinal, is left out if another member is Synced: Galera respects the order of the names
+/// only for a full copy.
 ///
 /// After a failed start, the donor may have been the reason. Then each one is tried in turn, the writer last.
 fn donors(primaries: &[(&Peer, &PeerReport)], failures: u32) -> Vec<u16> {
-    let mut able: Vec<(bool, u16)> = primaries
+    let mut able: Vec<(bool, bool, u16)> = primaries
         .iter()
         .filter(|(_, report)| matches!(report.state, MemberState::Synced | MemberState::Donor))
-        .map(|(peer, report)| (report.state == MemberState::Synced, peer.ordinal))
+        .map(|(peer, report)| (report.state == MemberState::Synced, !report.takes_writers, peer.ordinal))
         .collect();
     able.sort_unstable();
     if failures > 0 && !able.is_empty() {
         let turn = failures as usize % able.len();
-        return able.iter().rev().skip(turn).take(1).map(|(_, ordinal)| *ordinal).collect();
+        return able.iter().rev().skip(turn).take(1).map(|(.., ordinal)| *ordinal).collect();
     }
-    let synced = able.partition_point(|(synced, _)| !synced);
+    let synced = able.partition_point(|(synced, ..)| !synced);
     if able.len() - synced > 1 {
         able.remove(synced);
     }
-    able.into_iter().rev().map(|(_, ordinal)| ordinal).collect()
+    able.into_iter().rev().map(|(.., ordinal)| ordinal).collect()
 }

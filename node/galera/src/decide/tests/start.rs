@@ -249,6 +249,13 @@ fn the_writer_is_no_donor_and_a_busy_donor_comes_last() {
     let peers = [synced(0), synced(2), synced(3), donor];
     let Action::Start(Start::Join(join)) = decide(&view_of(Phase::Empty, &peers)) else { panic!() };
     assert_eq!(join.donors, [3, 2, 4]);
+
+    // Member 0 has come back, and the clients have stayed with member 2.
+    let mut peers = [synced(0), synced(2)];
+    peers[0].report.as_mut().unwrap().takes_writers = false;
+    peers[1].report.as_mut().unwrap().takes_writers = true;
+    let Action::Start(Start::Join(join)) = decide(&view_of(Phase::Empty, &peers)) else { panic!() };
+    assert_eq!(join.donors, [0]);
 }
 
 #[test]
