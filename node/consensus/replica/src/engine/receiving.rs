@@ -17,8 +17,8 @@ use crate::wire::PeerMessage;
 
 /// A refused snapshot is ignored for this long.
 const REFUSED_TICKS: u32 = 1200;
-/// The same if there was no room for it, which may change soon.
-const NO_ROOM_TICKS: u32 = 100;
+/// The same if the cause may pass soon.
+const PASSING_REFUSAL_TICKS: u32 = 100;
 /// Maximum size of a received snapshot, without its packs.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 
@@ -40,9 +40,21 @@ pub(super) struct Incoming {
 /// written to disk, where it would replace this member's own state.
 pub(super) struct RefusedSnapshot {
     pub(super) last: Position,
-    pub(super) why: String,
+    pub(super) why: Refusal,
     /// Ticks until the snapshot is accepted again.
     ticks: u32,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the volume has no room for its {0} bytes")]
+    NoRoom(u64),
+    #[error("{0}")]
+    DamagedPack(String),
+    #[error("it is too large")]
+    TooLarge,
+    #[error(transparent)]
+    Corrupt(#[from] CorruptSnapshot),
 }
 
 /// A received chunk.
@@ -120,15 +132,15 @@ impl<S: StateMachine> Group<S> {
         if let Some((space, needed)) = space.zip(incoming.needed_bytes())
             && !space.fits(needed + arrived, self.saved.snapshot_bytes)
         {
-            return self.refuse(chunk.meta.last, no_room(chunk.total), NO_ROOM_TICKS);
+            return self.refuse(chunk.meta.last, Refusal::NoRoom(chunk.total));
         }
         if incoming.data.buffered() > SNAPSHOT_BYTES_MAX {
-            return self.refuse(chunk.meta.last, "it is too large".into(), REFUSED_TICKS);
+            return self.refuse(chunk.meta.last, Refusal::TooLarge);
         }
         for pack in packs {
             match pack::parse(&pack) {
                 Ok(slots) => incoming.packs.push(self.packs.write(slots, pack.into(), out)),
-                Err(why) => return self.refuse(chunk.meta.last, why, NO_ROOM_TICKS),
+                Err(why) => return self.refuse(chunk.meta.last, Refusal::DamagedPack(why)),
             }
         }
         let received = incoming.data.received();
@@ -143,7 +155,7 @@ impl<S: StateMachine> Group<S> {
         if index > self.snapshot_submitted
             && let Err(why) = self.submit_received(make(), space.map(|space| space.without(arrived)), out)
         {
-            self.refuse(chunk.meta.last, why.to_string(), REFUSED_TICKS);
+            self.refuse(chunk.meta.last, why);
         }
     }
 
@@ -174,18 +186,17 @@ impl<S: StateMachine> Group<S> {
         true
     }
 
-    fn refuse(&mut self, last: Position, why: String, ticks: u32) {
+    fn refuse(&mut self, last: Position, why: Refusal) {
+        let ticks = match why {
+            Refusal::NoRoom(_) | Refusal::DamagedPack(_) => PASSING_REFUSAL_TICKS,
+            Refusal::TooLarge | Refusal::Corrupt(_) => REFUSED_TICKS,
+        };
         self.incoming = None;
         self.refused = Some(RefusedSnapshot { last, why, ticks });
     }
 
     /// Decodes the complete snapshot, and writes it with all its blobs.
-    fn submit_received(
-        &mut self,
-        empty: S,
-        space: Option<Space>,
-        out: &mut Outbox,
-    ) -> Result<(), CorruptSnapshot> {
+    fn submit_received(&mut self, empty: S, space: Option<Space>, out: &mut Outbox) -> Result<(), Refusal> {
         let Some(incoming) = &mut self.incoming else { return Ok(()) };
         let snapshot_bytes = incoming.data.buffered();
         let mut state = State::decode(incoming.data.take_snapshot(), empty)?;
@@ -194,9 +205,7 @@ impl<S: StateMachine> Group<S> {
             // Blobs that this member had only in memory were not sent, but need space too.
             let needed = snapshot_bytes + blobs.memory_bytes();
             if space.is_some_and(|space| !space.fits(needed, self.saved.snapshot_bytes)) {
-                let last = incoming.meta.last;
-                self.refuse(last, no_room(needed), NO_ROOM_TICKS);
-                return Ok(());
+                return Err(Refusal::NoRoom(needed));
             }
             let unwritten = blobs.unwritten(self.settings.pack_bytes());
             let written: Vec<Pack> =
@@ -251,10 +260,6 @@ impl<S: StateMachine> Group<S> {
             self.id.0, last.index.0
         ))
     }
-}
-
-fn no_room(bytes: u64) -> String {
-    format!("the volume has no room for its {bytes} bytes")
 }
 
 impl Incoming {
