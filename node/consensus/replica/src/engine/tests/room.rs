@@ -41,3 +41,25 @@ fn keys_that_fill_the_capacity_stop_growth_until_they_expire() {
     assert!(net.nodes[&member(0)].engine.report().size.bytes() < 2500);
     net.until("there is room again", |net| net.execute(member(0), "grow").is_ok());
 }
+
+#[test]
+fn a_new_leader_without_room_for_keys_applies_a_repeated_request_once() {
+    let mut net = Net::founded(&[0, 1, 2]);
+    let leader = net.leader(G0).unwrap();
+    let others: Vec<_> = net.nodes.keys().copied().filter(|id| *id != leader).collect();
+    net.settings.state_bytes_max = 0;
+    for other in &others {
+        net.crash(*other);
+        net.restart(*other);
+        net.execute(*other, "before").unwrap();
+    }
+    let key = || Some(Key { name: "k".into(), digest: [0; 16] });
+    // The leader replicates the command and crashes before it is committed.
+    net.stuck = net.nodes.keys().copied().collect();
+    net.begin_keyed(leader, "shrink", key());
+    net.crash(leader);
+    net.stuck.clear();
+    let again = net.begin_keyed(others[0], "shrink", key());
+    assert_eq!(net.answer(again), Ok("3".into()));
+    assert_eq!(net.query(others[0]), Ok("before,before,shrink".into()));
+}
