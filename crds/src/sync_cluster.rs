@@ -92,7 +92,7 @@ pub struct SyncClusterSpec {
     /// The Service for clients, `NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<OuterService>,
-    /// Without this field, HTTP clients need no token.
+    /// Without this field, HTTP, SQS and Redis clients need no token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<common::Auth>,
     #[serde(flatten)]

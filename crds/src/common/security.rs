@@ -57,7 +57,7 @@ pub struct AuthToken {
     #[x_kube(validation = Rule::new("self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
         .message("auth.tokens: name must be lower-case letters, digits and '-', beginning and ending with a letter or digit"))]
     pub name: String,
-    /// If true, the token allows only GET and HEAD.
+    /// If true, the token cannot change data.
     #[serde(default)]
     pub read_only: bool,
     /// Your own token. Default: it is generated, as `token` in the Secret `NAME-token-TOKEN`.

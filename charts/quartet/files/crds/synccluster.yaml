@@ -48,7 +48,7 @@ spec:
             description: Distributed locks, message queues and a coherent cache.
             properties:
               auth:
-                description: Without this field, HTTP clients need no token.
+                description: Without this field, HTTP, SQS and Redis clients need no token.
                 nullable: true
                 properties:
                   tokens:
@@ -65,7 +65,7 @@ spec:
                             rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
                         readOnly:
                           default: false
-                          description: If true, the token allows only GET and HEAD.
+                          description: If true, the token cannot change data.
                           type: boolean
                         secretRef:
                           description: 'Your own token. Default: it is generated, as `token` in the Secret `NAME-token-TOKEN`.'
