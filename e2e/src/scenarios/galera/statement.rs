@@ -36,10 +36,9 @@ pub(super) async fn interrupted(stage: Stage) -> Result<()> {
         try_join_all(volumes.iter().map(marked)).await?;
         test.kill(Victims::Servers, 0..MEMBERS).await
     };
-    let since = tokio::select! {
-        since = killed => since?,
-        done = cluster.sql(0, ALTER) => anyhow::bail!("ALTER TABLE ended before the servers were killed: {done:?}"),
-    };
+    let (since, altered) = tokio::join!(killed, cluster.sql(0, ALTER));
+    let since = since?;
+    ensure!(altered.is_err(), "ALTER TABLE ended before the servers were killed");
     test.writable("all killed during ALTER TABLE", since, RECOVERED_WITHIN).await?;
     test.wait_recovered().await?;
     let now = cluster.status().await?;
