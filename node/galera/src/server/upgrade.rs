@@ -84,14 +84,7 @@ pub async fn upgrade(
         if deadlocked {
             tracing::warn!("the upgrade has blocked a replicated statement, repeating it");
         } else if status.success() {
-            return std::fs::write(
-                data.join(NOTE),
-                format!(
-                    "{version}
-"
-                ),
-            )
-            .map_err(UpgradeError::Note);
+            return std::fs::write(data.join(NOTE), format!("{version}\n")).map_err(UpgradeError::Note);
         } else {
             return Err(UpgradeError::Failed(end_of(&output)));
         }
