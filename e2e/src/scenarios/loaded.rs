@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::witness::HeldLocks;
 use crate::load::LockLoad;
@@ -21,11 +21,7 @@ pub(super) struct Loaded {
 impl Loaded {
     /// `retry_deadline` is that of the load's clients.
     pub(super) async fn create(stage: &Stage, retry_deadline: Duration) -> Result<Self> {
-        Self::with(stage, json!({"replicas": 3}), retry_deadline).await
-    }
-
-    pub(super) async fn with(stage: &Stage, spec: Value, retry_deadline: Duration) -> Result<Self> {
-        let cluster = Cluster::create(stage, "locks", spec).await?;
+        let cluster = Cluster::create(stage, "locks", json!({"replicas": 3})).await?;
         let held_locks = HeldLocks::acquire(&cluster, Duration::from_mins(15)).await?;
         let load = LockLoad::start(&cluster.url().await?, retry_deadline)?;
         load.wait_served(SOON).await?;

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use quartet_client::admin::{MemberState, Peer};
 use quartet_crds::sync_cluster::MemberRole;
-use serde_json::json;
 use uuid::Uuid;
 
 use super::loaded::Loaded;
@@ -27,8 +26,7 @@ const PACE: Duration = Duration::from_millis(50);
 const OBSERVED: Duration = Duration::from_secs(20);
 
 pub(super) async fn killed_and_wiped(stage: Stage) -> Result<()> {
-    let spec = json!({"replicas": 3, "tls": {"enabled": true}});
-    let mut loaded = Loaded::with(&stage, spec, RECOVERY_DEADLINE).await?;
+    let mut loaded = Loaded::create(&stage, RECOVERY_DEADLINE).await?;
     monitoring::exported(&stage, "synccluster").await?;
     monitoring::exported_by_operator(&stage).await?;
 
