@@ -1,5 +1,7 @@
 //! The upgrade of a member's system tables.
 
+use std::cell::Cell;
+
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::MemberState;
 use quartet_security::Mode;
@@ -20,24 +22,24 @@ async fn system_tables_are_upgraded_while_accounts_change() {
     std::fs::remove_file(cluster.data(0).join(NOTE)).unwrap();
     cluster.start(1);
     let mut first = cluster.connect_as_manager(0).await;
+    let is_over = Cell::new(false);
     let changing = async {
-        while !cluster.log(1).contains("upgrading the system tables") {
+        let mut users = 0..;
+        while !is_over.get() && !cluster.log(1).contains("has blocked a replicated statement") {
+            if cluster.log(1).contains("upgrading the system tables") {
+                let user = users.next().unwrap();
+                first.query_drop(format!("CREATE USER a{user}, b{user}")).await.unwrap();
+                first.query_drop(format!("GRANT SELECT ON shop.* TO a{user}")).await.unwrap();
+                first.query_drop(format!("DROP USER b{user}")).await.unwrap();
+            }
             pause().await;
         }
-        for user in (0..).take_while(|_| !cluster.log(1).contains("has blocked a replicated statement")) {
-            let statements =
-                format!("CREATE USER a{user}, b{user}; GRANT SELECT ON shop.* TO a{user}; DROP USER b{user}");
-            first.query_drop(statements).await.unwrap();
-            pause().await;
-        }
-        std::future::pending().await
     };
-    tokio::select! {
-        () = changing => {}
-        _ = cluster.reaches(1, MemberState::Synced) => {}
-    }
+    tokio::join!(changing, async {
+        cluster.reaches(1, MemberState::Synced).await;
+        is_over.set(true);
+    });
     assert!(cluster.data(1).join(NOTE).exists(), "the upgrade has failed");
-    first.ping().await.unwrap();
     let mut accounts = Vec::new();
     for mut connection in [first, cluster.connect_as_manager(1).await] {
         connection.query_drop("SET SESSION wsrep_sync_wait = 15").await.unwrap();
