@@ -34,6 +34,8 @@ const FILES_AT_ONCE: usize = 16;
 /// deleted in spite of the backup, and each has less to send than the one before.
 const PASSES_MAX: usize = 8;
 const DELETED_AT_ONCE: usize = 1000;
+/// With this much room, a volume of any size is not almost full.
+const ENOUGH_FREE_BYTES: u64 = 4 << 30;
 
 /// A member's part in backups and restores.
 pub(crate) struct State {
@@ -76,7 +78,10 @@ impl Drop for Running<'_> {
 /// does not need them. Clients come first when the volume is almost full.
 pub(crate) async fn keeps_deleted(storage: &Storage) -> bool {
     (storage.backup.is_running() || storage.peers.may_back_up().await)
-        && storage.disk_space().await.is_ok_and(|space| space.free_bytes > space.total_bytes / 20)
+        && storage
+            .disk_space()
+            .await
+            .is_ok_and(|space| space.free_bytes > (space.total_bytes / 20).min(ENOUGH_FREE_BYTES))
 }
 
 pub(crate) struct Backup {
