@@ -157,6 +157,27 @@ fn a_member_that_is_being_removed_is_waited_for_after_a_crash() {
     assert!(tested > 5, "{tested}");
 }
 
+#[test]
+fn a_removal_is_completed_after_a_crash_even_if_the_status_is_written_late() {
+    let mut cluster = cluster().with_spec(|spec| spec.replicas = 5).settled();
+    cluster.scale(3);
+    let is_stopped = (0..30).any(|_| {
+        cluster.rounds(1);
+        cluster.resource.status.as_ref().unwrap().members.len() == 4
+    });
+    assert!(is_stopped && cluster.claims.contains_key(&4));
+    cluster.kill_all();
+    for _ in 0..20 {
+        // The operator is killed before its last action, which writes the status.
+        let plan = cluster.plan();
+        let others = plan.record.iter().count() + plan.apply.len() + plan.delete.len() + plan.calls.len();
+        cluster.reconcile(others + 1);
+        cluster.tick();
+    }
+    cluster.settle();
+    assert!(cluster.is_of(3), "{}", cluster.plan());
+}
+
 /// A member that is not Synced may be evicted if all others are. Before the cluster is created, all may be.
 #[test]
 fn the_disruption_budget_allows_one_eviction_if_all_other_members_are_synced() {

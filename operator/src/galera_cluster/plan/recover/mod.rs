@@ -51,6 +51,12 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     }
     match decision {
         Decision::Primary => None,
+        // These replace the record of a removal. First the status must list its member again, or it would be forgotten.
+        Decision::Adopt(_) | Decision::Grant { .. } | Decision::NewHistory { .. }
+            if view.leaving().is_some() && view.recorded_members() < view.pods_wanted() =>
+        {
+            Some(wait(decision))
+        }
         Decision::Adopt(cluster) => {
             // A volume that no pod mounts may have the newest data.
             let older = if view.is_quorate() { None } else { older_volumes(view) };
