@@ -36,8 +36,7 @@ if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
   mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null | mariadb $client mysql
 fi";
 
-/// `mariadb-upgrade` can deadlock with a replicated statement on accounts, and MariaDB does not notice it (10.11.19). Its
-/// waiting statement is then cancelled, and it runs again.
+/// The script is repeated after a deadlock.
 const ATTEMPTS_MAX: u32 = 10;
 const DEADLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -72,15 +71,8 @@ pub async fn upgrade(
     let mut command = Command::new("bash");
     command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());
     for _ in 0..ATTEMPTS_MAX {
-        let mut script = pin!(run(children, &mut command));
-        let mut deadlocked = false;
-        let (status, output) = loop {
-            if let Ok(ended) = tokio::time::timeout(DEADLOCK_CHECK_INTERVAL, &mut script).await {
-                break ended.map_err(UpgradeError::Run)?;
-            }
-            // If it fails, the next check tries again.
-            deadlocked |= Sql::new(socket).cancel_deadlocked_upgrade().await.unwrap_or(false);
-        };
+        let (ended, deadlocked) = cancelling_deadlocks(socket, run(children, &mut command)).await;
+        let (status, output) = ended.map_err(UpgradeError::Run)?;
         if deadlocked {
             tracing::warn!("the upgrade has blocked a replicated statement, repeating it");
         } else if status.success() {
@@ -90,4 +82,17 @@ pub async fn upgrade(
         }
     }
     Err(UpgradeError::Failed(format!("accounts were changed during each of {ATTEMPTS_MAX} attempts")))
+}
+
+/// Also returns whether a statement of the script was cancelled. `mariadb-upgrade` can deadlock with a replicated
+/// statement on accounts, and MariaDB does not notice it (10.11.19).
+async fn cancelling_deadlocks<T>(socket: &Path, script: impl Future<Output = T>) -> (T, bool) {
+    let (sql, mut script, mut deadlocked) = (Sql::new(socket), pin!(script), false);
+    loop {
+        if let Ok(ended) = tokio::time::timeout(DEADLOCK_CHECK_INTERVAL, &mut script).await {
+            return (ended, deadlocked);
+        }
+        // If it fails, the next check tries again.
+        deadlocked |= sql.cancel_deadlocked_upgrade().await.unwrap_or(false);
+    }
 }
