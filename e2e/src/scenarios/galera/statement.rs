@@ -38,7 +38,8 @@ pub(super) async fn interrupted(stage: Stage) -> Result<()> {
     };
     let (since, altered) = tokio::join!(killed, cluster.sql(0, ALTER));
     let since = since?;
-    ensure!(altered.is_err(), "ALTER TABLE ended before the servers were killed");
+    let is_cut_off = altered.as_ref().is_err_and(|error| format!("{error:#}").contains("Lost connection"));
+    ensure!(is_cut_off, "ALTER TABLE ended before the servers were killed: {altered:?}");
     test.writable("all killed during ALTER TABLE", since, RECOVERED_WITHIN).await?;
     test.wait_recovered().await?;
     let now = cluster.status().await?;
