@@ -25,7 +25,7 @@ async fn system_tables_are_upgraded_while_accounts_change() {
     let is_over = Cell::new(false);
     let changing = async {
         let mut users = 0..;
-        while !is_over.get() && !cluster.log(1).contains("has blocked a replicated statement") {
+        while !is_over.get() && !cluster.log(1).contains("the upgrade has failed") {
             if cluster.log(1).contains("upgrading the system tables") {
                 let user = users.next().unwrap();
                 first.query_drop(format!("CREATE USER a{user}, b{user}")).await.unwrap();

@@ -36,7 +36,7 @@ if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
   mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null | mariadb $client mysql
 fi";
 
-/// The script is repeated after a deadlock.
+/// A replicated statement on accounts can interrupt the script, or deadlock with it.
 const ATTEMPTS_MAX: u32 = 10;
 const DEADLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -70,18 +70,17 @@ pub async fn upgrade(
     tracing::info!(%version, founded, "upgrading the system tables");
     let mut command = Command::new("bash");
     command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());
-    for _ in 0..ATTEMPTS_MAX {
+    let mut why = String::new();
+    for attempt in 1..=ATTEMPTS_MAX {
         let (ended, deadlocked) = cancelling_deadlocks(socket, run(children, &mut command)).await;
         let (status, output) = ended.map_err(UpgradeError::Run)?;
-        if deadlocked {
-            tracing::warn!("the upgrade has blocked a replicated statement, repeating it");
-        } else if status.success() {
+        if status.success() && !deadlocked {
             return std::fs::write(data.join(NOTE), format!("{version}\n")).map_err(UpgradeError::Note);
-        } else {
-            return Err(UpgradeError::Failed(end_of(&output)));
         }
+        why = if deadlocked { "it has blocked a replicated statement".into() } else { end_of(&output) };
+        tracing::warn!(attempt, why, "the upgrade has failed");
     }
-    Err(UpgradeError::Failed(format!("accounts were changed during each of {ATTEMPTS_MAX} attempts")))
+    Err(UpgradeError::Failed(why))
 }
 
 /// Also returns whether a statement of the script was cancelled. `mariadb-upgrade` can deadlock with a replicated
