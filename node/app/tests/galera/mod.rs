@@ -1,4 +1,5 @@
-//! Backup and restore of a GaleraCluster, with the installed MariaDB. `QUARTET_ALL` adds faults and state transfers.
+//! Members of a GaleraCluster, with the installed MariaDB. This file tests backup and restore. `QUARTET_ALL` adds
+//! faults and state transfers.
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
 mod gate;
@@ -159,7 +160,7 @@ impl Life {
             }
             cluster.connect(0, "app", NEW.password).await.ok()
         });
-        let mut connection = first_login.await;
+        first_login.await;
         cluster.settle().await;
         let history = cluster.reaches(0, MemberState::Synced).await.position.unwrap().cluster;
         assert_ne!(history, position(backup).cluster);
@@ -173,6 +174,7 @@ impl Life {
         if self.faults {
             // The restore is not repeated, although its settings are still there.
             bucket::set_restore(cluster.folder(), &Restore { chosen: Some(chosen), ..self.restore.clone() });
+            let mut connection = cluster.connect(0, "app", NEW.password).await.unwrap();
             connection.query_drop("INSERT INTO items VALUES (-2, 0)").await.unwrap();
             let newer = small_tables(&mut connection).await;
             (0..=last).rev().for_each(|member| cluster.kill(member));
@@ -192,11 +194,14 @@ impl Life {
     /// Ends with a restore that is about to succeed.
     async fn interrupt_restores(&self, cluster: &mut Cluster, backup: &Reader) {
         // During the download, and after it: as soon as the first server has created its temporary files.
-        for (allowed, file) in [(backup.manifest().summary.bytes * 3 / 4, "ibdata1"), (u64::MAX, "ibtmp1")] {
-            self.gate.allow(allowed);
+        for (pace, file) in [(MIB / 4, "ibdata1"), (u64::MAX, "ibtmp1")] {
             cluster.grant(MemberState::Empty).await;
             let file = cluster.data(0).join(file);
-            until("the restore has come so far", async || file.exists().then_some(())).await;
+            let has_come = async || {
+                self.gate.allow(pace);
+                file.exists().then_some(())
+            };
+            until("the restore has come so far", has_come).await;
             cluster.kill(0);
             cluster.start(0);
         }
