@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::super::monitoring;
-use super::stand::{LoadedCluster, MEMBERS, NAME, RECOVERY_DEADLINE, SOON, Victims};
+use super::stand::{LoadedCluster, MEMBERS, NAME, RECOVERY_DEADLINE, ROLLOUT_DEADLINE, SOON, Victims};
 use crate::galera_cluster::{Cluster, READY_DEADLINE};
 use crate::load::bank::{self, BankLoad, Options, Report, TABLES};
 use crate::stage::Stage;
@@ -28,6 +28,8 @@ pub(super) async fn whole(stage: Stage) -> Result<()> {
 
     let since = Instant::now();
     cluster.change(json!({"replicas": MEMBERS})).await?;
+    // Two members copy all data, one after the other.
+    cluster.synced(0..MEMBERS, ROLLOUT_DEADLINE).await.context("scaled to three members")?;
     test.wait_recovered().await.context("scaled to three members")?;
     println!("    three members after {:.1?}", since.elapsed());
     monitoring::exported(&stage, "galeracluster").await?;
