@@ -2,13 +2,15 @@
 //! all processes that it started are killed too.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::TempDir;
 use thiserror::Error;
 use tokio::process::Child;
 
@@ -44,6 +46,7 @@ pub struct Command {
     inner: tokio::process::Command,
     words: Vec<OsString>,
     deadline: Duration,
+    temporary: Option<TempDir>,
 }
 
 /// Cargo sets them for the harness's own package. A nested cargo would rebuild ring and all that uses TLS.
@@ -59,7 +62,7 @@ impl Command {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_cargo_package_variable(name)) {
             inner.env_remove(name);
         }
-        Self { inner, words: vec![program.as_ref().to_owned()], deadline: DEFAULT_DEADLINE }
+        Self { inner, words: vec![program.as_ref().to_owned()], deadline: DEFAULT_DEADLINE, temporary: None }
     }
 
     /// With the lowest priority, so that it does not slow down work that has deadlines.
@@ -90,6 +93,16 @@ impl Command {
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
+    }
+
+    /// Deletes the program's temporary files when it ends. A killed process cannot do that itself.
+    pub fn without_leftovers(mut self) -> std::io::Result<Self> {
+        let folder = tempfile::tempdir()?;
+        // Like /tmp, because PostgreSQL and MariaDB run as other users.
+        std::fs::set_permissions(folder.path(), Permissions::from_mode(0o1777))?;
+        self.inner.env("TMPDIR", folder.path());
+        self.temporary = Some(folder);
+        Ok(self)
     }
 
     /// Returns the standard output.
@@ -265,6 +278,12 @@ mod tests {
         .await
         .unwrap();
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[tokio::test]
+    async fn temporary_files_are_deleted() {
+        let created = Command::new("mktemp").without_leftovers().unwrap().text().await.unwrap();
+        assert!(created.starts_with('/') && !Path::new(created.trim()).exists(), "{created}");
     }
 
     #[tokio::test]

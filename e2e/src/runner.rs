@@ -44,6 +44,9 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
     if let Err(error) = restore().await {
         println!("    {error:#}");
     }
+    if ours && let Err(error) = Stage::clear_all(&test_cluster.client).await {
+        println!("    {error:#}");
+    }
     let shared = futures::stream::iter(&together).map(|scenario| one(paths, test_cluster, scenario, is_only));
     outcomes.extend(shared.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
     for scenario in &alone {

@@ -37,14 +37,26 @@ pub struct Stage {
 }
 
 impl Stage {
+    fn new(client: Client, namespace: String, images: Option<Images>) -> Result<Self> {
+        Ok(Self { client, namespace, images, http: quartet_client::http().timeout(HTTP_DEADLINE).build()? })
+    }
+
     /// Creates the namespace `e2e-<scenario>`. Deletes an old one first.
     pub async fn create(client: Client, scenario: &str, images: Option<Images>) -> Result<Self> {
-        let http = quartet_client::http().timeout(HTTP_DEADLINE).build()?;
-        let stage = Self { client, namespace: format!("e2e-{scenario}"), images, http };
+        let stage = Self::new(client, format!("e2e-{scenario}"), images)?;
         stage.clear().await?;
         objects::ensure_namespace(&stage.client, &stage.namespace, json!({LABEL: scenario})).await?;
         routes::allow_external_clients(&stage.client, &stage.namespace).await?;
         Ok(stage)
+    }
+
+    /// Deletes the namespaces of failed and interrupted runs. Their pods would slow down all other scenarios.
+    pub async fn clear_all(client: &Client) -> Result<()> {
+        let left = Api::<Namespace>::all(client.clone()).list(&ListParams::default().labels(LABEL)).await?;
+        for namespace in left {
+            Self::new(client.clone(), namespace.name_any(), None)?.clear().await?;
+        }
+        Ok(())
     }
 
     pub async fn clear(&self) -> Result<()> {

@@ -120,6 +120,7 @@ pub async fn with_dev(
 ) -> Result<()> {
     let log = paths.logs().join(format!("check-{name}-dev.log"));
     let members = Command::new(rust::node(paths, rust::QUICK).await?).arg("dev").dir(paths.checkout());
+    let members = members.without_leftovers()?;
     tokio::select! {
         ended = members.args(arguments.split_whitespace()).deadline(DEADLINE).logged(&log) => {
             ended?;

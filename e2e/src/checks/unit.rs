@@ -90,7 +90,7 @@ pub(super) async fn run(
             let test =
                 Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
             // Only the end of the log is shown, and a backtrace would push the message out of it.
-            let test = test.env("RUST_BACKTRACE", "0");
+            let test = test.env("RUST_BACKTRACE", "0").without_leftovers()?;
             let without_long = LONG.iter().map(|name| format!("--skip={name}"));
             let test = if all { test.env(args::ALL, "true") } else { test.args(without_long) };
             failures.extend(test.deadline(DEADLINE).logged(&log).await.err().map(|error| error.to_string()));
@@ -98,9 +98,9 @@ pub(super) async fn run(
                 progress.took(began, &name);
             }
         }
-        failures
+        anyhow::Ok(failures)
     };
-    let failures = <[_; 2]>::from(tokio::join!(lane(true), lane(false))).concat();
+    let failures = <[_; 2]>::from(tokio::try_join!(lane(true), lane(false))?).concat();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
