@@ -7,11 +7,12 @@ mod sync;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use futures::future::{BoxFuture, FusedFuture, join_all, try_join_all};
 use futures::stream::FuturesUnordered;
@@ -26,6 +27,8 @@ use console::Shown;
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 const DRAIN: Duration = Duration::from_secs(5);
+/// Below the kernel's ephemeral ports, which any socket could get while a member is not listening.
+const PEER_PORTS: Range<u16> = 16_384..32_768;
 
 #[derive(Debug, Args)]
 pub(crate) struct Dev {
@@ -205,8 +208,11 @@ fn peers(data: &Path, members: u16) -> anyhow::Result<BTreeMap<u16, String>> {
         return Ok(peers);
     }
     // All ports stay bound until all are chosen, so that they differ.
-    let free: Vec<_> =
-        (0..members).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;
+    let mut ports: Vec<u16> = PEER_PORTS.collect();
+    fastrand::shuffle(&mut ports);
+    let free = ports.into_iter().filter_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
+    let free: Vec<_> = free.take(members.into()).collect();
+    ensure!(free.len() == usize::from(members), "cannot listen on {members} of the ports {PEER_PORTS:?}");
     let addresses: Vec<String> =
         free.iter().map(|port| Ok(port.local_addr()?.to_string())).collect::<std::io::Result<_>>()?;
     std::fs::write(&file, addresses.join("\n"))
@@ -241,4 +247,23 @@ fn settings(
         drain_timeout: DRAIN,
         quiet: Duration::ZERO,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn members_keep_distinct_ports_that_the_kernel_gives_to_nobody() {
+        let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap();
+        let first_ephemeral: u16 = range.split_whitespace().next().unwrap().parse().unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let chosen = peers(data.path(), 9).unwrap();
+        let ports: BTreeSet<u16> = (0..9).map(|member| address(&chosen, member).unwrap().port()).collect();
+        assert_eq!(ports.len(), 9);
+        assert!(ports.iter().all(|port| *port < first_ephemeral), "{ports:?}");
+        assert_eq!(peers(data.path(), 9).unwrap(), chosen);
+    }
 }
