@@ -2,17 +2,17 @@
 
 mod console;
 mod database;
+mod ports;
 mod storage;
 mod sync;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
-use std::ops::Range;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use clap::Args;
 use futures::future::{BoxFuture, FusedFuture, join_all, try_join_all};
 use futures::stream::FuturesUnordered;
@@ -23,12 +23,11 @@ use tokio::task::{JoinError, JoinHandle};
 
 use crate::process::stops;
 use console::Shown;
+use ports::{address, peers};
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 const DRAIN: Duration = Duration::from_secs(5);
-/// Below the kernel's ephemeral ports, which any socket could get while a member is not listening.
-const PEER_PORTS: Range<u16> = 16_384..32_768;
 
 #[derive(Debug, Args)]
 pub(crate) struct Dev {
@@ -197,33 +196,6 @@ fn token(file: &Path) -> anyhow::Result<String> {
     Ok(token)
 }
 
-/// Chooses free ports, and keeps them for later starts, because the members' configuration contains them.
-fn peers(data: &Path, members: u16) -> anyhow::Result<BTreeMap<u16, String>> {
-    let file = data.join("peers");
-    if let Ok(known) = std::fs::read_to_string(&file) {
-        let peers: BTreeMap<u16, String> = (0..).zip(known.lines().map(str::to_owned)).collect();
-        if peers.len() != usize::from(members) {
-            bail!("{} contains a cluster of {} members, not {members}", data.display(), peers.len());
-        }
-        return Ok(peers);
-    }
-    // All ports stay bound until all are chosen, so that they differ.
-    let mut ports: Vec<u16> = PEER_PORTS.collect();
-    fastrand::shuffle(&mut ports);
-    let free = ports.into_iter().filter_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
-    let free: Vec<_> = free.take(members.into()).collect();
-    ensure!(free.len() == usize::from(members), "cannot listen on {members} of the ports {PEER_PORTS:?}");
-    let addresses: Vec<String> =
-        free.iter().map(|port| Ok(port.local_addr()?.to_string())).collect::<std::io::Result<_>>()?;
-    std::fs::write(&file, addresses.join("\n"))
-        .with_context(|| format!("cannot write {}", file.display()))?;
-    Ok((0..).zip(addresses).collect())
-}
-
-fn address(peers: &BTreeMap<u16, String>, number: u16) -> anyhow::Result<SocketAddr> {
-    Ok(peers.get(&number).context("a port is missing")?.parse()?)
-}
-
 /// Settings of a member.
 fn settings(
     data: PathBuf,
@@ -247,23 +219,4 @@ fn settings(
         drain_timeout: DRAIN,
         quiet: Duration::ZERO,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn members_keep_distinct_ports_that_the_kernel_gives_to_nobody() {
-        let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap();
-        let first_ephemeral: u16 = range.split_whitespace().next().unwrap().parse().unwrap();
-        let data = tempfile::tempdir().unwrap();
-        let chosen = peers(data.path(), 9).unwrap();
-        let ports: BTreeSet<u16> = (0..9).map(|member| address(&chosen, member).unwrap().port()).collect();
-        assert_eq!(ports.len(), 9);
-        assert!(ports.iter().all(|port| *port < first_ephemeral), "{ports:?}");
-        assert_eq!(peers(data.path(), 9).unwrap(), chosen);
-    }
 }
