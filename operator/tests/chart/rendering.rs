@@ -238,17 +238,17 @@ fn images_are_configurable_and_default_to_the_charts_version() {
         let own = own.map(|name| env(&container, &name).unwrap().to_owned());
         [container.image.unwrap()].into_iter().chain(own).collect::<Vec<_>>()
     };
-    let default = ["operator", "node", "mariadb", "haproxy"].map(|of| format!("quartet-{of}:0.1.0"));
+    let default = ["operator", "node", "mariadb", "haproxy"].map(|of| format!("quartet-{of}:0.2.0"));
     assert_eq!(images(&render(&[])), default);
     let registry = r#"image.registry="mirror.example:5000/q/""#;
     let own = [r#"image.node.repository="localhost/n""#, r#"image.haproxy.repository="team/h""#];
     assert_eq!(
         images(&render(&[registry, own[0], own[1], r#"image.mariadb.repository="other.example/m""#])),
         [
-            "mirror.example:5000/q/quartet-operator:0.1.0",
-            "localhost/n:0.1.0",
-            "other.example/m:0.1.0",
-            "mirror.example:5000/q/team/h:0.1.0"
+            "mirror.example:5000/q/quartet-operator:0.2.0",
+            "localhost/n:0.2.0",
+            "other.example/m:0.2.0",
+            "mirror.example:5000/q/team/h:0.2.0"
         ]
     );
     let refusal = try_render(&[r#"image.registry="https://mirror.example""#]).err().unwrap();
