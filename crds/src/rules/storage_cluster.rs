@@ -61,6 +61,18 @@ fn buckets_have_names_that_s3_allows() {
 }
 
 #[test]
+fn domains_are_host_names() {
+    let domain = |name: &str| json!({"s3": {"domains": ["s3.example.com", name]}});
+    for name in ["localhost", "S3.Example.COM.", "s3.10.0.0.1.example:9000"] {
+        KIND.accepts(&domain(name));
+    }
+    for name in ["", ".", "*.example.com", "https://example.com", "example.com/", "a..b", "a-.b", "10.0.0.1"]
+    {
+        KIND.refuses(&domain(name), "s3.domains: each must be a host name");
+    }
+}
+
+#[test]
 fn a_key_has_a_name_and_all_or_some_buckets() {
     let key = |key| json!({"s3": {"keys": [key]}});
     KIND.accepts(&key(json!({"name": "app", "readOnly": true})));

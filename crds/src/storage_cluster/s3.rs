@@ -10,6 +10,12 @@ use crate::duration::{self, Duration};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct S3Spec {
+    /// The host names of your endpoints, such as `s3.example.com`. `BUCKET.s3.example.com` then names a bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 253)))]
+    #[x_kube(validation = Rule::new(format!("self.all(name, name.matches('{DOMAIN}'))"))
+        .message("s3.domains: each must be a host name such as s3.example.com, without 'https://' or '*.', and not an IP address"))]
+    pub domains: Vec<String>,
     /// Buckets to create. Clients can create more. Removing an entry deletes nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
@@ -29,7 +35,7 @@ pub struct S3Spec {
 
 impl Default for S3Spec {
     fn default() -> Self {
-        Self { buckets: Vec::new(), keys: Vec::new(), upload_expiry: a_week() }
+        Self { domains: Vec::new(), buckets: Vec::new(), keys: Vec::new(), upload_expiry: a_week() }
     }
 }
 
@@ -63,6 +69,9 @@ pub struct Key {
     #[serde(default)]
     pub read_only: bool,
 }
+
+/// In any case. A dot and a port at the end are ignored.
+const DOMAIN: &str = "^([a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.])*[a-zA-Z]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.]?(:[0-9]{1,5})?$";
 
 const BUCKET: &str = "must be 3 to 63 lower-case letters, digits, '.' and '-', beginning and ending with a letter or digit, \
                       without '..' or the prefix 'xn--', and not an IP address";

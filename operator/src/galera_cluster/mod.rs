@@ -95,6 +95,7 @@ impl Kind for GaleraClusters {
             tls: &spec.common.tls,
             auth: None,
             console: fleet::Kind::Galera,
+            dns_names: Vec::new(),
             connection_secrets: spec.users.iter().map(|user| names::user(&parent.name, &user.name)).collect(),
             parent,
         })

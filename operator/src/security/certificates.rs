@@ -128,7 +128,9 @@ pub(super) fn next(
 /// New members start in the wanted mode. The Secret of the CA has a copy, in case theirs is deleted between two steps.
 fn modes(live: Option<&Files>, of_authority: &Files, wanted: Mode) -> Modes {
     let between = Some(of_authority.mode()).filter(|mode| matches!(mode, Mode::Accept | Mode::Connect));
-    let now = live.map(Files::mode).or(between).unwrap_or(wanted);
+    // Without `MODE`, their Secret is from before TLS existed, or it was emptied.
+    let is_intact = |live: &&Files| live.get(MODE).is_some() || of_authority.mode() == Mode::Off;
+    let now = live.filter(is_intact).and_then(Files::known_mode).or(between).unwrap_or(wanted);
     let previous = live.and_then(|live| live.get(PREVIOUS_MODE)?.parse().ok());
     Modes { now, previous: previous.unwrap_or(now) }
 }

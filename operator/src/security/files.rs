@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
-use quartet_client::security::{CA, MODE, Mode, TOKENS, Tokens};
+use quartet_client::security::{CA, CERTIFICATE, MODE, Mode, TOKENS, Tokens};
 use quartet_input::text::unmarked;
 use quartet_security::State;
 
@@ -40,7 +40,13 @@ impl Files {
     }
 
     pub(super) fn mode(&self) -> Mode {
-        self.get(MODE).and_then(|mode| mode.parse().ok()).unwrap_or_default()
+        self.known_mode().unwrap_or(Mode::Enabled)
+    }
+
+    /// None if there is a certificate, and the mode is missing or invalid.
+    pub(super) fn known_mode(&self) -> Option<Mode> {
+        let stated = self.get(MODE).and_then(|mode| mode.parse().ok());
+        stated.or(self.get(CERTIFICATE).is_none().then_some(Mode::Off))
     }
 
     pub(super) fn tokens(&self) -> Tokens {
@@ -55,7 +61,8 @@ impl Files {
 
     /// What a member with these files would use to connect to the others. None if that needs no TLS.
     pub fn tls(&self) -> Option<Result<State, String>> {
+        let read = |name: &str| if name == MODE { Some(self.mode().as_str()) } else { self.get(name) };
         (self.mode() >= Mode::Connect)
-            .then(|| State::read(Mode::Off, |name| Ok(self.get(name).map(str::to_owned))))
+            .then(|| State::read(Mode::Off, |name| Ok(read(name).map(str::to_owned))))
     }
 }

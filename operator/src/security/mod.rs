@@ -45,6 +45,8 @@ pub struct Secured<'a> {
     pub tls: &'a Tls,
     pub auth: Option<&'a Auth>,
     pub console: quartet_console::fleet::Kind,
+    /// For the certificate, besides the names of the Services.
+    pub dns_names: Vec<String>,
     /// The names of the generated Secrets that get `ca.crt`.
     pub connection_secrets: Vec<String>,
 }
@@ -100,12 +102,15 @@ pub fn complete<Call>(
     inputs: &Inputs,
 ) -> Result<(), Failure> {
     let (parent, live) = (&secured.parent, secured.live());
+    if secured.tls.enabled || live.as_ref().is_some_and(|live| live.mode() > Mode::Off) {
+        declare_tcp(plan);
+    }
     let admin = names::admin(&parent.name);
     if planned(plan, &admin).is_none() {
         return Ok(());
     }
     let failed = |error| Failure::caused(Class::Transient, "create a certificate", error);
-    let next = certificates::next(secured, seen, &dns_names(plan, parent), inputs.now).map_err(failed)?;
+    let next = certificates::next(secured, seen, &dns_names(plan, secured), inputs.now).map_err(failed)?;
     // The CA is stored before it signs anything.
     plan.apply.extend(next.authority.map(Child::new));
     let mut files = next.files;
@@ -130,6 +135,20 @@ pub fn complete<Call>(
             .extend(files.iter().map(|(name, value)| (name.to_owned(), text(value))));
     }
     Ok(())
+}
+
+/// Istio takes a port's protocol from its name unless it has an `appProtocol`, and would parse TLS as that protocol.
+/// Not `tls`, because the same ports serve plain clients. Other ports get none: gateways refuse HTTP routes to `tcp`.
+fn declare_tcp<Call>(plan: &mut Plan<Call>) {
+    const PARSED: [&str; 3] = ["http", "redis", "mysql"];
+    for child in &mut plan.apply {
+        let Object::Service(service) = &mut child.object else { continue };
+        for port in service.spec.iter_mut().flat_map(|spec| spec.ports.iter_mut().flatten()) {
+            if port.name.as_ref().is_some_and(|name| PARSED.iter().any(|start| name.starts_with(start))) {
+                port.app_protocol.get_or_insert_with(|| "tcp".to_owned());
+            }
+        }
+    }
 }
 
 /// The resource is not Ready before all members have applied the last step.
@@ -172,14 +191,15 @@ pub fn planned<'a, Call>(plan: &'a mut Plan<Call>, name: &str) -> Option<&'a mut
 }
 
 /// All names of the plan's Services and of their pods, and those for `kubectl port-forward`.
-fn dns_names<Call>(plan: &Plan<Call>, parent: &Parent) -> BTreeSet<String> {
+fn dns_names<Call>(plan: &Plan<Call>, secured: &Secured<'_>) -> BTreeSet<String> {
     let mut all = BTreeSet::from(["localhost".to_owned(), "127.0.0.1".to_owned()]);
+    all.extend(secured.dns_names.iter().cloned());
     for child in &plan.apply {
         let Object::Service(service) = &child.object else { continue };
         let is_headless =
             service.spec.as_ref().is_some_and(|spec| spec.cluster_ip.as_deref() == Some("None"));
         let name = format!("{}{}", if is_headless { "*." } else { "" }, child.name());
-        let within = format!("{name}.{}", parent.namespace);
+        let within = format!("{name}.{}", secured.parent.namespace);
         all.extend([format!("{within}.svc.cluster.local"), format!("{within}.svc"), within]);
         // A wildcard needs two labels after it.
         all.extend((!is_headless).then_some(name));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Secret;
-use quartet_client::security::{CA, CERTIFICATE, KEY, Mode, PUBLIC_CERTIFICATE, REVISION};
+use quartet_client::security::{CA, CERTIFICATE, KEY, MODE, Mode, PUBLIC_CERTIFICATE, REVISION};
 use quartet_console::fleet::Kind;
 use quartet_crds::{
     common::{Auth, Tls},
@@ -18,6 +18,7 @@ use crate::{
     children::{
         Parent,
         secrets::{admin, secret, text},
+        services::{port, service},
     },
     fixture::{seeds, settings},
     members::Members,
@@ -32,6 +33,8 @@ struct World {
     secrets: BTreeMap<String, Secret>,
     /// What each member has applied.
     members: [Files; 3],
+    /// `appProtocol` of the ports `http` and `s3`.
+    protocols: Vec<Option<String>>,
 }
 
 impl World {
@@ -42,7 +45,14 @@ impl World {
             ids: Default::default(),
             secret: "0".repeat(64),
         };
-        Self { tls, auth: None, inputs, secrets: BTreeMap::new(), members: Default::default() }
+        Self {
+            tls,
+            auth: None,
+            inputs,
+            secrets: BTreeMap::new(),
+            members: Default::default(),
+            protocols: Vec::new(),
+        }
     }
 
     fn files(&self, name: &str) -> Files {
@@ -58,6 +68,7 @@ impl World {
             tls: &self.tls,
             auth: self.auth.as_ref(),
             console: Kind::Sync,
+            dns_names: vec!["*.s3.example.com".to_owned()],
             connection_secrets: vec!["demo-app".to_owned()],
         };
         let live = self.files("demo-admin");
@@ -72,7 +83,11 @@ impl World {
         let mut plan = Plan::<()>::settled();
         let app = secret(&parent(), "demo-app".to_owned(), BTreeMap::new(), None);
         plan.apply = vec![Child::new(admin(&parent(), members.secret.as_ref(), "x")), Child::new(app)];
+        let ports = vec![port("http", 8080), port("s3", 9000)];
+        plan.apply.insert(0, Child::new(service(&parent(), "demo", BTreeMap::new(), ports)));
         complete(&mut plan, &secured, &seen, &self.inputs).unwrap();
+        let Object::Service(service) = plan.apply.remove(0).object else { panic!() };
+        self.protocols = service.spec.unwrap().ports.unwrap().into_iter().map(|it| it.app_protocol).collect();
         let faults = faults(&secured, &seen).iter().map(ToString::to_string).collect();
         for child in plan.apply {
             let (name, Object::Secret(mut secret)) = (child.name().to_owned(), child.object) else {
@@ -157,6 +172,7 @@ fn members_and_the_operator_can_always_connect_and_end_as_the_spec_says() {
                 }
             }
             let operator = world.files("demo-admin");
+            assert!(operator.mode() == Mode::Off || world.protocols[0].is_some(), "seed {seed}");
             for to in &world.members {
                 let all = world.members.iter().chain([&operator]).all(|from| can_connect(from, to));
                 assert!(all, "seed {seed}, step {step}");
@@ -166,6 +182,7 @@ fn members_and_the_operator_can_always_connect_and_end_as_the_spec_says() {
         let (files, for_clients) = (world.files("demo-admin"), world.files("demo-ca"));
         assert_eq!(files.mode(), mode::wanted(&world.tls), "seed {seed}");
         assert_eq!(for_clients.get(CA), world.files("demo-app").get(CA));
+        assert_eq!(world.protocols, [world.tls.enabled.then(|| "tcp".to_owned()), None], "seed {seed}");
         let newest = world.files("demo-ca-key");
         assert_eq!(for_clients.get(CA), newest.get(CERTIFICATE).filter(|_| world.tls.enabled), "seed {seed}");
         let key = newest.get(KEY).unwrap_or("none");
@@ -190,10 +207,23 @@ fn for_twenty_years_a_client_that_reads_the_ca_every_four_weeks_sees_a_valid_cer
         if week % 4 == 0 {
             known = world.files("demo-ca");
         }
+        assert!(facts.names.contains("*.s3.example.com"));
         authorities.push(facts.issuer);
     }
     authorities.dedup();
     assert_eq!(authorities.len(), 3);
+}
+
+#[test]
+fn a_damaged_secret_does_not_lower_the_mode() {
+    for damage in [&[(MODE, "")][..], &[(MODE, "on")], &[(MODE, ""), (CERTIFICATE, "")]] {
+        let mut world = World::new(tls(true, true));
+        world.settle();
+        let data = world.secrets.get_mut("demo-admin").unwrap().data.as_mut().unwrap();
+        data.extend(damage.iter().map(|(name, value)| ((*name).to_owned(), text(value))));
+        world.reconcile();
+        assert_eq!(world.files("demo-admin").get(MODE), Some("required"), "{damage:?}");
+    }
 }
 
 #[test]

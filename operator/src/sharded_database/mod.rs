@@ -95,6 +95,7 @@ impl Kind for ShardedDatabases {
             tls: &spec.common.tls,
             auth: None,
             console: fleet::Kind::Sharded,
+            dns_names: Vec::new(),
             connection_secrets: spec
                 .users
                 .iter()

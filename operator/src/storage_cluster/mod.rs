@@ -73,6 +73,7 @@ impl Kind for StorageClusters {
             tls: &spec.common.tls,
             auth: spec.auth.as_ref(),
             console: fleet::Kind::Storage,
+            dns_names: s3::dns_names(&spec.s3),
             connection_secrets: spec
                 .s3
                 .keys

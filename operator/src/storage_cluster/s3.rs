@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use quartet_client::security::Mode;
-use quartet_client::storage::s3::{PORT, REGION, S3Key, S3Settings};
+use quartet_client::storage::s3::{PORT, REGION, S3Hosts, S3Key, S3Settings, host_name};
+use quartet_crds::storage_cluster::S3Spec;
 use quartet_input::text::line;
 
 use super::{Observed, Valid, validate::S3_SETTINGS};
@@ -26,11 +27,11 @@ pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, 
     // Until then, clients that do not know the CA keep working.
     let is_https = tls.required && security::mode(&seen.cluster.members, tls) >= Mode::Connect;
     let scheme = if is_https { "https" } else { "http" };
-    let console = valid.console.clone().map(|secret_access_key| S3Key {
+    let console = valid.console.clone().map(|user| S3Key {
         access_key_id: USER.to_owned(),
-        secret_access_key,
+        secret_access_key: user.password,
         buckets: None,
-        read_only: true,
+        read_only: !user.write,
     });
     let (mut keys, mut secrets): (Vec<S3Key>, _) = (console.into_iter().collect(), Vec::new());
     for key in &valid.s3.keys {
@@ -63,6 +64,23 @@ pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, 
     }
     let buckets = valid.s3.buckets.iter().map(|bucket| bucket.name.clone()).collect();
     (S3Settings { buckets, keys }, secrets)
+}
+
+pub(super) fn hosts(valid: &Valid) -> S3Hosts {
+    S3Hosts {
+        domains: domains(&valid.s3).collect(),
+        namespace: Some(valid.members.set.parent.namespace.clone()),
+    }
+}
+
+/// For the members' certificate. A wildcard needs two labels after it.
+pub(super) fn dns_names(spec: &S3Spec) -> Vec<String> {
+    let wildcards = domains(spec).filter(|domain| domain.contains('.')).map(|domain| format!("*.{domain}"));
+    domains(spec).chain(wildcards).collect()
+}
+
+fn domains(spec: &S3Spec) -> impl Iterator<Item = String> {
+    spec.domains.iter().map(|domain| host_name(domain))
 }
 
 /// Secrets of keys that were removed from the spec.

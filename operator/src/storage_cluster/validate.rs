@@ -16,6 +16,7 @@ use quartet_crds::{
 use super::{BLOCKS_PORT, CLIENT_PORT, LABEL, Observed, PEER_PORT, mysql};
 use crate::{
     children::{Parent, pod},
+    console::access::User,
     names,
     raft::Desired,
     reconcile::{Fault, Inputs},
@@ -40,8 +41,8 @@ pub struct Valid {
     pub members: Desired,
     pub s3: S3Spec,
     pub mysql: Option<mysql::Target>,
-    /// The secret of the console's key, if the console is enabled.
-    pub console: Option<String>,
+    /// The console's key, if the console is enabled.
+    pub console: Option<User>,
 }
 
 pub(super) fn validate(obj: &StorageCluster, seen: &Observed, inputs: &Inputs) -> Result<Valid, Vec<Fault>> {
@@ -62,8 +63,7 @@ pub(super) fn restore(obj: &StorageCluster, inputs: &Inputs) -> Option<Valid> {
         Some(copies) => u16::try_from(copies).ok().filter(|copies| (1..=members).contains(copies))?,
     };
     let mysql = mysql::Target::of(obj);
-    let console =
-        inputs.settings.console_key.password(Kind::Storage.path(), &set.parent.namespace, &set.name);
+    let console = inputs.settings.console(Kind::Storage, &set.parent);
     let members = Desired {
         members,
         voters: members.min(VOTERS_MAX),

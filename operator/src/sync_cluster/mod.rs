@@ -119,6 +119,7 @@ impl Kind for SyncClusters {
             tls: &spec.common.tls,
             auth: spec.auth.as_ref(),
             console: fleet::Kind::Sync,
+            dns_names: Vec::new(),
             connection_secrets: Vec::new(),
             parent,
         })

@@ -547,6 +547,16 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                  domains:
+                    description: The host names of your endpoints, such as `s3.example.com`. `BUCKET.s3.example.com` then names a bucket.
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: 's3.domains: each must be a host name such as s3.example.com, without ''https://'' or ''*.'', and not an IP address'
+                      rule: self.all(name, name.matches('^([a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.])*[a-zA-Z]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.]?(:[0-9]{1,5})?$'))
                   keys:
                     description: Each key gets the Secret `NAME-s3-KEY`. Removing an entry revokes the key and deletes its Secret.
                     items:

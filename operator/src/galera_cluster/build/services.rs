@@ -30,7 +30,9 @@ pub fn writer(valid: &Valid) -> Service {
 }
 
 pub fn stats(valid: &Valid) -> Service {
-    let ports = vec![to("http", valid.spec.proxy.stats.port, STATS_PORT)];
+    // Plain HTTP, also with `tls`.
+    let app_protocol = Some("http".to_owned());
+    let ports = vec![ServicePort { app_protocol, ..to("http", valid.spec.proxy.stats.port, STATS_PORT) }];
     service(
         &valid.parent,
         names::proxy_stats(&valid.parent.name),

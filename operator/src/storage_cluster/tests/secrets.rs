@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{Cluster, cluster};
 use crate::{
     children::secrets::{text, value},
+    console::access::User,
     fixture::condition,
     names,
     plan::Object,
@@ -98,12 +99,29 @@ fn a_removed_key_is_revoked_and_an_empty_list_allows_no_bucket() {
 }
 
 #[test]
-fn the_console_can_only_read() {
+fn the_console_can_write_only_if_that_is_enabled() {
     let cluster = cluster();
     let mut valid = cluster.valid();
-    valid.console = Some("derived".to_owned());
-    let wanted = json!([{"accessKeyId": "quartet-console", "secretAccessKey": "derived", "readOnly": true}]);
-    assert_eq!(json!(s3::keys(&valid, &cluster.seen(), "").0.keys), wanted);
+    for write in [false, true] {
+        valid.console = Some(User { password: "derived".to_owned(), write });
+        let wanted =
+            json!([{"accessKeyId": "quartet-console", "secretAccessKey": "derived", "readOnly": !write}]);
+        assert_eq!(json!(s3::keys(&valid, &cluster.seen(), "").0.keys), wanted);
+    }
+}
+
+#[test]
+fn domains_reach_the_pods_without_a_restart_and_earlier_members_still_read_their_keys() {
+    let mut cluster = with_keys();
+    let (keys, pod) = (settings(&cluster), &cluster.pods[&0]);
+    let (uid, mounted) = (pod.uid.clone(), pod.annotations[names::MOUNTED_HASH].clone());
+    cluster.change(|spec| spec.s3.domains = vec!["S3.Example.com.:9000".into(), "localhost".into()]);
+    cluster.settle();
+    let wanted = r#"{"domains":["s3.example.com","localhost"],"namespace":"default"}"#;
+    assert_eq!(read(&cluster, "files-credentials", "s3-hosts.json"), wanted);
+    assert_eq!(settings(&cluster), keys);
+    assert!(cluster.pods[&0].uid == uid && cluster.pods[&0].annotations[names::MOUNTED_HASH] != mounted);
+    assert_eq!(s3::dns_names(&cluster.valid().s3), ["s3.example.com", "localhost", "*.s3.example.com"]);
 }
 
 fn with_mysql(mysql: Value) -> Cluster {

@@ -17,6 +17,26 @@ pub struct S3Settings {
     pub keys: Vec<S3Key>,
 }
 
+/// The operator's file with [`S3Hosts`], beside the settings. Earlier members refuse settings with new fields.
+pub const HOSTS_FILE: &str = "s3-hosts.json";
+
+/// The host names that clients use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct S3Hosts {
+    /// `BUCKET.DOMAIN` names a bucket. Each is a [`host_name`].
+    pub domains: Vec<String>,
+    /// Of the cluster's Services. None: `default`.
+    pub namespace: Option<String>,
+}
+
+/// In lower case, and without a port or a dot at the end.
+pub fn host_name(host: &str) -> String {
+    let host = host.trim();
+    let split = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+    split.map_or(host, |(name, _)| name).trim_end_matches('.').to_ascii_lowercase()
+}
+
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct S3Key {
