@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::tables;
 use super::writes::Writes;
-use crate::scenarios::witness::HeldLocks;
+use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::storage_cluster::Uploaded;
 use crate::wait::until;

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use quartet_client::galera::TRANSFER_PORTS;
 use serde_json::json;
 
+use super::bad_volumes::pause_during_sst;
 use super::stand::{LoadedCluster, MEMBERS, RECOVERY_DEADLINE, SERVER, SOON, Victims, all_except};
-use super::wrong::pause_during_sst;
 use crate::faults::Fault;
 use crate::faults::network::{self, Stream};
 use crate::faults::process;

@@ -7,8 +7,8 @@ use quartet_client::storage::{QueueStatus, StorageClient};
 use quartet_crds::storage_cluster::MemberState;
 use serde_json::{Value, json};
 
-use super::{backup, monitoring};
 use crate::faults::process;
+use crate::scenarios::{backup, monitoring};
 use crate::stage::Stage;
 use crate::storage_cluster::{Cluster, Uploaded};
 use crate::wait::until;

@@ -10,7 +10,7 @@ use kube::{Api, ResourceExt};
 use quartet_client::admin::AdminError;
 use serde_json::{Value, json};
 
-use super::witness::HeldLocks;
+use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, small, volumes};
 use crate::wait::until;

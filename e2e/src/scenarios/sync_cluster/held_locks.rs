@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 const SLACK: Duration = Duration::from_secs(30);
 
 /// One lock in every partition.
-pub(super) struct HeldLocks {
+pub(crate) struct HeldLocks {
     ttl: Duration,
     acquired: Instant,
     /// Names and tokens.
@@ -24,7 +24,7 @@ pub(super) struct HeldLocks {
 }
 
 impl HeldLocks {
-    pub(super) async fn acquire(cluster: &Cluster, ttl: Duration) -> Result<Self> {
+    pub(crate) async fn acquire(cluster: &Cluster, ttl: Duration) -> Result<Self> {
         let (client, acquired) = (cluster.client().await?, Instant::now());
         let mut locks = BTreeMap::new();
         for partition in 0..cluster.partitions() {
@@ -39,7 +39,7 @@ impl HeldLocks {
     }
 
     /// Checks that all locks have their token and remaining time, and that no other client can acquire them.
-    pub(super) async fn check(&self, cluster: &Cluster) -> Result<()> {
+    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<()> {
         let latest = self.ttl.saturating_sub(self.acquired.elapsed()) + SLACK;
         for (name, left) in self.remaining(cluster).await? {
             ensure!(left <= latest, "{name}: {left:?} left, {latest:?} expected at most");
@@ -48,7 +48,7 @@ impl HeldLocks {
     }
 
     /// Like `check`, but the locks may be held longer, because the cluster's time stops while no member runs.
-    pub(super) async fn check_after_downtime(&self, cluster: &Cluster) -> Result<()> {
+    pub(crate) async fn check_after_downtime(&self, cluster: &Cluster) -> Result<()> {
         self.remaining(cluster).await.map(drop)
     }
 
@@ -84,7 +84,7 @@ impl HeldLocks {
     }
 
     /// Renews all locks with their tokens.
-    pub(super) async fn renew(&mut self, cluster: &Cluster) -> Result<()> {
+    pub(crate) async fn renew(&mut self, cluster: &Cluster) -> Result<()> {
         let client = cluster.client().await?;
         let now = Instant::now();
         for (name, token) in &self.locks {
@@ -102,7 +102,7 @@ impl HeldLocks {
     }
 
     /// Acquires all locks again for their owner, which must return the same tokens.
-    pub(super) async fn acquire_again(&self, client: &SyncClient) -> Result<()> {
+    pub(crate) async fn acquire_again(&self, client: &SyncClient) -> Result<()> {
         for (name, token) in &self.locks {
             let grant =
                 client.acquire(&exclusive(name, OWNER, self.ttl)).await.context("acquire a lock again")?;
@@ -111,7 +111,7 @@ impl HeldLocks {
         Ok(())
     }
 
-    pub(super) async fn release(self, client: &SyncClient) -> Result<()> {
+    pub(crate) async fn release(self, client: &SyncClient) -> Result<()> {
         for (resource, token) in self.locks {
             let release = Release { resource, owner: OWNER.to_owned(), fencing_token: Some(token) };
             client.release(&release).await.with_context(|| format!("release {}", release.resource))?;

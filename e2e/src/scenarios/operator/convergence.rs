@@ -14,10 +14,10 @@ use quartet_crds::sync_cluster::SyncClusterStatus;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::witness::HeldLocks;
 use crate::cluster::OPERATOR_NAMESPACE;
 use crate::faults::target::Target;
 use crate::faults::{hosts, operator, process};
+use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::subject::is;
 use crate::sync_cluster::{Cluster, small, volumes};

@@ -1,26 +1,27 @@
 //! Scenarios of GaleraCluster.
 
+mod bad_volumes;
 mod basics;
 mod catch_up;
 mod changes;
-mod component;
 mod contention;
-mod hosts;
-mod hung;
-mod input;
+mod flow_control;
+mod hung_server;
+mod interrupted_ddl;
+mod invalid_input;
 mod kills;
 mod life;
-mod open;
+mod lost_hosts;
+mod open_transaction;
 mod partitions;
+mod primary_component;
 mod proxy;
-mod slow;
-mod statement;
 mod writer;
-mod wrong;
 
 use std::time::Duration;
 
-use super::{Scenario, storage};
+use super::Scenario;
+use super::operator::volume_growth;
 use crate::galera_cluster::stand;
 
 /// Scenarios that measure time or break hosts are exclusive.
@@ -29,7 +30,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "scaled from one to three members, killed, deleted: no acknowledged write is lost, the volumes are kept";
     "galera-basics" = basics::written_once_read_everywhere:
         "all members return what was written through the proxies, and invalid passwords are rejected";
-    "galera-input" = input::reported:
+    "galera-input" = invalid_input::reported:
         "mistakes of users are reported in a condition, and the cluster keeps working";
     "galera-password" = changes::password, exclusive:
         "a changed password takes effect without a restart or a broken connection";
@@ -37,11 +38,11 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "hibernated and resumed, deleted and recreated on its volumes: the same UUID, and no data is lost";
     "galera-killed" = kills::one_and_two, on_kind, exclusive, within_mins(20):
         "one member killed: clients wait at most 2 s; any two of three servers or pods killed: writable within 30 s";
-    "galera-emptied-volume" = wrong::emptied, on_kind, exclusive:
+    "galera-emptied-volume" = bad_volumes::emptied, on_kind, exclusive:
         "all killed and a volume emptied: no member bootstraps until the user follows the status message";
-    "galera-forged-volume" = wrong::forged, on_kind, exclusive, within_mins(20):
+    "galera-forged-volume" = bad_volumes::forged, on_kind, exclusive, within_mins(20):
         "all killed with a forged grastate.dat: the cluster never bootstraps from that member";
-    "galera-storage-growth" = storage::of_galera_cluster:
+    "galera-storage-growth" = volume_growth::of_galera_cluster:
         "volumes grow if their StorageClass allows it; otherwise a condition gives the reason";
     "galera-proxy" = proxy::no_query_reaches_an_unusable_member, on_kind, exclusive:
         "no query reaches a member more than 1 s after it stopped being Primary and Synced";
@@ -57,7 +58,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "two of three members killed 0.1 to 4 s apart: writable within 30 s";
     "galera-killed-while-hung" = kills::while_one_hangs, on_kind, exclusive, within_mins(10):
         "two of three members killed while one of them hangs: writable within 30 s";
-    "galera-transfer-interrupted" = wrong::transfer_interrupted, on_kind, exclusive, within_mins(20):
+    "galera-transfer-interrupted" = bad_volumes::transfer_interrupted, on_kind, exclusive, within_mins(20):
         "all killed during an SST: the cluster never bootstraps from the incomplete member";
     "galera-catch-up-cut-off" = catch_up::incremental_transfer_fails, on_kind, exclusive, within_mins(20):
         "an IST is refused or interrupted, or its donor is killed: another donor sends an IST, not an SST";
@@ -65,9 +66,9 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a member killed during its SST: the others serve clients, and its next start gets a complete SST";
     "galera-lost-while-filled" = catch_up::joiner_or_donor_lost, on_kind, exclusive, within_mins(20):
         "the host of the joiner or the donor is lost during an SST: the other members do not wait";
-    "galera-statement-cut-off" = statement::interrupted, on_kind, exclusive, within_mins(20):
+    "galera-statement-cut-off" = interrupted_ddl::interrupted, on_kind, exclusive, within_mins(20):
         "all killed during ALTER TABLE: the cluster recovers without help, with the same complete data on all members";
-    "galera-data-lost" = wrong::acknowledged_data_lost, on_kind, exclusive, within_mins(20):
+    "galera-data-lost" = bad_volumes::acknowledged_data_lost, on_kind, exclusive, within_mins(20):
         "only an outdated member is left: it bootstraps only with the user's consent, and the status explains how";
     "galera-partitions" = partitions::partitioned, on_kind, exclusive, within_mins(20):
         "each member isolated, each pair disconnected: one Primary component, clients are served, it recovers";
@@ -81,16 +82,16 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "settings changed under load, new connections may wait: each client is disconnected at most once";
     "galera-drained" = changes::drained, on_kind, exclusive, within_mins(20):
         "hosts drained one by one under load: one member at a time, no operation loses more than one connection";
-    "galera-hung" = hung::clients_do_not_wait, on_kind, exclusive, within_mins(20):
+    "galera-hung" = hung_server::clients_do_not_wait, on_kind, exclusive, within_mins(20):
         "a server hangs: it gets no clients after 1 s, the others serve, and it recovers without help";
     "galera-writer" = writer::one_at_a_time, exclusive:
         "the writer restarted and killed: never two writers, the next one serves within 10 s and stays the writer";
-    "galera-slow" = slow::blocks_writes, on_kind, exclusive:
+    "galera-slow" = flow_control::blocks_writes, on_kind, exclusive:
         "a slow member blocks all writes: the status names it until it has caught up";
-    "galera-slow-and-alone" = slow::blocked_and_alone, on_kind, exclusive:
+    "galera-slow-and-alone" = flow_control::blocked_and_alone, on_kind, exclusive:
         "a member blocked by a lock loses both others: the cluster is writable again within a minute";
-    "galera-host-and-crash" = hosts::lost_and_a_crash, on_kind, exclusive, within_mins(25):
+    "galera-host-and-crash" = lost_hosts::lost_and_a_crash, on_kind, exclusive, within_mins(25):
         "a host lost, then another server killed: the last member is writable within 15 s, and the cluster recovers";
-    "galera-host-and-all-crash" = hosts::lost_and_all_others_crash, on_kind, exclusive, within_mins(25):
+    "galera-host-and-all-crash" = lost_hosts::lost_and_all_others_crash, on_kind, exclusive, within_mins(25):
         "a host lost, then all other servers killed: writable within 60 s without help, no acknowledged write is lost";
 };

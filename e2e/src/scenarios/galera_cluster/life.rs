@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::super::monitoring;
 use super::stand::{LoadedCluster, MEMBERS, NAME, RECOVERY_DEADLINE, ROLLOUT_DEADLINE, SOON, Victims};
 use crate::galera_cluster::{Cluster, READY_DEADLINE};
 use crate::load::bank::{self, BankLoad, Options, Report, TABLES};
+use crate::scenarios::monitoring;
 use crate::stage::Stage;
 
 /// Members stop one after the other, each after its clients have disconnected.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::monitoring;
 use crate::faults::{hosts, process};
+use crate::scenarios::monitoring;
 use crate::sharded_database::{Client, Cluster};
 use crate::stage::Stage;
 use crate::wait::until;

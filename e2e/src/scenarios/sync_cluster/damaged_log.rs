@@ -8,8 +8,8 @@ use quartet_client::admin::MemberState;
 use quartet_crds::sync_cluster::MemberRole;
 use serde_json::json;
 
+use super::held_locks::HeldLocks;
 use super::loaded::Loaded;
-use super::witness::HeldLocks;
 use crate::cluster::hosts::shell;
 use crate::faults::process;
 use crate::faults::target::Target;

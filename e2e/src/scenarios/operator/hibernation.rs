@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::api::DeleteParams;
 use serde_json::json;
 
-use super::witness::HeldLocks;
+use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, small, volumes};
 use crate::wait::{throughout, until};

@@ -11,8 +11,8 @@ use quartet_crds::sync_cluster::MemberRole;
 use uuid::Uuid;
 
 use super::loaded::Loaded;
-use super::monitoring;
 use crate::faults::process;
+use crate::scenarios::monitoring;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, exclusive, name_in};
 use crate::wait::{throughout, until};

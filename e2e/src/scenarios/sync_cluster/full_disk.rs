@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use quartet_client::{ClientError, SyncClient};
 use serde_json::json;
 
-use super::witness::HeldLocks;
+use super::held_locks::HeldLocks;
 use crate::faults::volume::SmallVolumes;
 use crate::faults::{Fault, process};
 use crate::stage::Stage;

@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::witness::HeldLocks;
 use crate::cluster::OPERATOR_NAMESPACE;
 use crate::inventory::{Inventory, inventory};
 use crate::kubectl::Kubectl;
 use crate::paths::Paths;
+use crate::scenarios::sync_cluster::held_locks::HeldLocks;
 use crate::stage::Stage;
 use crate::sync_cluster::{Cluster, small};
 use crate::wait::until;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use jiff::Timestamp;
 
-use super::open::Open;
+use super::open_transaction::Open;
 use super::stand::{LoadedCluster, MEMBERS, SERVER, SOON, Victims, all_except};
 use crate::faults::process;
 use crate::galera_cluster::StateTransfer;

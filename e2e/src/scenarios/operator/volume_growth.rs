@@ -33,7 +33,7 @@ pub(super) async fn of_sync_cluster(stage: Stage) -> Result<()> {
     growth::<SyncCluster>(stage, spec, Sizes { small: "64Mi", large: "128Mi" }).await
 }
 
-pub(super) async fn of_galera_cluster(stage: Stage) -> Result<()> {
+pub(crate) async fn of_galera_cluster(stage: Stage) -> Result<()> {
     let spec = json!({"replicas": 1, "proxy": {"replicas": 1}});
     growth::<GaleraCluster>(stage, spec, Sizes { small: "1Gi", large: "2Gi" }).await
 }

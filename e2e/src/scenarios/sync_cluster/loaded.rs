@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use super::witness::HeldLocks;
+use super::held_locks::HeldLocks;
 use crate::load::LockLoad;
 use crate::stage::Stage;
 use crate::sync_cluster::Cluster;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::component::OneComponent;
+use super::primary_component::OneComponent;
 use super::stand::{LoadedCluster, MEMBERS, SOON, all_except};
 use crate::faults::network::{disconnect, isolate, isolate_pair};
 use crate::faults::{Fault, process};

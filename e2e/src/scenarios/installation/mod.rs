@@ -1,0 +1,28 @@
+//! What a new user meets first: the chart, the CRDs, the examples, the quickstart and the console.
+
+mod admission;
+mod chart;
+mod console;
+mod examples;
+mod quickstart;
+
+use std::time::Duration;
+
+use super::Scenario;
+
+pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "console" = console::used, on_kind:
+        "two users with separate browsers change the same table and see a member hang";
+    "quickstart" = quickstart::first_kind, by_default:
+        "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
+    "quickstart-other-kinds" = quickstart::other_kinds:
+        "the same for the other three kinds";
+    "admission-rules" = admission::rules, by_default:
+        "each validation rule of the CRDs rejects what it should, and nothing else";
+    "examples" = examples::accepted:
+        "the API server and the operator accept every manifest in examples/";
+    "admission-kubectl" = admission::kubectl_applies:
+        "kubectl apply -f crds/ installs the CRDs";
+    "chart-defaults" = chart::installs_by_default, on_kind:
+        "the chart installs without values beside another release, and is uninstalled completely";
+};

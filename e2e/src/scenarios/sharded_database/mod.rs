@@ -1,0 +1,19 @@
+//! Scenarios of ShardedDatabase.
+
+mod life;
+mod settings;
+
+use std::time::Duration;
+
+use super::Scenario;
+
+pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "sharded-whole-life" = life::whole_life, on_kind, by_default:
+        "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
+    "sharded-primaries-lost" = life::primaries_lost, on_kind, exclusive, by_default:
+        "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
+    "sharded-postgres-17" = settings::with_17, on_kind:
+        "PostgreSQL 17 with extensions and a locale; switchovers and changed parameters lose no confirmed row";
+    "sharded-postgres-18" = settings::with_18, on_kind:
+        "the same with PostgreSQL 18";
+};

@@ -1,0 +1,26 @@
+//! Scenarios of StorageCluster.
+
+mod faults;
+mod life;
+mod mysql;
+mod placement;
+mod uploads;
+
+use std::time::Duration;
+
+use super::Scenario;
+
+pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "files-faults" = faults::killed_and_flipped, on_kind:
+        "each member killed during uploads, a byte flipped in a copy: every member returns all acknowledged files";
+    "files-whole-life" = life::whole_life, on_kind, by_default:
+        "files and an object survive a killed member, a wiped volume, growth and recreation; a SyncCluster is restored from it";
+    "files-come-and-go" = placement::come_and_go, within_mins(15):
+        "3→5→3 members under load: new members take their share, and every acknowledged file has three copies";
+    "files-learners" = placement::learners, on_kind, within_mins(15):
+        "five of seven members vote; a learner is killed and loses its volume, and no file is lost";
+    "files-zones" = placement::zones, on_kind, exclusive:
+        "when hosts get zones, the two copies of every file move to different zones";
+    "files-mysql" = mysql::copied, within_mins(15):
+        "the tables in a GaleraCluster follow the files; uploads continue while it is away, and it catches up";
+};
