@@ -47,6 +47,10 @@ impl Catalogs {
         self.known().catalogs.keys().cloned().collect()
     }
 
+    pub(crate) fn get(&self, database: &str) -> Option<Arc<Catalog>> {
+        self.known().catalogs.get(database).cloned()
+    }
+
     pub(crate) fn forget(&self, database: &str) {
         let mut known = self.known();
         known.catalogs.remove(database);
@@ -56,7 +60,7 @@ impl Catalogs {
 
 impl Router {
     pub(crate) async fn catalog(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
-        let known = || self.catalogs.known().catalogs.get(database).cloned();
+        let known = || self.catalogs.get(database);
         if let Some(catalog) = known() {
             return Ok(catalog);
         }
@@ -75,7 +79,9 @@ impl Router {
             Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
                 // For example, initSql has created a table. The next check repeats a failed attempt.
                 let is_due = snapshot.guarded && !snapshot.settings.contains_key(PROBLEM);
-                if is_due && guard::has_pending(&snapshot, &settings) {
+                let upgrades =
+                    guard::is_outdated(&snapshot) && self.shards.topology.view.borrow().is_complete();
+                if upgrades || (is_due && guard::has_pending(&snapshot, &settings)) {
                     self.align(database, &settings, Effort::Quick).await.ok();
                     self.snapshot(database, 0).await?
                 } else {
@@ -93,7 +99,7 @@ impl Router {
         let is_same = |it: &Arc<Catalog>| {
             it.snapshot.fingerprint == snapshot.fingerprint && it.placements == placements
         };
-        let same = self.catalogs.known().catalogs.get(database).cloned().filter(is_same);
+        let same = self.catalogs.get(database).filter(is_same);
         let catalog =
             same.unwrap_or_else(|| Arc::new(Catalog::new(Arc::new(snapshot), placements, settings.shards)));
         let mut known = self.catalogs.known();

@@ -2,13 +2,15 @@
 --
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
 -- that must be rewritten are printed, and defaults, which need no table for it.
-CREATE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
+CREATE OR REPLACE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off
 SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
 DECLARE
   -- A node tree that reads the shard's own time.
   clock CONSTANT text := format(':funcid (%s|%s) |SQLVALUEFUNCTION :op [0-8] ', 'now'::regproc::oid,
     'transaction_timestamp'::regproc::oid);
+  -- A function or relation in a node tree.
+  named CONSTANT text := ':(funcid|opfuncid|aggfnoid|winfnoid|relid) (\d+)';
 BEGIN RETURN (
 WITH schemas AS (
   SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('quartet', 'information_schema')
@@ -19,12 +21,35 @@ WITH schemas AS (
 ), functions AS (
   SELECT * FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (TABLE schemas)
     AND prolang IN (SELECT oid FROM pg_language WHERE lanname IN ('sql', 'plpgsql'))
+), opaque AS (
+  -- Code that cannot be read. A function that is safe for parallel queries uses no sequence and changes no setting.
+  SELECT p.*, lanname NOT IN ('c', 'internal') AS interpreted FROM pg_proc AS p JOIN pg_language ON pg_language.oid = prolang
+  WHERE p.oid >= 16384 AND prokind <> 'a' AND lanname NOT IN ('sql', 'plpgsql') AND (lanname NOT IN ('c', 'internal')
+    OR provolatile <> 'i' AND proparallel = 'u' AND prosrc NOT IN ('moddatetime', 'insert_username')
+       AND NOT 'internal'::regtype = ANY (proargtypes))
+), implied (name, called) AS (
+  -- Code that runs where a statement has the name of something else.
+  SELECT proname, unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[])
+    FROM pg_aggregate JOIN pg_proc ON pg_proc.oid = aggfnoid WHERE aggfnoid::oid >= 16384
+  UNION SELECT oprname, oprcode::oid FROM pg_operator WHERE oid >= 16384
+  UNION SELECT typname, castfunc FROM pg_cast JOIN types ON types.oid IN (castsource, casttarget)
+  UNION SELECT typname, matched[2]::oid FROM types JOIN pg_constraint ON contypid <> 0 AND contypid IN (types.oid, typbasetype),
+    regexp_matches(conbin::text, named, 'g') AS matched WHERE typtype = 'd'
+  UNION SELECT proname, p.oid FROM pg_proc AS p JOIN pg_type ON pg_type.oid = proargtypes[0]
+    WHERE p.oid >= 16384 AND pronargs - pronargdefaults <= 1 AND typtype IN ('c', 'p')
 ), trees (relation, part, tree) AS (
   SELECT adrelid, 'default', adbin::text FROM pg_attrdef
   UNION ALL SELECT attrelid, 'default', typdefaultbin::text FROM types JOIN pg_attribute ON atttypid = types.oid
     WHERE typdefaultbin IS NOT NULL AND NOT atthasdef
   UNION ALL SELECT conrelid, 'check', conbin::text FROM pg_constraint
     WHERE conbin IS NOT NULL AND conname <> 'quartet_shard'
+  UNION ALL SELECT attrelid, 'check', conbin::text FROM types
+    JOIN pg_constraint ON contypid <> 0 AND contypid IN (types.oid, typbasetype)
+    JOIN pg_attribute ON atttypid IN (types.oid, typarray) WHERE typtype = 'd'
+  UNION ALL SELECT attrelid, 'check', ':funcid ' || castfunc FROM pg_cast JOIN pg_attribute ON atttypid = casttarget
+    WHERE casttarget >= 16384 AND castcontext <> 'e'
+  UNION ALL SELECT indrelid, 'check', concat(indexprs, indpred) FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
+  UNION ALL SELECT tgrelid, 'check', tgqual::text FROM pg_trigger WHERE tgqual IS NOT NULL
   UNION ALL SELECT polrelid, 'read', concat(polqual, polwithcheck) FROM pg_policy WHERE polname !~ '^quartet_'
   UNION ALL SELECT ev_class, 'read', regexp_replace(ev_action::text, ':relid ' || ev_class || '\M', '', 'g')
     FROM pg_rewrite WHERE oid >= 16384
@@ -35,7 +60,7 @@ WITH schemas AS (
   FROM (
     SELECT DISTINCT relation, part, coalesce(proname, relname) AS name, proname IS NOT NULL AS function,
            coalesce(provolatile = 'v', false) AS volatile
-    FROM trees CROSS JOIN regexp_matches(tree, ':(funcid|opfuncid|aggfnoid|relid) (\d+)', 'g') AS matched
+    FROM trees CROSS JOIN regexp_matches(tree, named, 'g') AS matched
     LEFT JOIN pg_proc ON matched[1] <> 'relid' AND pg_proc.oid = matched[2]::oid
     LEFT JOIN pg_class ON matched[1] = 'relid' AND pg_class.oid = matched[2]::oid
   ) AS used WHERE name IS NOT NULL GROUP BY relation
@@ -51,12 +76,14 @@ SELECT json_build_object(
     'table', relkind IN ('r', 'p') AND NOT EXISTS (SELECT FROM pg_depend
       WHERE classid = 'pg_class'::regclass AND objid = r.oid AND deptype = 'e'),
     'view', relkind = 'v', 'owned', pg_has_role(relowner, 'USAGE'), 'secured', relrowsecurity, 'forced', relforcerowsecurity,
+    'partitioned', relkind = 'p', 'sequence', relkind = 'S',
+    'watched', EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = r.oid AND stxnamespace = 'quartet'::regnamespace),
     'parents', ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = r.oid),
     'columns', ARRAY(SELECT json_build_object(
         'number', attnum, 'name', attname, 'oid', atttypid::int8, 'modifier', atttypmod,
         'identity', attidentity <> '', 'generated', attgenerated <> '', 'domain', own.typtype = 'd',
         'deterministic', attcollation = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation),
-        'base', format_type(base.oid, -1),
+        'base', format_type(base.oid, CASE base.oid WHEN 'interval'::regtype THEN greatest(atttypmod, own.typtypmod) ELSE -1 END),
         'exact', base.oid < 16384 OR NOT EXISTS (SELECT FROM pg_type AS item
           WHERE item.oid IN (base.oid, base.typelem) AND item.typtype IN ('c', 'd') AND (
             EXISTS (SELECT FROM types WHERE typtypmod >= 0) OR EXISTS (SELECT FROM pg_attribute AS field
@@ -83,19 +110,40 @@ SELECT json_build_object(
     'policies', ARRAY(SELECT polname FROM pg_policy WHERE polrelid = r.oid AND polname ~ '^quartet_' ORDER BY polname),
     'unique', ARRAY(SELECT json_build_object('name', indexrelid::regclass::text, 'columns', ARRAY(
         SELECT indkey[i] FROM generate_series(0, indnkeyatts - 1) AS i
-        WHERE NOT indisexclusion OR (SELECT oprname = '=' FROM pg_constraint, pg_operator
-          WHERE conindid = indexrelid AND contype = 'x' AND pg_operator.oid = conexclop[i + 1])))
+        WHERE (indcollation[i] = 0 OR (SELECT collisdeterministic FROM pg_collation WHERE oid = indcollation[i]))
+          AND CASE WHEN indisexclusion THEN (SELECT oprname = '=' AND pg_operator.oid < 16384 FROM pg_constraint, pg_operator
+            WHERE conindid = indexrelid AND contype = 'x' AND pg_operator.oid = conexclop[i + 1])
+          ELSE (SELECT oid < 16384 AND (opcintype <> 'bpchar'::regtype OR opcintype = atttypid) FROM pg_opclass, pg_attribute
+            WHERE oid = indclass[i] AND attrelid = indrelid AND attnum = indkey[i]) END))
       FROM pg_index WHERE indrelid = r.oid AND (indisunique OR indisexclusion) ORDER BY indexrelid),
-    'foreign', ARRAY(SELECT json_build_object('name', conname, 'target', confrelid::int8, 'columns', conkey, 'targets', confkey)
+    'foreign', ARRAY(SELECT json_build_object('name', conname, 'target', confrelid::int8, 'columns', conkey, 'targets', confkey,
+        'cascades', confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
       FROM pg_constraint WHERE conrelid = r.oid AND contype = 'f' AND conparentid = 0 ORDER BY conname),
     'uses', coalesce(uses.list, '[]')) ORDER BY r.oid), '[]')
     FROM relations AS r LEFT JOIN uses ON uses.relation = r.oid),
-  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, E'\n;', (
+  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, E'\n;',
+      CASE WHEN prosqlbody::text ~ ':commandType [2-5]' THEN 'DELETE;' END, (
       SELECT string_agg(coalesce(
         (SELECT format('TABLE %I;', relname) FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
         (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid)), ' ')
-      FROM regexp_matches(concat(prosqlbody, proargdefaults), ':(funcid|opfuncid|aggfnoid|relid) (\d+)', 'g') AS matched))) ORDER BY p.oid), '[]')
+      FROM regexp_matches(concat(prosqlbody, proargdefaults), named, 'g') AS matched))) ORDER BY p.oid), '[]')
     FROM functions AS p),
+  'opaque', ARRAY(SELECT json_build_object('name', proname, 'interpreted', interpreted) FROM opaque ORDER BY oid),
+  'implied', ARRAY(SELECT json_build_array(name, proname) FROM implied JOIN pg_proc ON oid = called ORDER BY name, proname),
+  'keeps_results', EXISTS (SELECT FROM functions JOIN pg_depend ON refclassid = 'pg_proc'::regclass AND refobjid = functions.oid
+    WHERE provolatile = 'i' AND pronargs = pronargdefaults AND (classid = 'pg_class'::regclass AND objsubid = 0
+      OR classid = 'pg_constraint'::regclass AND objid IN (SELECT oid FROM pg_constraint WHERE contypid <> 0))),
+  'objects', (SELECT coalesce(json_object_agg(name, oid::int8 ORDER BY oid), '{}') FROM (
+      SELECT oid, 'relation ' || oid::regclass FROM pg_class WHERE relnamespace IN (TABLE schemas)
+      UNION ALL SELECT oid, 'function ' || oid::regprocedure FROM pg_proc WHERE pronamespace IN (TABLE schemas)
+      UNION ALL SELECT oid, 'operator ' || oid::regoperator FROM pg_operator
+      UNION ALL SELECT oid, 'schema ' || oid::regnamespace FROM schemas
+      UNION ALL SELECT oid, 'role ' || oid::regrole FROM pg_roles
+      UNION ALL SELECT oid, 'collation ' || oid::regcollation FROM pg_collation
+      UNION ALL SELECT oid, 'configuration ' || oid::regconfig FROM pg_ts_config
+      UNION ALL SELECT oid, 'dictionary ' || oid::regdictionary FROM pg_ts_dict) AS objects (oid, name)
+    WHERE oid >= 16384 AND EXISTS (SELECT FROM pg_type WHERE oid < 16384 AND typname ~ '^_?reg' AND oid IN (
+      SELECT atttypid FROM pg_attribute WHERE attrelid >= 16384 UNION ALL SELECT typbasetype FROM types))),
   'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
     SELECT r.oid::regclass::text AS path, '' AS body,
            format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, adrelid)) AS sql
@@ -113,7 +161,7 @@ SELECT json_build_object(
       AND pg_has_role(proowner, 'USAGE')
       AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')) AS timed),
   'types', (SELECT coalesce(json_agg(json_build_object(
-    'oid', oid::int8, 'path', oid::regtype::text, 'category', typcategory) ORDER BY oid), '[]') FROM types),
+    'oid', oid::int8, 'path', oid::regtype::text, 'category', typcategory, 'base', typbasetype::int8) ORDER BY oid), '[]') FROM types),
   'arrays', (SELECT json_object_agg(oid, typarray::int8 ORDER BY oid) FROM pg_type
-    WHERE typarray <> 0 AND typdelim = ',' AND typtype IN ('b', 'e', 'r'))
+    WHERE typarray <> 0 AND typdelim = ',' AND typtype IN ('b', 'e', 'r') AND typsend <> 0)
 )); END $$;

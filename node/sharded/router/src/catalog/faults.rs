@@ -60,7 +60,9 @@ impl Survey<'_> {
     fn of_columns(&self, table: &Relation) -> Vec<String> {
         let Some(key) = self.key_number(table.oid) else { return Vec::new() };
         let fault = |name| {
-            format!("unique index {name} does not include the sharding column, so shards cannot enforce it")
+            format!(
+                "unique index {name} does not include the sharding column with an exact comparison, so shards cannot enforce it"
+            )
         };
         table.unique.iter().filter(|index| !index.columns.contains(&key)).map(|it| fault(&it.name)).collect()
     }
@@ -85,7 +87,12 @@ impl Survey<'_> {
             ));
         }
         if placement.is_some() && effects.has_any(Effects::DYNAMIC) {
-            return Some((format!("{part} builds statements in {name}, which may need other shards"), false));
+            return Some((
+                format!(
+                    "{part} builds statements or runs compiled code in {name}, which may need other shards"
+                ),
+                false,
+            ));
         }
         if !effects.has_any(Effects::SHARDED)
             || (used.part == Part::Trigger && self.stays_on_shard(table, name))
@@ -96,7 +103,8 @@ impl Survey<'_> {
             "{part} uses a sharded table in {name}, and would see only one shard. A trigger of a table with the \
              same rule can use it with the condition key = NEW.key"
         );
-        Some((why, false))
+        // The shard trusts the triggers of distributed tables.
+        Some((why, placement.is_some() && used.part == Part::Trigger))
     }
 
     /// Whether a trigger function restricts every sharded table that it reads to the key of its own row.

@@ -1,6 +1,6 @@
 
 -- The next value of an identity column. As in PostgreSQL, the right to insert into the table is sufficient.
-CREATE FUNCTION quartet.next_identity(sequence regclass) RETURNS bigint
+CREATE OR REPLACE FUNCTION quartet.next_identity(sequence regclass) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM FROM pg_depend

@@ -94,13 +94,20 @@ impl Catalog {
                 faults.push(fault);
             }
         }
-        let Code { functions, relations, settings } = code;
+        let Code { functions, implied, relations, settings } = code;
         let timed = reads_time(&snapshot);
         let oids = (0..shards).map(|_| OnceLock::new()).collect();
         Self {
             snapshot,
             placements,
-            schema: Schema { tables: tables.tables, shapes: tables.shapes, relations, functions, ..schema },
+            schema: Schema {
+                tables: tables.tables,
+                shapes: tables.shapes,
+                relations,
+                functions,
+                implied,
+                ..schema
+            },
             faults,
             templates: crate::plan::Templates::default(),
             settings,
@@ -114,6 +121,11 @@ impl Catalog {
         let copied = self.placements.iter().filter(|(_, placement)| placement.sharding.is_none());
         let uses = copied.filter_map(|(oid, _)| self.snapshot.relation(*oid)).flat_map(|table| &table.uses);
         uses.filter(|used| used.part == Part::Trigger).map(|used| used.name.clone()).collect()
+    }
+
+    /// Whether the database has functions of its own.
+    pub(crate) fn has_code(&self) -> bool {
+        !self.schema.functions.is_empty()
     }
 
     /// OIDs of the sharded tables on shard 0.

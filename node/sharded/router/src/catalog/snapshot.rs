@@ -12,6 +12,7 @@ use crate::wire::{SqlError, SqlState};
 
 pub(crate) const DESCRIBE: &str = "SELECT quartet.describe()";
 
+/// Fields with a default are missing until a router has replaced the functions of an earlier version.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Snapshot {
     /// `None` until a router has chosen it.
@@ -22,6 +23,17 @@ pub(crate) struct Snapshot {
     pub(crate) settings: HashMap<String, String>,
     pub(crate) relations: Vec<Relation>,
     pub(crate) functions: Vec<Function>,
+    #[serde(default)]
+    pub(crate) opaque: Vec<Opaque>,
+    /// The name of an operator, aggregate, type or field of a row, and a function that runs where it is used.
+    #[serde(default)]
+    pub(crate) implied: Vec<(String, String)>,
+    /// A domain or an index calls a function whose first result a connection never forgets.
+    #[serde(default)]
+    pub(crate) keeps_results: bool,
+    /// The OIDs that values of `regclass` and similar types may have, by kind and name. Empty if no column has such a type.
+    #[serde(default)]
+    pub(crate) objects: HashMap<String, u32>,
     pub(crate) timed: Vec<Timed>,
     pub(crate) types: Vec<Type>,
     /// OIDs of types and their array types.
@@ -41,6 +53,13 @@ pub(crate) struct Relation {
     /// False for views, sequences, and tables of extensions.
     pub(crate) table: bool,
     pub(crate) view: bool,
+    #[serde(default)]
+    pub(crate) partitioned: bool,
+    #[serde(default)]
+    pub(crate) sequence: bool,
+    /// The shard checks each statement of stored code that reads it.
+    #[serde(default)]
+    pub(crate) watched: bool,
     /// The current role can alter it.
     pub(crate) owned: bool,
     /// Row-level security is enabled, and applies to the owner.
@@ -72,7 +91,7 @@ pub(crate) struct Column {
     pub(crate) deterministic: bool,
     /// Its type is a domain.
     pub(crate) domain: bool,
-    /// The name of its type, or of the domain's, without a length.
+    /// The name of its type, or of the domain's, without a length. The fields of an interval decide how it is read.
     pub(crate) base: String,
     /// False if a cast to `base` may cut a text inside of the value.
     pub(crate) exact: bool,
@@ -96,7 +115,7 @@ pub(crate) struct Trigger {
     pub(crate) once: bool,
 }
 
-/// A unique index or an exclusion constraint, with the columns that it compares for equality.
+/// A unique index or an exclusion constraint, with the columns that it compares for equality as the router does.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Index {
     pub(crate) name: String,
@@ -109,6 +128,9 @@ pub(crate) struct ForeignKey {
     pub(crate) target: u32,
     pub(crate) columns: Vec<i16>,
     pub(crate) targets: Vec<i16>,
+    /// A change of the target can change this table.
+    #[serde(default)]
+    pub(crate) cascades: bool,
 }
 
 /// A function or relation that a part of a relation's definition refers to.
@@ -138,6 +160,14 @@ pub(crate) struct Function {
     pub(crate) body: String,
 }
 
+/// A function that may do anything, because its code cannot be read.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Opaque {
+    pub(crate) name: String,
+    /// Its language has variables that last as long as the connection.
+    pub(crate) interpreted: bool,
+}
+
 /// A default, policy or function that may read the shard's own clock.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Timed {
@@ -155,6 +185,9 @@ pub(crate) struct Type {
     pub(crate) path: String,
     /// `A` for arrays, `C` for composite types.
     pub(crate) category: char,
+    /// The underlying type of a domain, otherwise 0.
+    #[serde(default)]
+    pub(crate) base: u32,
 }
 
 impl Snapshot {

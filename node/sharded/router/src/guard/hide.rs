@@ -23,6 +23,7 @@ fn condition(schema: &str, name: &str) -> Option<String> {
         ("pg_catalog", "pg_type") => format!("typnamespace <> {SCHEMA}"),
         ("pg_catalog", "pg_proc") => format!("pronamespace <> {SCHEMA}"),
         ("pg_catalog", "pg_constraint") => format!("connamespace <> {SCHEMA} AND conname <> 'quartet_shard'"),
+        ("pg_catalog", "pg_statistic_ext") => format!("stxnamespace <> {SCHEMA}"),
         ("pg_catalog", "pg_trigger") => format!("tgname NOT IN {TRIGGERS}"),
         ("pg_catalog", "pg_event_trigger") => {
             "evtname NOT IN ('quartet_definitions', 'quartet_drops')".into()

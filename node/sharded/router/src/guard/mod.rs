@@ -4,7 +4,8 @@
 //! |---|---|
 //! | sharded | a constraint that rejects rows of other shards |
 //! | reference | a trigger that rejects changes that do not run on all shards |
-//! | unsharded | on other shards than 0, a policy that rejects reads and writes |
+//! | unsharded | on other shards than 0, a policy and a trigger that reject reads and writes |
+//! | any that lacks rows on a shard | a statistics object that rejects statements of stored code (`code.sql`) |
 //!
 //! The constraint's comment says how the table is distributed. The spec only decides for tables that have none.
 
@@ -56,6 +57,12 @@ pub(crate) fn in_effect(snapshot: &Snapshot, settings: &Settings) -> Placements 
 
 pub(crate) fn has_pending(snapshot: &Snapshot, settings: &Settings) -> bool {
     pending(snapshot, settings).next().is_some()
+}
+
+/// Whether a sharded table has the guards of an earlier version.
+pub(crate) fn is_outdated(snapshot: &Snapshot) -> bool {
+    let unwatched = snapshot.relations.iter().filter(|table| !table.watched);
+    unwatched.filter_map(Relation::placement).any(|placement| placement.sharding.is_some())
 }
 
 /// Tables that are not distributed as the spec says, with what it says.

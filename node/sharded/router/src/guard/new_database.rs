@@ -12,22 +12,35 @@ use crate::catalog::{DESCRIBE_SQL, Placements};
 use crate::instance::{Instance, QueryError};
 use crate::wire::{Backend, SqlError, SqlState};
 
-const INSTALL: [&str; 3] = [include_str!("install.sql"), include_str!("xxh3.sql"), DESCRIBE_SQL];
+const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
+/// They replace those of an earlier version, and must keep working for its routers.
+const FUNCTIONS: [&str; 3] = [include_str!("code.sql"), include_str!("functions.sql"), DESCRIBE_SQL];
+/// The comment of the schema. Version 1 has none.
+const VERSION: u32 = 2;
 
 pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
-    let owner = "SELECT pg_get_userbyid(nspowner) = current_user FROM pg_namespace WHERE nspname = 'quartet'";
+    let state = format!(
+        "SELECT CASE WHEN pg_get_userbyid(nspowner) <> current_user THEN 'foreign' \
+         WHEN obj_description(oid, 'pg_namespace')::int >= {VERSION} THEN 'current' ELSE 'old' END \
+         FROM pg_namespace WHERE nspname = 'quartet'"
+    );
     loop {
-        match &instance.value(owner).await?[..] {
-            "t" => return Ok(()),
-            "f" => {
+        let first = match &instance.value(&state).await?[..] {
+            "current" => return Ok(()),
+            // One router at a time.
+            "old" => "LOCK quartet.state IN EXCLUSIVE MODE;".to_owned(),
+            "foreign" => {
                 let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
                 return Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)
                     .hint("Connect to each shard's instance and rename it.")
                     .into());
             }
-            _ => {}
-        }
-        match instance.query(&INSTALL.concat()).await {
+            _ => INSTALL.concat(),
+        };
+        match instance
+            .query(&format!("{first}{}COMMENT ON SCHEMA quartet IS '{VERSION}'", FUNCTIONS.concat()))
+            .await
+        {
             // Another router was faster.
             Err(error) if matches!(error.code(), SqlState::DUPLICATE_SCHEMA | SqlState::UNIQUE_VIOLATION) => {
             }

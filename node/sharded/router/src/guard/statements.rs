@@ -23,20 +23,30 @@ impl Wanted<'_> {
     /// By the table's OID on shard 0. Statements about no table have the key 0. Empty if nothing is missing.
     pub(super) fn statements(&self, shard: u16, own: &Snapshot) -> BTreeMap<u32, Vec<String>> {
         let by_path: HashMap<&str, &Relation> = own.relations.iter().map(|it| (&it.path[..], it)).collect();
+        let mut sharded = self.placements.clone();
+        sharded.retain(|_, placement| placement.sharding.is_some());
+        let partitions = relatives(self.first, &sharded);
         let relatives = relatives(self.first, self.placements);
         let mut all: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for timed in &own.timed {
             let table = self.first.relations.iter().find(|relation| relation.path == timed.path);
             all.entry(table.map_or(0, |table| table.oid)).or_default().extend(with_shared_time(timed));
         }
-        for first in
-            self.first.relations.iter().filter(|it| it.table && it.owned && !relatives.contains(&it.oid))
-        {
+        for first in self.first.relations.iter().filter(|it| it.table && it.owned) {
             let Some(table) = by_path.get(&first.path[..]) else { continue };
             let (placement, statements) =
                 (self.placements.get(&first.oid), all.entry(first.oid).or_default());
-            statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
-            statements.extend(policies(table, first, placement.is_none() && shard > 0));
+            let is_relative = relatives.contains(&first.oid);
+            let is_elsewhere = placement.is_none() && shard > 0 && !is_relative;
+            if !is_relative {
+                statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
+                statements.extend(policies(table, first, is_elsewhere));
+            }
+            let lacks_rows =
+                is_elsewhere || sharded.contains_key(&first.oid) || partitions.contains(&first.oid);
+            if table.watched != lacks_rows {
+                statements.push(format!("SELECT quartet.watch({}::pg_catalog.oid, {lacks_rows})", table.oid));
+            }
         }
         all.retain(|_, statements| !statements.is_empty());
         all
@@ -67,9 +77,13 @@ fn guard(table: &Relation, wanted: Option<&Placement>, shard: u16, unchecked: bo
         }
     }
     let copied = wanted.is_some_and(|it| it.sharding.is_none());
-    for (name, is_needed, events, each) in [
-        ("quartet_truncate", wanted.is_some(), "BEFORE TRUNCATE", "STATEMENT"),
-        ("quartet_copies", copied, "AFTER INSERT OR UPDATE OR DELETE", "ROW"),
+    let everywhere = if copied { "on_all_shards('copies')" } else { "on_all_shards('parts')" };
+    // PostgreSQL would copy the trigger to the partitions, which have their own.
+    let stays_empty = wanted.is_none() && shard > 0 && !table.partitioned;
+    for (name, is_needed, events, each, call) in [
+        ("quartet_truncate", wanted.is_some(), "BEFORE TRUNCATE", "STATEMENT", everywhere),
+        ("quartet_copies", copied, "AFTER INSERT OR UPDATE OR DELETE", "ROW", everywhere),
+        ("quartet_first_shard", stays_empty, "BEFORE INSERT", "ROW", "on_first_shard()"),
     ] {
         let existing = table.triggers.iter().find(|trigger| trigger.name == name);
         let is_right = is_needed && !is_other && existing.is_some_and(|trigger| trigger.enabled);
@@ -77,9 +91,8 @@ fn guard(table: &Relation, wanted: Option<&Placement>, shard: u16, unchecked: bo
             statements.push(format!("DROP TRIGGER {name} ON {path}"));
         }
         if is_needed && !is_right {
-            let call = format!("quartet.on_all_shards('{}')", if copied { "copies" } else { "parts" });
             statements.push(format!(
-                "CREATE TRIGGER {name} {events} ON {path} FOR EACH {each} EXECUTE FUNCTION {call}"
+                "CREATE TRIGGER {name} {events} ON {path} FOR EACH {each} EXECUTE FUNCTION quartet.{call}"
             ));
         }
     }

@@ -107,6 +107,11 @@ impl Instance {
         }
     }
 
+    /// The plans that are made until the next [`Self::forget_old_plans`] must not be used after it.
+    pub(crate) fn distrust_plans(&mut self) {
+        self.catalog = Some(0);
+    }
+
     /// Closes a prepared statement.
     pub(crate) fn close(&mut self, number: u64) {
         if self.prepared.remove(&number) {

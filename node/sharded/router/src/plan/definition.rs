@@ -1,11 +1,11 @@
 //! Checks DDL before it runs, and adapts it for the shards.
 
-use pg_query::protobuf::{AlterTableType, Token};
+use pg_query::protobuf::{AlterTableType, IndexElem, Token};
 use pg_query::{Node, NodeEnum};
 
 use super::block;
 use super::effects::Effects;
-use super::expression::{names, statement_sql};
+use super::expression::{is_one_of, names, statement_sql};
 use super::placement::KeyType;
 use super::scan::Scan;
 use super::schema::Schema;
@@ -22,6 +22,33 @@ impl Statement {
             return Ok(format!("{start} {}{rest}", if drop.missing_ok { "" } else { "IF EXISTS " }));
         }
         statement_sql(NodeEnum::DropStmt(pg_query::protobuf::DropStmt { missing_ok: true, ..drop.clone() }))
+    }
+
+    /// Whether the code that it runs cannot have a result that counts on other shards than 0.
+    pub(crate) fn computes_only_on_first_shard(&self, schema: &Schema) -> bool {
+        let is_unsharded = |name: &String| schema.table(name).is_none() && !schema.partial.contains(name);
+        match &self.node {
+            NodeEnum::TruncateStmt(_) => true,
+            NodeEnum::AlterTableStmt(alter) => {
+                alter.relation.iter().all(|table| is_unsharded(&table.relname))
+            }
+            NodeEnum::IndexStmt(index) => index.relation.iter().all(|table| is_unsharded(&table.relname)),
+            NodeEnum::DoStmt(block) => {
+                block::definitions(block).iter().flatten().all(|it| it.computes_only_on_first_shard(schema))
+            }
+            _ => false,
+        }
+    }
+
+    /// The effects of the code that a command runs for rows, and of its triggers.
+    pub(crate) fn effects_of_command(&self, schema: &Schema) -> Effects {
+        match &self.node {
+            NodeEnum::AlterTableStmt(_)
+            | NodeEnum::AlterDomainStmt(_)
+            | NodeEnum::IndexStmt(_)
+            | NodeEnum::TruncateStmt(_) => schema.effects(&Scan { changes: 1, ..self.scan.clone() }),
+            _ => Effects::default(),
+        }
     }
 
     /// Rejects DDL that cannot be checked after it has run.
@@ -46,8 +73,8 @@ impl Statement {
             !matches!(&part.node, Some(NodeEnum::AlterTableCmd(it)) if later.contains(&it.subtype()))
         };
         let mut scans = parts.iter().filter(computes).filter_map(|part| part.node.as_ref()).map(Scan::of);
-        let on_first = Effects::SEQUENCE | Effects::LOCK | Effects::DYNAMIC;
-        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).has_any(on_first))) {
+        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).needs_first_shard()))
+        {
             let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
                        sharded or reference table";
             return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
@@ -55,10 +82,14 @@ impl Statement {
         let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
         let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));
         if matches!(self.node, NodeEnum::IndexStmt(_)) {
-            if parts.any(|part| matches!(part, NodeEnum::IndexElem(part) if part.name == *column)) {
+            if parts.any(
+                |part| matches!(part, NodeEnum::IndexElem(part) if part.name == *column && is_exact(part)),
+            ) {
                 return Ok(());
             }
-            let why = format!("a unique index must include the sharding column \"{column}\"");
+            let why = format!(
+                "a unique index must include the sharding column \"{column}\" with an exact comparison"
+            );
             return Err(SqlError::unsupported(why, "Each shard can enforce it only for its own rows."));
         }
         let changes_kind = |part: &NodeEnum| {
@@ -78,4 +109,14 @@ impl Statement {
         }
         Ok(())
     }
+}
+
+/// Whether the index is certain to tell all different keys apart.
+fn is_exact(part: &IndexElem) -> bool {
+    let is_known = |words, name: &[Node]| names(name).last().is_none_or(|name| is_one_of(words, name));
+    is_known("C POSIX default", &part.collation)
+        && is_known(
+            "int2_ops int4_ops int8_ops uuid_ops text_ops text_pattern_ops varchar_ops varchar_pattern_ops",
+            &part.opclass,
+        )
 }

@@ -2,6 +2,8 @@
 
 use std::ops::{BitOr, BitOrAssign};
 
+const XML_SOURCES: [&str; 5] = ["query", "cursor", "table", "schema", "database"];
+
 /// A set of the constants below.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Effects(u8);
@@ -17,20 +19,24 @@ impl Effects {
     pub(crate) const SESSION_LOCK: Self = Self(8);
     /// Changes a setting.
     pub(crate) const SETTING: Self = Self(16);
-    /// Runs a statement that it builds at run time.
+    /// May do anything: it builds a statement at run time, or its code cannot be read.
     pub(crate) const DYNAMIC: Self = Self(32);
     /// Changes a setting whose name it computes.
     pub(crate) const UNNAMED_SETTING: Self = Self(64);
+    /// Leaves state on the connection that PostgreSQL does not show.
+    pub(crate) const HIDDEN_STATE: Self = Self(128);
 
     /// The effects of one of PostgreSQL's own functions.
     pub(crate) fn of_builtin(name: &str) -> Self {
         match name {
-            "nextval" | "currval" | "lastval" | "setval" => Self::SEQUENCE,
+            "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => Self::SEQUENCE,
             "lo_create" | "lo_creat" | "lo_from_bytea" | "lo_get" | "lo_put" | "lo_open" | "lo_unlink" => {
                 Self::SEQUENCE
             }
             "set_config" => Self::SETTING,
-            "query_to_xml" | "table_to_xml" | "schema_to_xml" | "database_to_xml" | "ts_stat" => {
+            "setseed" | "dblink_connect" | "dblink_connect_u" => Self::HIDDEN_STATE,
+            "ts_stat" => Self::DYNAMIC,
+            _ if name.split_once("_to_xml").is_some_and(|(source, _)| XML_SOURCES.contains(&source)) => {
                 Self::DYNAMIC
             }
             _ if !name.starts_with("pg_advisory_") && !name.starts_with("pg_try_advisory_") => {
@@ -43,6 +49,16 @@ impl Effects {
 
     pub(crate) fn has_any(self, other: Self) -> bool {
         self.0 & other.0 != 0
+    }
+
+    /// Those that concern the session, not the choice of a shard.
+    pub(crate) fn on_session(self) -> Self {
+        Self(self.0 & !(Self::SHARDED | Self::SEQUENCE | Self::LOCK).0)
+    }
+
+    /// Whether the code must run on shard 0.
+    pub(crate) fn needs_first_shard(self) -> bool {
+        self.has_any(Self::SEQUENCE | Self::LOCK | Self::DYNAMIC)
     }
 
     /// Whether the state of the session must be read back afterwards.

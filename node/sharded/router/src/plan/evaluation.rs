@@ -1,13 +1,14 @@
 //! INSERT into a distributed table whose rows are not known in advance: they come from a query, or have computed keys
 //! or defaults that use a sequence. Shard 0 computes the rows, and then each shard inserts its own.
 
+use pg_query::protobuf::a_const::Val;
 use pg_query::protobuf::{self, InsertStmt, OverridingKind, ResTarget, SelectStmt};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 
-use super::effects::Effects;
-use super::expression::{multi_shard_error, sql, statement_sql};
+use super::expression::{multi_shard_error, names, parse, sql, statement_sql};
 use super::insert::values;
+use super::merge::{is_star, value};
 use super::schema::{Location, Schema, Table};
 use super::shape::Shape;
 use super::statement::{Statement, read_one};
@@ -124,7 +125,7 @@ impl<'a> Evaluation<'a> {
             // A single row may call a function that returns a set.
             Some([only]) => format!("SELECT {only}"),
             Some(rows) => format!("VALUES ({})", rows.join("), (")),
-            None => statement_sql(source.clone())?,
+            None => statement_sql(with_typed_literals(source.clone(), given)?)?,
         };
         let names: Vec<String> = (0..given.len()).map(|at| format!("c{at}")).collect();
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
@@ -148,16 +149,55 @@ impl<'a> Evaluation<'a> {
             r#override: OverridingKind::OverridingSystemValue.into(),
         })))?;
         let scan = read_one(&sql)?.scan;
+        // The shards get no WITH queries.
+        let queries = read_one(&self.select()?)?.scan.queries;
+        let uses_query = scan.relations.iter().filter(|(_, name)| queries.contains(name)).count()
+            > usize::from(queries.contains(&self.table.name));
         let others = scan
             .relations
             .iter()
             .filter(|(space, name)| self.schema.location(space, name) != Location::Reference);
         if others.count() > usize::from(self.table.placement.sharding.is_some())
-            || self.schema.called(&scan).has_any(Effects::SEQUENCE | Effects::LOCK)
+            || self.schema.called(&scan).needs_first_shard()
+            || uses_query
             || (scan.says_default && !self.shape.central.is_empty())
         {
             return Err(multi_shard_error("a subquery, sequence or lock in ON CONFLICT or RETURNING"));
         }
         Ok(sql)
     }
+}
+
+/// INSERT reads a literal in the list of its query as the type of the column. A subquery would make it a text.
+fn with_typed_literals(mut source: NodeEnum, given: &[&Column]) -> Result<NodeEnum, SqlError> {
+    let NodeEnum::SelectStmt(select) = &mut source else { return Ok(source) };
+    let expands: Vec<bool> = select.target_list.iter().map(expands).collect();
+    for (at, target) in select.target_list.iter_mut().enumerate() {
+        let Some(NodeEnum::ResTarget(target)) = &mut target.node else { continue };
+        let Some(value) = target.val.as_deref_mut() else { continue };
+        if !matches!(&value.node, Some(NodeEnum::AConst(it)) if matches!(it.val, Some(Val::Sval(_)))) {
+            continue;
+        }
+        let position = match (expands[..at].contains(&true), expands[at..].contains(&true)) {
+            (false, _) => Some(at),
+            (true, false) => (given.len() + at).checked_sub(expands.len()),
+            (true, true) => None,
+        };
+        let column = position.and_then(|at| given.get(at));
+        let column =
+            column.ok_or_else(|| multi_shard_error("a literal without a cast between two * in INSERT"))?;
+        *value = parse(&column.cast_sql(&sql(value)?))?;
+        // It would get the name of the type, which ORDER BY may use for a column.
+        if target.name.is_empty() {
+            target.name = "?column?".into();
+        }
+    }
+    Ok(source)
+}
+
+/// Whether an item of a query's list stands for several columns.
+fn expands(target: &Node) -> bool {
+    let ends_with_star = |parts: &[Node]| names(parts).last().is_some_and(|last| last == "*");
+    is_star(target)
+        || matches!(value(target).and_then(|it| it.node.as_ref()), Some(NodeEnum::AIndirection(it)) if ends_with_star(&it.indirection))
 }

@@ -93,7 +93,7 @@ pub(crate) enum Strategy {
 }
 
 pub(crate) fn plan(schema: &Schema, statement: &Statement) -> Result<Plan, SqlError> {
-    if statement.scan.relations.iter().any(|(_, name)| schema.views.contains(name)) {
+    if statement.scan.relations.iter().any(|(space, name)| schema.is_view(space, name)) {
         schema.check(&statement.scan)?;
         return Ok(Plan { route: Route::Views, reads: false, effects: schema.effects(&statement.scan) });
     }

@@ -15,6 +15,7 @@ use super::insert::{items, key_position, values};
 use super::key::Key;
 use super::merge::{is_star, value};
 use super::schema::{Location, Schema};
+use super::statement::Statement;
 
 /// A reference to a sharded table.
 #[derive(Clone, Debug)]
@@ -41,7 +42,7 @@ struct Level<'a> {
     schema: &'a Schema,
     /// Relations of the enclosing queries, which this query can refer to.
     outer: &'a [Relation],
-    found: &'a mut Vec<TableReference>,
+    found: &'a mut Found,
     relations: Vec<Relation>,
     /// Conditions of WHERE and ON. Each one removes rows of the relations in its range if it is not true.
     conditions: Vec<(&'a Node, Range<usize>)>,
@@ -53,9 +54,21 @@ struct Level<'a> {
     opaque: bool,
 }
 
-/// Adds the references in a statement and its subqueries. Returns true if the shards can evaluate FROM and WHERE
+struct Found {
+    references: Vec<TableReference>,
+    /// The positions of names that mean a WITH query.
+    query_uses: Vec<i32>,
+}
+
+/// The references in a statement and its subqueries, and whether the shards can evaluate FROM and WHERE
 /// separately: the statement has one sharded table, or several that are joined on their sharding columns.
-pub(super) fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Vec<TableReference>) -> bool {
+pub(super) fn references(schema: &Schema, statement: &Statement) -> (Vec<TableReference>, bool) {
+    let mut found = Found { references: Vec::new(), query_uses: statement.scan.query_uses.clone() };
+    let colocated = of_statement(schema, &statement.node, &mut found);
+    (found.references, colocated)
+}
+
+fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Found) -> bool {
     let (with, target, from, condition, rest) = match statement {
         NodeEnum::SelectStmt(select) => return of_select(schema, select, &[], found),
         NodeEnum::InsertStmt(insert) => {
@@ -89,7 +102,7 @@ pub(super) fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Ve
     level.finish(condition.as_deref(), rest.iter())
 }
 
-fn of_with(schema: &Schema, with: Option<&WithClause>, found: &mut Vec<TableReference>) {
+fn of_with(schema: &Schema, with: Option<&WithClause>, found: &mut Found) {
     for node in with.iter().flat_map(|with| &with.ctes) {
         if let Some(NodeEnum::CommonTableExpr(query)) = &node.node
             && let Some(statement) = query.ctequery.as_ref().and_then(|it| it.node.as_ref())
@@ -99,7 +112,7 @@ fn of_with(schema: &Schema, with: Option<&WithClause>, found: &mut Vec<TableRefe
     }
 }
 
-fn of_insert(schema: &Schema, insert: &InsertStmt, found: &mut Vec<TableReference>) {
+fn of_insert(schema: &Schema, insert: &InsertStmt, found: &mut Found) {
     of_with(schema, insert.with_clause.as_ref(), found);
     nested(schema, insert.select_stmt.as_deref(), &[], found);
     let Some(Location::Sharded(table)) =
@@ -115,11 +128,11 @@ fn of_insert(schema: &Schema, insert: &InsertStmt, found: &mut Vec<TableReferenc
             _ => None,
         }
     });
-    found.push(TableReference { table, keys, is_inserted: true });
+    found.references.push(TableReference { table, keys, is_inserted: true });
 }
 
 /// The table's constraint checks the rows that MERGE inserts.
-fn of_merge(schema: &Schema, merge: &MergeStmt, found: &mut Vec<TableReference>) {
+fn of_merge(schema: &Schema, merge: &MergeStmt, found: &mut Found) {
     of_with(schema, merge.with_clause.as_ref(), found);
     let uses_unmatched = |clause: &Node| matches!(&clause.node, Some(NodeEnum::MergeWhenClause(it)) if it.match_kind() == MergeMatchKind::MergeWhenNotMatchedBySource);
     let mut level = Level::new(schema, &[], found);
@@ -160,12 +173,7 @@ fn constant_columns(subquery: &RangeSubselect) -> Vec<(String, Vec<Key>)> {
     columns.into_iter().enumerate().filter_map(|(at, name)| Some((name, constants(select, at)?))).collect()
 }
 
-fn of_select(
-    schema: &Schema,
-    select: &SelectStmt,
-    outer: &[Relation],
-    found: &mut Vec<TableReference>,
-) -> bool {
+fn of_select(schema: &Schema, select: &SelectStmt, outer: &[Relation], found: &mut Found) -> bool {
     of_with(schema, select.with_clause.as_ref(), found);
     if let (Some(left), Some(right)) = (&select.larg, &select.rarg) {
         of_select(schema, left, outer, found);
@@ -181,7 +189,7 @@ fn of_select(
 }
 
 impl<'a> Level<'a> {
-    fn new(schema: &'a Schema, outer: &'a [Relation], found: &'a mut Vec<TableReference>) -> Self {
+    fn new(schema: &'a Schema, outer: &'a [Relation], found: &'a mut Found) -> Self {
         Self {
             schema,
             outer,
@@ -216,15 +224,16 @@ impl<'a> Level<'a> {
     }
 
     fn table(&mut self, table: &RangeVar) {
-        let location = self.schema.location(&table.schemaname, &table.relname);
+        let is_table = !self.found.query_uses.contains(&table.location);
+        let location = is_table.then(|| self.schema.location(&table.schemaname, &table.relname));
         let alias = table.alias.as_ref().map_or(&table.relname, |alias| &alias.aliasname).clone();
-        let at = if let Location::Sharded(at) = location { Some(at) } else { None };
+        let at = if let Some(Location::Sharded(at)) = location { Some(at) } else { None };
         // An alias with column names may rename the sharding column.
         let renamed = table.alias.as_ref().is_some_and(|alias| !alias.colnames.is_empty());
         if renamed && at.is_some() {
             self.opaque = true;
         } else {
-            let reference = location == Location::Reference;
+            let reference = location == Some(Location::Reference);
             self.relations.push(Relation { alias, table: at, reference, ..Relation::default() });
         }
     }
@@ -288,7 +297,11 @@ impl<'a> Level<'a> {
             subqueries(self.schema, expression, &seen, self.found);
         }
         let own = self.relations.iter().filter_map(|relation| Some((relation.table?, relation.keys.clone())));
-        self.found.extend(own.map(|(table, keys)| TableReference { table, keys, is_inserted: false }));
+        self.found.references.extend(own.map(|(table, keys)| TableReference {
+            table,
+            keys,
+            is_inserted: false,
+        }));
         !self.repeats && !self.opaque && self.is_linked()
     }
 
@@ -427,7 +440,7 @@ pub(super) fn conjuncts(node: &Node) -> Vec<&Node> {
     }
 }
 
-fn subqueries(schema: &Schema, node: &Node, outer: &[Relation], found: &mut Vec<TableReference>) {
+fn subqueries(schema: &Schema, node: &Node, outer: &[Relation], found: &mut Found) {
     if let Some(NodeEnum::SubLink(link)) = &node.node {
         if let Some(test) = link.testexpr.as_deref() {
             subqueries(schema, test, outer, found);
@@ -439,7 +452,7 @@ fn subqueries(schema: &Schema, node: &Node, outer: &[Relation], found: &mut Vec<
     }
 }
 
-fn nested(schema: &Schema, node: Option<&Node>, outer: &[Relation], found: &mut Vec<TableReference>) {
+fn nested(schema: &Schema, node: Option<&Node>, outer: &[Relation], found: &mut Found) {
     if let Some(NodeEnum::SelectStmt(select)) = node.and_then(|node| node.node.as_ref()) {
         of_select(schema, select, outer, found);
     }

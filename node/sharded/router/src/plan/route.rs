@@ -3,7 +3,6 @@
 use pg_query::protobuf::{CmdType, RangeVar, SelectStmt};
 use pg_query::{Node, NodeEnum};
 
-use super::effects::Effects;
 use super::expression::{check, is_random, multi_shard_error, only_reads};
 use super::insert::{self, Insert};
 use super::key::Keys;
@@ -20,7 +19,7 @@ pub(super) fn route(
 ) -> Result<Route, SqlError> {
     let (node, scan) = (&statement.node, &statement.scan);
     let sharded = locations.iter().filter(|location| matches!(location, Location::Sharded(_))).count();
-    let has_views = scan.relations.iter().any(|(_, name)| schema.views.contains(name));
+    let has_views = scan.relations.iter().any(|(space, name)| schema.is_view(space, name));
     let target = changed(node).map(|table| schema.location(&table.schemaname, &table.relname));
     let copied = scan.targets.iter().filter(|name| schema.location("", name) == Location::Reference).count();
     if copied > 0 && (scan.changes > 1 || target != Some(Location::Reference)) {
@@ -32,11 +31,6 @@ pub(super) fn route(
         return Ok(Route::FirstShard);
     }
     let has_local = locations.iter().any(|it| matches!(it, Location::FirstShard | Location::Catalog));
-    if (if has_local { schema.effects(scan) } else { schema.called(scan) }).has_any(Effects::DYNAMIC) {
-        let why =
-            "a function that builds statements cannot be used in a statement on a sharded or reference table";
-        return Err(SqlError::unsupported(why, "Call the function in a statement of its own."));
-    }
     let needs_first = has_local || uses_first_shard(schema, statement);
     if copied > 0 {
         return plan_copies(schema, statement, needs_first || sharded > 0).map(Route::AllShards);
@@ -49,8 +43,7 @@ pub(super) fn route(
     {
         return Ok(Route::Sharded { keys: Keys::Rows { table, keys }, colocated: true });
     }
-    let mut references = Vec::new();
-    let colocated = pruning::of_statement(schema, node, &mut references);
+    let (mut references, colocated) = pruning::references(schema, statement);
     // The table's constraint rejects the rows of such an INSERT if they belong to another shard than the rest.
     let may_guess = scan.changes > 1 && references.iter().any(|it| it.keys.is_some());
     for reference in references.iter_mut().filter(|it| it.is_inserted && may_guess) {
@@ -99,10 +92,9 @@ fn changed(statement: &NodeEnum) -> Option<&RangeVar> {
     }
 }
 
-/// Whether it uses a sequence or an advisory lock, or a default that only shard 0 may compute.
+/// Whether it may use a sequence or an advisory lock, or a default that only shard 0 may compute.
 fn uses_first_shard(schema: &Schema, statement: &Statement) -> bool {
-    schema.called(&statement.scan).has_any(Effects::SEQUENCE | Effects::LOCK)
-        || schema.uses_central_default(&statement.scan)
+    schema.called(&statement.scan).needs_first_shard() || schema.uses_central_default(&statement.scan)
 }
 
 /// A table's constraint rejects keys of other shards that the planner does not see. Without it, there must be none.
@@ -175,7 +167,9 @@ fn check_broadcast(schema: &Schema, statement: &Statement) -> Result<(), SqlErro
     let has_catalog =
         scan.relations.iter().any(|(space, name)| schema.location(space, name) == Location::Catalog);
     let what = match (&statement.node, scan.functions.iter().find(is_per_shard)) {
-        _ if uses_first_shard(schema, statement) => "a sequence, an advisory lock or this default".into(),
+        _ if uses_first_shard(schema, statement) => {
+            "a sequence, an advisory lock, code that builds statements or this default".into()
+        }
         (_, Some(name)) => format!("function {name}() in this change"),
         (NodeEnum::MergeStmt(merge), _) if merge.merge_when_clauses.iter().any(inserts) => {
             "MERGE with INSERT".into()

@@ -3,6 +3,7 @@
 //! The syntax tree is read as JSON, so that no kind of node is missed. The planner compares its own findings with this.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use pg_query::NodeEnum;
 use pg_query::protobuf::{CmdType, OverridingKind};
@@ -18,8 +19,12 @@ pub(crate) struct Scan {
     /// Schema (may be empty) and name of each reference to a relation, except WITH queries.
     pub(crate) relations: Vec<(String, String)>,
     pub(crate) functions: BTreeSet<String>,
+    /// The parts of the names of its columns, operators, types and functions.
+    pub(crate) words: Arc<BTreeSet<String>>,
     /// Names of WITH queries.
     pub(crate) queries: BTreeSet<String>,
+    /// The positions of the names that mean one of those.
+    pub(crate) query_uses: Vec<i32>,
     /// Contains INSERT, UPDATE, DELETE, MERGE, a row lock or SELECT INTO.
     pub(crate) writes: bool,
     /// Number of INSERT, UPDATE, DELETE and MERGE.
@@ -68,19 +73,28 @@ impl Scan {
     pub(crate) fn of(statement: &NodeEnum) -> Self {
         let mut scan = Self::default();
         // Serializing to memory cannot fail. If it did, the statement would have no relations and be rejected.
-        scan.visit(&serde_json::to_value(statement).unwrap_or_default());
-        let queries = std::mem::take(&mut scan.queries);
-        scan.relations.retain(|(schema, name)| !schema.is_empty() || !queries.contains(name));
+        scan.visit(&serde_json::to_value(statement).unwrap_or_default(), &mut Vec::new());
         // Such as `set_config(name, …) FROM pg_settings WHERE name = 'bytea_output'`. The session reads those back.
         scan.computes_setting &= !scan.relations.iter().any(|(_, name)| name == "pg_settings");
         scan.computes_setting |= scan.adds_to.contains("pg_settings");
-        Self { queries, ..scan }
+        scan
     }
 
-    fn visit(&mut self, value: &Value) {
+    /// `scope`: the WITH queries that are visible there.
+    fn visit<'a>(&mut self, value: &'a Value, scope: &mut Vec<&'a str>) {
         match value {
-            Value::Array(items) => items.iter().for_each(|item| self.visit(item)),
+            Value::Array(items) => items.iter().for_each(|item| self.visit(item, scope)),
             Value::Object(fields) => {
+                // The target of a change is no such node, and never means a WITH query.
+                if let Some(table) = fields.get("RangeVar").filter(|table| table["schemaname"] == "")
+                    && scope.iter().any(|name| table["relname"] == *name)
+                {
+                    return self
+                        .query_uses
+                        .extend(table["location"].as_i64().and_then(|at| i32::try_from(at).ok()));
+                }
+                let outer = scope.len();
+                self.with(&value["with_clause"], scope);
                 let text = |name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
                 if let (Some(schema), Some(name)) = (text("schemaname"), text("relname")) {
                     if schema == "pg_temp" || text("relpersistence").is_some_and(|kind| kind == "t") {
@@ -102,12 +116,25 @@ impl Scan {
                 for (name, field) in fields {
                     self.note(name, field);
                     // FOR UPDATE OF names items of FROM, not relations.
-                    if name != "locked_rels" {
-                        self.visit(field);
+                    if name != "locked_rels" && name != "with_clause" {
+                        self.visit(field, scope);
                     }
                 }
+                scope.truncate(outer);
             }
             _ => {}
+        }
+    }
+
+    /// A WITH query sees those before it, or all of them after RECURSIVE.
+    fn with<'a>(&mut self, clause: &'a Value, scope: &mut Vec<&'a str>) {
+        let name = |query: &'a Value| query["node"]["CommonTableExpr"]["ctename"].as_str();
+        if clause["recursive"] == true {
+            scope.extend(list(&clause["ctes"]).iter().filter_map(name));
+        }
+        for query in list(&clause["ctes"]) {
+            self.visit(query, scope);
+            scope.extend(name(query));
         }
     }
 
@@ -120,6 +147,7 @@ impl Scan {
             "InsertStmt" | "UpdateStmt" | "DeleteStmt" | "MergeStmt" => self.change(name, node),
             "LockingClause" => (self.locks, self.writes) = (true, true),
             "into_clause" | "into" => self.writes |= !node.is_null(),
+            "String" => Arc::make_mut(&mut self.words).extend(node["sval"].as_str().map(str::to_owned)),
             "DoStmt" => self.block(node),
             "SetToDefault" => self.says_default = true,
             "SelectStmt" | "RangeFunction" => self.has_queries = true,

@@ -29,6 +29,8 @@ pub(crate) struct Schema {
     pub(crate) blocked: HashMap<String, String>,
     /// Functions that users have defined.
     pub(crate) functions: HashMap<String, Effects>,
+    /// Operators, aggregates, types and fields of rows that run functions with effects.
+    pub(crate) implied: HashMap<String, Effects>,
 }
 
 #[derive(Clone, Debug)]
@@ -62,7 +64,7 @@ impl Table {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct RelationEffects {
     /// Of the view's definition and of policies.
     pub(crate) read: Effects,
@@ -83,9 +85,13 @@ pub(crate) enum Location {
     Catalog,
 }
 
+fn is_system(schema: &str) -> bool {
+    matches!(schema, "pg_catalog" | "information_schema" | "pg_toast" | "quartet")
+}
+
 impl Schema {
     pub(super) fn location(&self, schema: &str, name: &str) -> Location {
-        if matches!(schema, "pg_catalog" | "information_schema" | "pg_toast" | "quartet") {
+        if is_system(schema) {
             return Location::Catalog;
         }
         match self.tables.iter().position(|table| table.name == name) {
@@ -94,6 +100,11 @@ impl Schema {
             None if schema.is_empty() && name.starts_with("pg_") => Location::Catalog,
             None => Location::FirstShard,
         }
+    }
+
+    /// Whether it is a view of a sharded table.
+    pub(crate) fn is_view(&self, schema: &str, name: &str) -> bool {
+        self.views.contains(name) && !is_system(schema)
     }
 
     pub(crate) fn table(&self, name: &str) -> Option<&Table> {
@@ -139,9 +150,19 @@ impl Schema {
     /// The effects of the functions that a statement calls.
     pub(super) fn called(&self, scan: &Scan) -> Effects {
         let of = |name: &String| {
-            Effects::of_builtin(name) | self.functions.get(bare(name)).copied().unwrap_or_default()
+            // The catalog does not have the functions of a session.
+            let unknown = name.starts_with("pg_temp").then_some(Effects::DYNAMIC);
+            Effects::of_builtin(bare(name))
+                | unknown.or(self.functions.get(bare(name)).copied()).unwrap_or_default()
         };
-        scan.functions.iter().map(of).chain(scan.is_block.then_some(Effects::DYNAMIC)).collect()
+        self.implied(scan)
+            | scan.functions.iter().map(of).chain(scan.is_block.then_some(Effects::DYNAMIC)).collect()
+    }
+
+    /// The effects of the functions that a statement may run without calling them by name.
+    pub(super) fn implied(&self, scan: &Scan) -> Effects {
+        let is_used = |name: &String| scan.words.contains(name) || scan.functions.contains(name);
+        self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| *effects).collect()
     }
 
     /// The effects of a statement's functions, and of the stored code that it runs.
@@ -167,7 +188,12 @@ impl Schema {
     pub(super) fn check(&self, scan: &Scan) -> Result<(), SqlError> {
         let refused = |why: String, hint| Err(SqlError::unsupported(why, hint));
         let is_readable = |name: &String| self.views.contains(name) && !scan.targets.contains(name);
-        let mut names = scan.relations.iter().map(|(_, name)| name).chain(&scan.targets);
+        let mut names = scan
+            .relations
+            .iter()
+            .filter(|(schema, _)| !is_system(schema))
+            .map(|(_, name)| name)
+            .chain(&scan.targets);
         if let Some(name) = names.find(|name| self.partial.contains(*name) && !is_readable(name)) {
             let why = format!("\"{name}\" depends on a distributed table, and would see only one shard");
             return refused(why, "Query the distributed table itself.");
@@ -176,14 +202,10 @@ impl Schema {
             let why = format!("table \"{name}\" cannot be written: {why}");
             return refused(why, "Change the table's definition. Its rows can be read and deleted.");
         }
-        let hides = |name: &&String| self.table(name).is_some() || self.partial.contains(*name);
-        if let Some(name) = scan.queries.iter().find(hides) {
-            let why = format!("WITH query \"{name}\" has the same name as a sharded or reference table");
-            return refused(why, "Give the WITH query another name.");
-        }
         let uses_one =
             |name: &&String| self.functions.get(bare(name)).is_some_and(|it| it.has_any(Effects::SHARDED));
-        if let Some(name) = scan.functions.iter().find(uses_one) {
+        // The shard checks all other code, but PostgreSQL may inline this function into the statement.
+        if let Some(name) = scan.functions.iter().find(uses_one).filter(|_| !scan.is_block) {
             let why = format!("function {name}() uses a sharded table, but would see only one shard");
             return refused(why, "Run the statements of the function separately.");
         }

@@ -85,9 +85,7 @@ impl<'a> TableCopy<'a> {
         scan.targets.extend([relation.relname.clone()]);
         schema.check(&scan)?;
         let table = schema.table(&relation.relname);
-        if table.is_some()
-            && schema.called(&scan).has_any(Effects::SEQUENCE | Effects::LOCK | Effects::DYNAMIC)
-        {
+        if table.is_some() && schema.called(&scan).needs_first_shard() {
             return Err(multi_shard_error("this function in the condition of COPY"));
         }
         let parts = [&relation.catalogname, &relation.schemaname, &relation.relname];

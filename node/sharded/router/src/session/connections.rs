@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quartet_client::sharding::Source;
 
+use super::defaults::Defaults;
 use super::sharing::reset_sql;
 use super::{Session, state};
 use crate::instance::{Credentials, Instance, QueryError};
@@ -42,6 +43,8 @@ impl Connection {
 #[derive(Default)]
 pub(super) struct Connections {
     pub(super) login: LoginId,
+    /// Those of the session's start.
+    pub(super) defaults: Option<Defaults>,
     /// In the order of the shards. Closed before the slot is returned.
     #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
     held: Vec<Box<Pooled>>,
@@ -204,7 +207,15 @@ impl Session {
         let mut pooled = self.router.pool.take(target, &self.connections.login, self.state.values())?;
         pooled.instance.interrupts = self.handle.interrupts.clone();
         if !pooled.is_clean || pooled.settings != *self.state.values() {
-            let sql = [reset_sql()].into_iter().chain(self.state.sql()).collect::<Vec<_>>().join("; ");
+            let catalog = self.router.catalogs.get(&self.database);
+            if catalog.as_ref().is_some_and(|it| it.snapshot.keeps_results) {
+                return None;
+            }
+            let sql = [reset_sql(catalog.is_none_or(|it| it.has_code()))]
+                .into_iter()
+                .chain(self.state.sql())
+                .collect::<Vec<_>>()
+                .join("; ");
             pooled.instance.query(&sql).await.ok()?;
             pooled.instance.notices.clear();
         }
@@ -214,7 +225,20 @@ impl Session {
 
     async fn open_connection(&mut self, target: &Target) -> Result<Box<Pooled>, QueryError> {
         let open = self.router.pool.make_room(target);
-        let mut instance = self.log_in(target).await?;
+        let mut instance = self.log_in(target, &self.credentials).await?;
+        let current = Defaults::read(&mut instance).await?;
+        let own = self.connections.defaults.get_or_insert_with(|| current.clone());
+        if *own != current {
+            instance.abandon().await;
+            let login = own
+                .restoring(
+                    &current,
+                    &self.credentials,
+                    &mut *self.router.shards.at("postgres", target).await?,
+                )
+                .await?;
+            instance = self.log_in(target, &login).await?;
+        }
         state::check_parameters(&instance.parameters)?;
         instance.interrupts = self.handle.interrupts.clone();
         let (login, settings) = (self.connections.login, self.state.values().clone());
@@ -242,14 +266,13 @@ impl Session {
     }
 
     /// As on one server, a session outlives a change of its password.
-    async fn log_in(&mut self, target: &Target) -> Result<Instance, QueryError> {
+    async fn log_in(&self, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
         let shards = &self.router.shards;
-        let connected = Instance::connect(target, &shards.topology, &self.credentials).await;
+        let connected = Instance::connect(target, &shards.topology, login).await;
         let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
-        let current = is_wrong.then(|| shards.users.password(&self.credentials.user)).flatten();
-        let Some(password) = current.filter(|it| *it != self.credentials.password) else { return connected };
-        Instance::connect(target, &shards.topology, &Credentials { password, ..self.credentials.clone() })
-            .await
+        let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
+        let Some(password) = current.filter(|it| *it != login.password) else { return connected };
+        Instance::connect(target, &shards.topology, &Credentials { password, ..login.clone() }).await
     }
 
     /// For `readYourWrites`: records the WAL position that a replica must reach before this client reads from it.

@@ -103,12 +103,7 @@ impl Session {
         let Some(statement) = prepared.statement.as_ref().filter(|it| it.action == Action::Query) else {
             return Err(SqlError::unsupported("a cursor cannot have this statement", "Use SELECT.").into());
         };
-        let (catalog, plan) = self.plan(&prepared, statement).await?;
-        if plan.effects.changes_session() {
-            let why =
-                "the query of a cursor cannot change the session, or call functions that build statements";
-            return Err(SqlError::unsupported(why, "Run the query without a cursor.").into());
-        }
+        let (catalog, _) = self.plan(&prepared, statement).await?;
         self.begin(Kind::Statement);
         let timed = statement.scan.timed || catalog.timed;
         let reads_catalog = self.reads_catalog(statement).await?;
@@ -134,10 +129,10 @@ impl Session {
         let sql = format!("{start}{}", query.sql);
         let request = Request { number: None, sql: &sql, ..query };
         let (router, requests) = (self.router.clone(), vec![request; connections.len()]);
-        let gate = self.parse_and_close_gate(&router, catalog, &requests, connections).await?;
+        let (gate, oids) = self.parse_and_close_gate(&router, catalog, &requests, connections).await?;
         let mut instances = self.connections.several(connections);
-        let opens = instances.iter_mut().map(async |instance| {
-            request.bind(instance).await?;
+        let opens = instances.iter_mut().zip(&oids).map(async |(instance, oids)| {
+            request.bind(instance, oids).await?;
             Request::execute(instance).await?;
             instance.rows().await.map(drop)
         });
@@ -203,7 +198,9 @@ impl Session {
         }
         let tag = relay(&mut self.client, instance, &oids, None, describe).await;
         self.client.end_filter();
-        tag
+        let tag = tag?;
+        self.share_settings_of_code(connection).await?;
+        Ok(tag)
     }
 
     pub(super) async fn describe_fetch(&mut self, name: &str, sql: &str) -> Result<Description, QueryError> {

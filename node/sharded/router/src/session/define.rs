@@ -20,7 +20,9 @@ use crate::wire::{Bind, SqlError, SqlState};
 
 /// The guards accept the statement, because it runs on all shards.
 const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
-const END_SCOPE: &str = "SET LOCAL quartet.scope = ''";
+const END_SCOPE: &str = "SET LOCAL quartet.scope = ''; SET LOCAL quartet.repeated = ''";
+/// Code may use the shard's empty unsharded tables.
+const REPEATED: &str = "SET LOCAL quartet.repeated = on";
 /// A restore turns `row_security` off. The guards' policies would then fail the check of a new foreign key.
 const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security', \
     pg_catalog.current_setting('row_security'), true); SET LOCAL row_security = on";
@@ -71,10 +73,25 @@ impl Session {
         if is_checked {
             self.connections.get(connections[0])?.queue(LOCK_DEFINITIONS)?;
         }
+        self.note_effects(
+            &connections[..1],
+            statement,
+            &Bind::default(),
+            &before,
+            statement.effects_of_command(&before.schema),
+        );
         let mut tag = String::new();
         for connection in &connections {
             if self.direct.is_none() {
                 self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
+            }
+            if self.direct.is_none() && connection.shard > 0 {
+                let instance = self.connections.get(*connection)?;
+                instance.forget_old_plans(before.snapshot.fingerprint);
+                if statement.computes_only_on_first_shard(&before.schema) {
+                    instance.queue(REPEATED)?;
+                    instance.distrust_plans();
+                }
             }
             let has_policies = is_checked && connection.shard > 0;
             if has_policies {
@@ -104,6 +121,7 @@ impl Session {
             self.transaction.iter_mut().for_each(|transaction| transaction.catalog = Some(after.clone()));
         }
         instances.into_iter().try_for_each(|instance| instance.queue(END_SCOPE))?;
+        self.share_settings_of_code(connections[0]).await?;
         Ok(tag)
     }
 
@@ -160,6 +178,10 @@ impl Session {
         for shard in shards {
             let needs = Needs { snapshot: true, time: false };
             let connection = self.enter(&[*shard], Access::Write, needs).await?[0];
+            if self.direct.is_none() {
+                let catalog = self.catalog().await?;
+                self.connections.get(connection)?.forget_old_plans(catalog.snapshot.fingerprint);
+            }
             let mut done = self.command_at(connection, statement, false).await;
             if self.transaction.is_none() {
                 done = confirmed(self.connections.get(connection)?, done).await;

@@ -161,7 +161,9 @@ impl Session {
         let planned = Planned { execution, catalog: &catalog, plan: &plan };
         if self.may_use_temporary(execution.statement) {
             Box::pin(self.check_temporary(&catalog.schema, execution.statement)).await?;
-            let plan = Plan { reads: false, ..(*plan).clone() };
+            // The catalog does not say which code a temporary relation runs.
+            let unknown = if catalog.has_code() { Effects::DYNAMIC } else { Effects::default() };
+            let plan = Plan { reads: false, effects: plan.effects | unknown, route: plan.route.clone() };
             return Box::pin(self.run_planned(Planned { plan: &plan, ..planned })).await;
         }
         let tag = self.run_planned(planned).await?;
@@ -287,7 +289,6 @@ impl Session {
         if prepared.is_described() && !is_prepared {
             self.describe(prepared).await?;
         }
-        let uses = self.count_uses(planned, connection).await?;
         let (oids, types) = (self.oids(catalog, connection).await?, prepared.types());
         let request =
             Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
@@ -308,33 +309,10 @@ impl Session {
         if commits && (statement.scan.writes || !statement.scan.functions.is_empty()) {
             self.record_position(connection).await;
         }
-        if uses.is_some() && uses != self.count_uses(planned, connection).await? {
-            let why = "a function has used a sharded table, but has seen only one shard";
-            return Err(SqlError::unsupported(why, "Run the statements of the function separately.").into());
-        }
         if plan.effects.changes_session() {
             self.share_settings(connection).await?;
         }
         Ok(tag)
-    }
-
-    /// For code that builds its statements: how often the transaction has read or written sharded tables on shard 0.
-    async fn count_uses(
-        &mut self,
-        planned: Planned<'_>,
-        connection: Connection,
-    ) -> Result<Option<String>, QueryError> {
-        if !planned.plan.effects.has_any(Effects::DYNAMIC) || !matches!(planned.plan.route, Route::FirstShard)
-        {
-            return Ok(None);
-        }
-        let tables = planned.catalog.sharded().map(|oid| oid.to_string()).collect::<Vec<_>>().join(",");
-        let sql = format!(
-            "SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_numscans(oid) + pg_catalog.pg_stat_get_xact_tuples_inserted(oid)) \
-             FROM (SELECT pg_catalog.unnest('{{{tables}}}'::oid[]) \
-             UNION ALL SELECT indexrelid FROM pg_catalog.pg_index WHERE indrelid = ANY ('{{{tables}}}')) AS used (oid)"
-        );
-        self.connections.get(connection)?.value(&sql).await.map(Some)
     }
 
     /// For a statement that adds data: fails if the volume of one of the shards is nearly full.

@@ -57,11 +57,7 @@ impl Session {
         let instance = self.connections.get(connections[0])?;
         filled.request().send(instance, &Oids::default(), false).await?;
         let tag = relay(&mut self.client, instance, &Oids::default(), None, Describe::Nothing).await;
-        let tag = tag.map_err(not_rewritable)?;
-        if planned.plan.effects.changes_session() {
-            self.share_settings(connections[0]).await?;
-        }
-        Ok(tag)
+        tag.map_err(not_rewritable)
     }
 
     /// Reads the rows for `sql` in the current transaction. `on_first_shard`: it will run only on shard 0.
@@ -104,8 +100,10 @@ impl Session {
             if locks {
                 request_batch(self.connections.get(connection)?).await?;
             }
+            let oids = self.oids(planned.catalog, connection).await?;
             let add = |source: Option<Bytes>, row: Bytes| {
                 let source = Reader::new(source.unwrap_or_default()).u32()? as usize;
+                let row = oids.record(row)?;
                 arrays.get_mut(source).into_iter().for_each(|array| array.push(Some(&row)));
                 Ok(())
             };
@@ -133,7 +131,7 @@ pub(super) async fn read_batches(
 ) -> Result<(), QueryError> {
     loop {
         let mut has_more = false;
-        while let Some(frame) = instance.next_message().await? {
+        while let Some(frame) = instance.next_message().await.map_err(not_rewritable)? {
             *size += frame.body.len();
             match frame.tag {
                 _ if *size > BUFFER_LIMIT => {}
@@ -169,7 +167,9 @@ pub(super) fn not_rewritable(error: QueryError) -> QueryError {
     let is_in_function =
         matches!(&error, QueryError::Postgres(body) if !field_of(body, Field::Where).is_empty());
     let codes = [SqlState::SYNTAX_ERROR, SqlState::GROUPING_ERROR, SqlState::UNDEFINED_COLUMN];
-    if is_in_function || !codes.contains(&error.code()) {
+    // Such as `aclitem`.
+    let lacks_format = matches!(&error, QueryError::Postgres(body) if ["getTypeBinaryOutputInfo", "array_send"].contains(&&field_of(body, Field::Routine)[..]));
+    if is_in_function || !(lacks_format || codes.contains(&error.code())) {
         return error;
     }
     let why = format!("this statement is not supported with rows of several shards: {}", error.describe());

@@ -1,5 +1,7 @@
 //! Runs a SELECT on multiple shards.
 
+use std::sync::Arc;
+
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::Session;
@@ -47,15 +49,19 @@ impl Session {
             let shards: Vec<u16> = first.into_iter().chain(shards.iter().copied()).collect();
             let read = async {
                 let connections = self.enter(&shards, access, planned.needs()).await?;
-                let running = if is_fetched { &connections[..1] } else { &connections };
-                self.touch(running, planned.execution, planned.catalog, planned.plan.effects);
-                match strategy {
-                    Strategy::Merged(merge) => self.merge(planned, merge, &description, &connections).await,
+                self.touch(&connections, planned.execution, planned.catalog, planned.plan.effects);
+                let settings = self.settings_before(&connections, planned.plan.effects).await?;
+                let tag = match strategy {
+                    Strategy::Merged(merge) => self.merge(planned, merge, &description, &connections).await?,
                     Strategy::Fetched => {
-                        self.run_fetched(planned, &description.parameters, &connections).await
+                        self.run_fetched(planned, &description.parameters, &connections).await?
                     }
-                    _ => self.stream(planned, &description, &connections).await,
+                    _ => self.stream(planned, &description, &connections).await?,
+                };
+                if planned.plan.effects.changes_session() {
+                    self.share_changes(&connections, &settings).await?;
                 }
+                Ok(tag)
             };
             let error = match read.await {
                 // The results cannot be merged. None of them was sent.
@@ -92,7 +98,7 @@ impl Session {
     pub(super) async fn describe_to_client(
         &mut self,
         execution: Execution<'_>,
-    ) -> Result<std::sync::Arc<Description>, QueryError> {
+    ) -> Result<Arc<Description>, QueryError> {
         let description = self.describe(execution.prepared).await?;
         let Execution { describe, bind, .. } = execution;
         if describe == Describe::All || (describe == Describe::RowsOnly && description.rows.is_some()) {
@@ -140,9 +146,13 @@ impl Session {
         connections: &[Connection],
     ) -> Result<(), QueryError> {
         let router = self.router.clone();
-        let gate = self.parse_and_close_gate(&router, catalog, requests, connections).await?;
+        let (gate, oids) = self.parse_and_close_gate(&router, catalog, requests, connections).await?;
         let mut instances = self.connections.several(connections);
-        let binds = instances.iter_mut().zip(requests).map(|(instance, request)| request.bind(instance));
+        let binds = instances
+            .iter_mut()
+            .zip(requests)
+            .zip(&oids)
+            .map(|((instance, request), oids)| request.bind(instance, oids));
         let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
         gate.open().await?;
         bound.into_iter().collect()
@@ -155,17 +165,21 @@ impl Session {
         catalog: &Catalog,
         requests: &[Request<'_>],
         connections: &[Connection],
-    ) -> Result<Gate<'a>, QueryError> {
+    ) -> Result<(Gate<'a>, Vec<Arc<Oids>>), QueryError> {
+        let mut all = Vec::new();
         // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
         for (request, connection) in requests.iter().zip(connections) {
             let oids = self.oids(catalog, *connection).await?;
-            request.parse(self.connections.get(*connection)?, &oids).await?;
+            let instance = self.connections.get(*connection)?;
+            instance.forget_old_plans(catalog.snapshot.fingerprint);
+            request.parse(instance, &oids).await?;
+            all.push(oids);
         }
         let instances = self.connections.several(connections);
         let has_snapshot = self.transaction.as_ref().is_some_and(|it| it.has_snapshot);
         let targets: Vec<_> =
             instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
-        Gate::close(router, &self.database, &targets, &self.handle.interrupts).await
+        Ok((Gate::close(router, &self.database, &targets, &self.handle.interrupts).await?, all))
     }
 
     async fn stream(
@@ -226,6 +240,9 @@ impl Session {
             statement.depth.with_stack(|| merge.combined(&description.columns, &columns, types.len() + 1))?,
         );
         for column in &columns {
+            if catalog.snapshot.may_refer(column.oid) {
+                return Err(SqlError::unsupported("a column refers to objects of its shard", "").into());
+            }
             let unknown = || SqlError::unsupported("the type of a column has no arrays", "");
             types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
         }

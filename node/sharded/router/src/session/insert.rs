@@ -122,7 +122,7 @@ impl Session {
         self.secure_sequences(plan.effects, connections[0])?;
         let instance = self.connections.get(connections[0])?;
         filled.request().parse(instance, &Oids::default()).await.map_err(not_rewritable)?;
-        filled.request().bind(instance).await?;
+        filled.request().bind(instance, &Oids::default()).await?;
         request_batch(instance).await?;
         let mut rows = Vec::new();
         let add = |key, row| {

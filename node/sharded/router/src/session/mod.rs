@@ -7,6 +7,7 @@ mod client;
 mod connections;
 mod copy;
 mod cursors;
+mod defaults;
 mod define;
 mod execute;
 mod explain;

@@ -77,6 +77,7 @@ impl Session {
         }
         let connections = self.enter(&shards, Access::Write, planned.needs()).await?;
         self.touch(&connections, execution, catalog, plan.effects);
+        let settings = self.settings_before(&connections, plan.effects).await?;
         let is_copied = matches!(plan.route, Route::AllShards(_));
         if let Some(transaction) = self.transaction.as_mut().filter(|_| is_copied) {
             transaction.copied_triggers = catalog.copied_triggers();
@@ -104,8 +105,8 @@ impl Session {
         if digests.iter().any(|digest| *digest != digests[0]) {
             return Err(copies_differ(digests.iter().all(|(tag, _)| *tag == digests[0].0)).into());
         }
-        if let Some(last) = connections.last().filter(|_| plan.effects.changes_session()) {
-            self.share_settings(*last).await?;
+        if plan.effects.changes_session() {
+            self.share_changes(&connections, &settings).await?;
         }
         Ok(self.send_rows(responses, parts.into_iter().flat_map(|part| part.rows).collect()))
     }

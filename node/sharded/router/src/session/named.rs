@@ -98,18 +98,19 @@ impl Session {
         }
         let (scan, mut list) =
             (&statement.scan, Outline::of(&statement.text).enclosed().unwrap_or_default().to_owned());
-        if !scan.functions.is_empty() || scan.timed || scan.says_now {
+        let calls = !scan.functions.is_empty() || plan.effects.needs_first_shard();
+        if calls || scan.timed || scan.says_now {
             // They belong to the transaction of the statement, which ends with the message.
             self.begin(Kind::Pipeline);
         }
-        let connection = if scan.functions.is_empty() {
-            self.nearest().await?
-        } else {
+        let connection = if calls {
             list = shared_time(&list, None).unwrap_or(list);
             let home =
                 self.enter(&[self.home()], Access::Write, Needs { snapshot: true, time: true }).await?[0];
             self.secure_sequences(plan.effects, home)?;
             home
+        } else {
+            self.nearest().await?
         };
         let (oids, mut out) = (self.oids(&catalog, connection).await?, BytesMut::new());
         let parameters: Vec<String> = (1..=types.len()).map(|number| format!("${number}")).collect();

@@ -28,7 +28,6 @@ impl Session {
     pub(super) fn is_in_parts(&self, planned: Planned<'_>) -> bool {
         planned.execution.bind.delivery == Delivery::PartsWanted
             && !self.client.has_filter()
-            && !planned.plan.effects.changes_session()
             && self.transaction.as_ref().is_some_and(|it| !it.is_single_statement())
     }
 
@@ -94,6 +93,7 @@ impl Session {
                     self.client.flush().await?;
                 }
             }
+            self.share_settings_of_code(*connection).await?;
             if !has_more {
                 sources.remove(0);
             }

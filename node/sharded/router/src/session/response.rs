@@ -52,7 +52,7 @@ impl Request<'_> {
             instance.make_room();
             self.put_parse(oids, &mut out)?;
         }
-        self.bind.write(&mut out, &self.name());
+        oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
         match self.bind.server_portal() {
             "" => put_execute(&mut out)?,
             name => frontend::describe(Subject::Portal.into(), name, &mut out)?,
@@ -73,9 +73,9 @@ impl Request<'_> {
     }
 
     /// The second step. It takes the snapshot of a SELECT.
-    pub(super) async fn bind(&self, instance: &mut Instance) -> Result<(), QueryError> {
+    pub(super) async fn bind(&self, instance: &mut Instance, oids: &Oids) -> Result<(), QueryError> {
         let mut out = BytesMut::new();
-        self.bind.write(&mut out, &self.name());
+        oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
         exchange(instance, out).await
     }
 

@@ -15,9 +15,11 @@ use sha2::{Digest, Sha256};
 
 use super::Session;
 use super::connections::Connection;
+use super::defaults::Defaults;
+use super::state::{CHANGED, custom_settings};
 use crate::catalog::Catalog;
 use crate::instance::QueryError;
-use crate::plan::{Action, Effects, Plan, Statement, is_custom_setting, only_reads};
+use crate::plan::{Action, Effects, Plan, Statement, only_reads};
 use crate::shards::{Role, Target, Usage};
 use crate::wire::Type;
 
@@ -29,10 +31,6 @@ const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_chan
       WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema()) \
     OR pg_catalog.bool_or(from_sql) IS TRUE, pg_catalog.count(*) FROM pg_catalog.pg_prepared_statements";
 
-const CHANGED_SETTINGS: &str = "SELECT name FROM pg_catalog.pg_settings WHERE source = 'session'";
-
-/// Their state cannot be read or moved.
-const HIDE_STATE: [&str; 3] = ["setseed", "dblink_connect", "dblink_connect_u"];
 const NAMES_MAX: usize = 500;
 
 /// How long a session has to ask for `currval` after a write, even if others wait.
@@ -73,9 +71,8 @@ impl Residue {
     }
 
     fn add_names(&mut self, text: &str) {
-        let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_.$".contains(letter));
         let room = NAMES_MAX.saturating_sub(self.names.len());
-        self.names.extend(words.filter(|word| is_custom_setting(word)).take(room).map(str::to_owned));
+        self.names.extend(custom_settings(text).take(room));
         self.is_hidden |= self.names.len() >= NAMES_MAX;
     }
 }
@@ -120,7 +117,7 @@ impl Session {
             scan.functions.iter().any(|it| names.contains(&it.rsplit('.').next().unwrap_or(it)))
         };
         residue.is_hidden |=
-            scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING) || calls(&HIDE_STATE);
+            scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING | Effects::HIDDEN_STATE);
         if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
             residue.drew = Some(Instant::now());
         }
@@ -189,7 +186,7 @@ impl Session {
         let has_lost_statements = *prepared != instance.prepared.len().to_string();
         if self.residue.cause == Cause::AnyCode {
             self.state.apply(instance).await?;
-            let mut names = instance.query(CHANGED_SETTINGS).await?.concat();
+            let mut names = instance.query(CHANGED).await?.concat();
             names.extend(self.residue.names.iter().cloned());
             self.read_back_names(connection, names).await?;
         }
@@ -207,9 +204,9 @@ impl Session {
             "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
                (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
                 has_database_privilege(r.oid, d.oid, 'CONNECT'), \
-                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1), \
-                ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE setrole IN (0, r.oid) AND setdatabase IN (0, d.oid) ORDER BY 1)) \
+                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
              FROM pg_roles r, pg_database d WHERE rolname = {user} AND datname = {}",
+            Defaults::query("r.oid", "d.oid"),
             escape_literal(&self.database)
         );
         let _turn = router.login_turns.acquire().await;
@@ -223,9 +220,10 @@ impl Session {
         let target = topology.primary(shard).or_else(replica);
         let row = async { router.shards.at("postgres", &target?).await.ok()?.query(&sql).await.ok()?.pop() };
         let facts = match row.await.as_deref() {
-            Some([limit, facts]) => {
+            Some([limit, facts, defaults]) => {
                 router.pool.resize(limit.parse().ok(), router.settings.borrow().routers);
-                facts.clone()
+                self.connections.defaults = Defaults::parse(defaults).ok();
+                format!("{facts}{defaults}")
             }
             // It shares with no other session.
             _ => uuid::Uuid::new_v4().to_string(),
@@ -235,11 +233,13 @@ impl Session {
     }
 }
 
-/// Removes all state but prepared statements and cached plans.
-pub(super) fn reset_sql() -> String {
+/// Removes all state but prepared statements. With `has_code`, also the plans: they hold the results of immutable
+/// functions, which may depend on the session all the same.
+pub(super) fn reset_sql(has_code: bool) -> String {
+    let plans = if has_code { "; DISCARD PLANS" } else { "" };
     let seed = f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX);
     format!(
         "SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD SEQUENCES; \
-         SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed})"
+         SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed}){plans}"
     )
 }

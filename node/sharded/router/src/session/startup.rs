@@ -56,6 +56,7 @@ pub(super) async fn start_session(
     let own = [
         ("quartet.session", if direct.is_some() { "direct" } else { "routed" }),
         ("quartet.scope", ""),
+        ("quartet.repeated", ""),
         ("quartet.now", ""),
     ];
     credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pg_query::NodeEnum;
 use postgres_protocol::escape::escape_literal;
 
 use super::Session;
@@ -14,7 +15,7 @@ use crate::catalog::Catalog;
 use crate::instance::{Instance, QueryError};
 use crate::plan::{Action, Effects, Statement, is_custom_setting};
 use crate::shards::SettingValues as Values;
-use crate::wire::{SqlError, SqlState};
+use crate::wire::{Bind, SqlError, SqlState};
 
 /// Always read, because some statements change them without naming them.
 const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_float_digits bytea_output row_security \
@@ -26,6 +27,8 @@ const NAMES_MAX: usize = 1000;
 const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
 
+pub(super) const CHANGED: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings \
+    WHERE source = 'session' AND name !~ '^transaction_(isolation|read_only|deferrable)'";
 const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
 
 /// Not sent when a connection is opened, so that clients with different names can share it.
@@ -55,6 +58,8 @@ pub(super) struct Touched {
     /// Where settings were changed, the last change last.
     connections: Vec<Connection>,
     locks: bool,
+    /// Of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
+    effects: Effects,
 }
 
 impl Touched {
@@ -108,8 +113,13 @@ impl State {
             .split_whitespace()
             .chain(self.values.keys().chain(touched.names.keys()).map(String::as_str));
         let names: BTreeSet<String> = names.map(escape_literal).collect();
+        let unnamed = if touched.effects.has_any(Effects::DYNAMIC) {
+            format!(" || ARRAY({CHANGED})")
+        } else {
+            String::new()
+        };
         let sql = format!(
-            "SELECT * FROM pg_catalog.unnest(ARRAY[{}]) AS name, pg_catalog.current_setting(name, true) AS value \
+            "SELECT * FROM pg_catalog.unnest(ARRAY[{}]{unnamed}) AS name, pg_catalog.current_setting(name, true) AS value \
              WHERE value IS NOT NULL",
             Vec::from_iter(names).join(", ")
         );
@@ -125,6 +135,12 @@ impl State {
         }
         Ok(values)
     }
+}
+
+/// The words that may be names of an application's own settings. PostgreSQL cannot list those.
+pub(super) fn custom_settings(text: &str) -> impl Iterator<Item = String> {
+    let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_.$".contains(letter));
+    words.filter(|word| is_custom_setting(word)).map(str::to_owned)
 }
 
 /// The role is last, because it decides what may be set.
@@ -193,10 +209,17 @@ impl Session {
             return Err(error.into());
         }
         self.client.report(&instance.parameters);
+        let deferred = self.transaction.as_ref().and_then(|it| it.touched.connections.last().copied());
         let mut own = Touched::default();
         self.transaction.as_mut().map_or(&mut own, |it| &mut it.touched).add(connection, name.cloned());
         if self.transaction.is_some() {
             self.repeat(&statement.text, connection).await?;
+            // It may have fired deferred triggers.
+            if let Some(deferred) =
+                deferred.filter(|_| matches!(statement.node, NodeEnum::ConstraintsSetStmt(_)))
+            {
+                self.share_settings_of_code(deferred).await?;
+            }
         } else {
             self.read_back(own).await?;
         }
@@ -220,6 +243,17 @@ impl Session {
                     .for_each(|it| it.forget_old_plans(catalog.snapshot.fingerprint));
             }
         }
+        self.note_effects(connections, execution.statement, execution.bind, catalog, effects);
+    }
+
+    pub(super) fn note_effects(
+        &mut self,
+        connections: &[Connection],
+        statement: &Statement,
+        bind: &Bind,
+        catalog: &Catalog,
+        effects: Effects,
+    ) {
         let Some(transaction) = &mut self.transaction else { return };
         if effects.has_any(Effects::SESSION_LOCK) {
             (transaction.touched.locks, self.state.holds_locks) = (true, true);
@@ -228,34 +262,78 @@ impl Session {
             return;
         }
         self.state.changes += 1;
-        let Execution { statement, bind, .. } = execution;
+        transaction.touched.effects |= effects;
         let parameters = (1..).zip(&bind.values).filter_map(|(number, value)| {
             let text = std::str::from_utf8(value.as_ref()?).ok()?;
             (is_custom_setting(text) || statement.scan.setting_parameters.contains(&number))
                 .then(|| text.to_owned())
         });
-        let names: Vec<String> =
+        let mut names: Vec<String> =
             parameters.chain(statement.scan.settings.union(&catalog.settings).cloned()).collect();
+        if effects.has_any(Effects::DYNAMIC) {
+            let values = bind.values.iter().flatten().filter_map(|value| std::str::from_utf8(value).ok());
+            names.extend(
+                [&statement.text[..]].into_iter().chain(values).flat_map(custom_settings).take(NAMES_MAX),
+            );
+        }
         for connection in connections {
             transaction.touched.add(*connection, names.clone());
         }
     }
 
+    /// Before code that may change settings on several shards: their values, if they must be told from changed ones.
+    pub(super) async fn settings_before(
+        &mut self,
+        connections: &[Connection],
+        effects: Effects,
+    ) -> Result<Values, QueryError> {
+        match (&self.transaction, connections) {
+            (Some(transaction), [first, _, ..])
+                if effects.changes_session() && !transaction.is_single_statement() =>
+            {
+                self.state.read(self.connections.get(*first)?, &transaction.touched).await
+            }
+            _ => Ok(Values::new()),
+        }
+    }
+
     /// After such a statement: gives the transaction's other shards the settings of this one.
     pub(super) async fn share_settings(&mut self, connection: Connection) -> Result<(), QueryError> {
-        let Some(transaction) =
-            self.transaction.as_ref().filter(|it| it.touched.connections.contains(&connection))
-        else {
-            return Ok(());
-        };
-        let instance = self.connections.get(connection)?;
-        check_parameters(&instance.parameters)?;
-        self.client.report(&instance.parameters);
-        if transaction.is_single_statement() {
-            return Ok(());
+        self.share_changes(&[connection], &Values::new()).await
+    }
+
+    /// Gives all shards of the transaction what has changed on any of these. The last change counts.
+    pub(super) async fn share_changes(
+        &mut self,
+        connections: &[Connection],
+        before: &Values,
+    ) -> Result<(), QueryError> {
+        let Some(transaction) = &self.transaction else { return Ok(()) };
+        let mut changed = Values::new();
+        for connection in connections.iter().filter(|it| transaction.touched.connections.contains(it)) {
+            let instance = self.connections.get(*connection)?;
+            check_parameters(&instance.parameters)?;
+            if !transaction.is_single_statement() {
+                let values = self.state.read(instance, &transaction.touched).await?;
+                changed.extend(values.into_iter().filter(|(name, value)| before.get(name) != Some(value)));
+            }
         }
-        let values = self.state.read(instance, &transaction.touched).await?;
-        self.repeat(&set_sql(&values, true), connection).await
+        let Some(first) = connections.first().filter(|_| !changed.is_empty()) else { return Ok(()) };
+        let (sql, instance) = (set_sql(&changed, true), self.connections.get(*first)?);
+        if connections.len() > 1 {
+            instance.query(&sql).await?;
+        }
+        self.client.report(&instance.parameters);
+        self.repeat(&sql, *first).await
+    }
+
+    /// After a statement that may have continued earlier code.
+    pub(super) async fn share_settings_of_code(&mut self, connection: Connection) -> Result<(), QueryError> {
+        if self.transaction.as_ref().is_some_and(|it| it.touched.effects.changes_session()) {
+            self.state.changes += 1;
+            self.share_settings(connection).await?;
+        }
+        Ok(())
     }
 
     /// Outside of a transaction: finds out what is left of the changes.
@@ -274,7 +352,9 @@ impl Session {
             for (name, value) in self.state.read(instance, &touched).await? {
                 let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
                 let is_change = self.state.values.get(&name).map_or(!is_default, |known| *known != value);
-                if decided.contains(&name) || name.starts_with("transaction_") {
+                if decided.contains(&name)
+                    || (name.starts_with("transaction_") && name != "transaction_timeout")
+                {
                     continue;
                 }
                 if is_change && touched.names.get(&name) == Some(connection) {

@@ -29,7 +29,7 @@ impl Session {
         for _ in 0..LEVELS_MAX {
             let mut queries = HashMap::new();
             for (schema, name) in &statement.scan.relations {
-                if catalog.schema.views.contains(name) && !kept.contains(name) && !queries.contains_key(name)
+                if catalog.schema.is_view(schema, name) && !kept.contains(name) && !queries.contains_key(name)
                 {
                     match self.query_of(catalog, &statement, schema, name).await? {
                         Some(query) => queries.extend([(name.clone(), query)]),

@@ -187,3 +187,23 @@ fn stored_definitions_use_the_time_of_the_transaction() {
         }
     });
 }
+
+#[test]
+fn a_database_with_the_released_schema_gets_the_checks_of_stored_code() {
+    shared().block_on(async {
+        let shards = vec![Server::start(), Server::start()];
+        let released = concat!(include_str!("schema_663fc257.sql"), include_str!("../../src/guard/xxh3.sql"));
+        for (shard, id) in shards.iter().zip([1, 9]) {
+            run(
+                &shard.superuser().await,
+                &format!("{released} UPDATE quartet.state SET hash = 'md5', guarded = true"),
+            )
+            .await;
+            run(&shard.client("postgres").await, &format!("{TABLE}; INSERT INTO data VALUES ({id})")).await;
+        }
+        let cluster = Cluster::over(shards, |_| {}).await;
+        let client = cluster.client().await;
+        assert_eq!(refused(&client, "DO 'BEGIN DELETE FROM data; END'").await, "0A000");
+        assert_eq!(ids(&client).await, [1, 9]);
+    });
+}

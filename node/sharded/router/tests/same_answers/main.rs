@@ -111,10 +111,10 @@ async fn extended(client: &Client, sql: &str) -> Answer {
 }
 
 /// Returns all differences, not only the first.
-async fn compare(one: &Server, cluster: &Cluster, with_extended: bool) -> Vec<String> {
+async fn compare(one: &Server, cluster: &Cluster, name: &str, with_extended: bool) -> Vec<String> {
     let (one, many) = (one.client("postgres").await, cluster.client().await);
     let mut wrong = Vec::new();
-    for line in file("statements.sql").lines() {
+    for line in file(name).lines() {
         let Some((kind @ ("=" | "!"), sql)) = line.split_once(' ') else { continue };
         let found = if with_extended { extended(&many, sql).await } else { simple(&many, sql).await };
         if kind == "!" {
@@ -139,7 +139,7 @@ fn file(name: &str) -> String {
 }
 
 #[cfg(test)]
-async fn check(with_extended: bool) {
+async fn check(name: &str, with_extended: bool) {
     let (one, cluster) = (Server::start(), Cluster::start().await);
     let schema = file("schema.sql");
     one.client("postgres").await.batch_execute(&schema).await.unwrap();
@@ -147,16 +147,22 @@ async fn check(with_extended: bool) {
     for statement in schema.split(";\n").filter(|statement| !statement.trim().is_empty()) {
         client.batch_execute(statement).await.unwrap_or_else(|why| panic!("{statement}: {why:?}"));
     }
-    let wrong = compare(&one, &cluster, with_extended).await;
+    let wrong = compare(&one, &cluster, name, with_extended).await;
     assert!(wrong.is_empty(), "{} statements differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 #[test]
 fn two_shards_return_the_same_results_as_one_server_in_the_simple_protocol() {
-    shared().block_on(check(false));
+    shared().block_on(check("statements.sql", false));
 }
 
 #[test]
 fn two_shards_return_the_same_results_as_one_server_in_the_extended_protocol() {
-    shared().block_on(check(true));
+    shared().block_on(check("statements.sql", true));
+}
+
+#[test]
+fn stored_code_gives_the_result_of_one_server_or_is_rejected() {
+    shared()
+        .block_on(async { tokio::join!(check("stored_code.sql", false), check("stored_code.sql", true)) });
 }

@@ -270,3 +270,47 @@ fn a_trigger_works_after_a_column_got_another_type() {
         run(&client, "INSERT INTO plain (x) VALUES (2)").await;
     });
 }
+
+#[test]
+fn no_client_gets_a_plan_with_the_tenant_of_another() {
+    shared().block_on(async {
+        let cluster = tiny_pool().await;
+        let policy = "INSERT INTO data SELECT generate_series(10, 30);
+            CREATE FUNCTION tenant() RETURNS int IMMUTABLE LANGUAGE sql AS $$SELECT current_setting('app.tenant')::int$$;
+            CREATE FUNCTION inner_tenant() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN tenant(); END';
+            CREATE POLICY own ON data USING (id = tenant());
+            ALTER TABLE data ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
+        run(&cluster.client().await, policy).await;
+        let (mut clients, sql) = (Vec::new(), "SELECT id, inner_tenant() FROM data WHERE id IN (10, 11, 12, 13, 14, 15, 16)");
+        for tenant in 10_i64..17 {
+            let client = cluster.client().await;
+            run(&client, &format!("SET app.tenant = {tenant}")).await;
+            clients.push((tenant, client.prepare(sql).await.unwrap(), client));
+        }
+        for (tenant, statement, client) in clients.iter().cycle().take(21) {
+            let row = client.query_one(statement, &[]).await.unwrap();
+            assert_eq!((row.get(0), row.get(1)), (*tenant, *tenant));
+        }
+    });
+}
+
+#[test]
+fn a_session_keeps_the_defaults_of_its_start_on_all_shards() {
+    shared().block_on(async {
+        let cluster = tiny_pool().await;
+        let owner = cluster.client().await;
+        let ask = |id| format!("SELECT {SETTINGS} FROM data WHERE id = {id}");
+        for change in [
+            "SET timezone = 'Asia/Tokyo'",
+            "SET search_path = \"é b\", public",
+            "SET timezone = 'CET'",
+            "RESET ALL",
+        ] {
+            // With options of its own, it has no connection to shard 1 yet.
+            let client = connect(cluster.ports[0], "options='-c work_mem=7MB'").await.unwrap();
+            let before = simple(&client, &ask(1)).await;
+            run(&owner, &format!("ALTER ROLE app {change}")).await;
+            assert_eq!(simple(&client, &ask(9)).await, before, "{change}");
+        }
+    });
+}

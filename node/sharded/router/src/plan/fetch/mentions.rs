@@ -65,7 +65,7 @@ impl<'a> Mentions<'a> {
         let (tables, columns, changed, edits) = Default::default();
         let mut mentions = Self { text, tokens, tables, columns, changed, edits };
         mentions.visit(&serde_json::to_value(&statement.node).unwrap_or_default());
-        mentions.tables.retain(|it| !it.schema.is_empty() || !statement.scan.queries.contains(&it.name));
+        mentions.tables.retain(|it| !statement.scan.query_uses.contains(&it.position));
         mentions
     }
 

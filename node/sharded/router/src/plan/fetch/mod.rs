@@ -63,7 +63,7 @@ impl Fetch {
 
     fn of(schema: &Schema, text: &str, statement: &Statement, site: Site<'_>) -> Result<Self, SqlError> {
         let (mut mentions, mut sources) = (Mentions::of(text, statement), Vec::new());
-        let findings = pushdown::findings(schema, &statement.node);
+        let findings = pushdown::findings(schema, statement);
         let locks = statement.scan.locks;
         if locks && !locks_while_fetching(&statement.node, &mentions, &findings) {
             return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
@@ -71,7 +71,7 @@ impl Fetch {
         for table in mentions.tables.clone() {
             let is_sharded = match schema.location(&table.schema, &table.name) {
                 Location::Sharded(_) => true,
-                _ if schema.views.contains(&table.name) => true,
+                _ if schema.is_view(&table.schema, &table.name) => true,
                 Location::Catalog => continue,
                 _ if site.sees_first_shard || site.temporary.contains(&table.name) => continue,
                 Location::Reference | Location::FirstShard => false,

@@ -17,8 +17,10 @@ use crate::plan::key::Key;
 use crate::plan::merge::{first_rows, integer, is_constant, is_star, value};
 use crate::plan::placement::KeyType;
 use crate::plan::pruning::conjuncts;
+use crate::plan::scan::Scan;
 use crate::plan::schema::Schema;
 use crate::plan::shape::Shape;
+use crate::plan::{Effects, Statement};
 
 #[derive(Debug, Default)]
 pub(super) struct Findings {
@@ -33,9 +35,13 @@ pub(super) struct Findings {
 }
 
 /// By the position of the table in the text.
-pub(super) fn findings(schema: &Schema, statement: &NodeEnum) -> HashMap<i32, Findings> {
+pub(super) fn findings(schema: &Schema, statement: &Statement) -> HashMap<i32, Findings> {
     let mut found = HashMap::new();
-    for (node, ..) in statement.nodes() {
+    // A shard would run the code of an operator or a cast a second time.
+    if schema.implied(&statement.scan) != Effects::default() {
+        return found;
+    }
+    for (node, ..) in statement.node.nodes() {
         let (from, condition, select) = match node {
             NodeRef::SelectStmt(it) => (&it.from_clause, it.where_clause.as_deref(), Some(it)),
             NodeRef::UpdateStmt(it) if it.returning_clause.is_none() => {
@@ -46,7 +52,8 @@ pub(super) fn findings(schema: &Schema, statement: &NodeEnum) -> HashMap<i32, Fi
             }
             _ => continue,
         };
-        let mut level = Level { schema, select, tables: Vec::new(), merged: Vec::new() };
+        let mut level =
+            Level { schema, scan: &statement.scan, select, tables: Vec::new(), merged: Vec::new() };
         if from.iter().all(|item| level.add(item)) {
             let conditions = condition.map(conjuncts).unwrap_or_default();
             for item in from {
@@ -60,6 +67,7 @@ pub(super) fn findings(schema: &Schema, statement: &NodeEnum) -> HashMap<i32, Fi
 /// One query without its subqueries.
 struct Level<'a> {
     schema: &'a Schema,
+    scan: &'a Scan,
     select: Option<&'a SelectStmt>,
     tables: Vec<Table<'a>>,
     /// Columns of USING. Such a name alone belongs to no single table.
@@ -88,7 +96,9 @@ impl<'a> Level<'a> {
     }
 
     fn table(&self, table: &'a RangeVar) -> Option<Table<'a>> {
-        if table.alias.as_ref().is_some_and(|alias| !alias.colnames.is_empty()) {
+        if self.scan.query_uses.contains(&table.location)
+            || table.alias.as_ref().is_some_and(|alias| !alias.colnames.is_empty())
+        {
             return None;
         }
         let alias = table.alias.as_ref().map_or(&table.relname, |alias| &alias.aliasname);

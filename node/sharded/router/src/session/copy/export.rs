@@ -12,11 +12,18 @@ use crate::session::connections::{Access, Connection};
 use crate::session::filter::Filter;
 use crate::session::participants::Needs;
 use crate::session::response::{Describe, rows_of, without_position};
+use crate::session::transaction::Kind;
 use crate::wire::{Backend, Bind, Reader, SqlError, SqlState};
 
 impl Session {
     pub(super) async fn export_table(&mut self, job: Job<'_>) -> Result<String, QueryError> {
         let Some(table) = job.target.table.filter(|table| table.placement.sharding.is_some()) else {
+            if job.target.effects.changes_session() {
+                self.begin(Kind::Statement);
+                let home =
+                    self.enter(&[self.home()], Access::Write, Needs { snapshot: true, time: false }).await?;
+                self.touch(&home, job.execution, job.catalog, job.target.effects);
+            }
             return self.export_from_home(job.execution.statement, job.catalog.timed).await;
         };
         let oid = job.relation(table)?.oid;
@@ -66,6 +73,7 @@ impl Session {
                 self.client.flush().await?;
             }
         }
+        self.share_settings_of_code(connection).await?;
         Ok(tag)
     }
 

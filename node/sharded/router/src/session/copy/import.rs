@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Job;
 use super::streams::{Streams, with_context};
-use crate::copy::{KeyField, Lines, Options, Piece, Splitter};
+use crate::copy::{Format, KeyField, Lines, Options, Piece, Splitter};
 use crate::guard;
 use crate::instance::{QueryError, value_on_each};
 use crate::plan::Table;
@@ -41,12 +41,13 @@ impl Session {
         let needs = Needs { snapshot: true, time: execution.statement.scan.timed || catalog.timed };
         let connections = self.enter(&shards, Access::Write, needs).await?;
         self.touch(&connections, execution, catalog, target.effects);
+        let settings = self.settings_before(&connections, target.effects).await?;
         let rows = match target.table {
             None => self.import_rows(job, &connections, None).await?,
             Some(table) => self.import_distributed(job, table, &connections).await?,
         };
-        if let Some(last) = connections.last().filter(|_| target.effects.changes_session()) {
-            self.share_settings(*last).await?;
+        if target.effects.changes_session() {
+            self.share_changes(&connections, &settings).await?;
         }
         Ok(format!("COPY {}", rows.iter().sum::<u64>()))
     }
@@ -58,6 +59,14 @@ impl Session {
         connections: &[Connection],
     ) -> Result<Vec<u64>, QueryError> {
         let (columns, sharding) = (job.columns(table)?, table.placement.sharding.as_ref());
+        let (relation, snapshot) = (job.relation(table)?, &job.catalog.snapshot);
+        if job.options.format == Format::Binary
+            && relation.columns.iter().any(|it| snapshot.may_refer(it.oid))
+        {
+            let why =
+                "binary COPY is not supported for values of regclass and similar types on several shards";
+            return Err(SqlError::unsupported(why, "Use the format text or csv.").into());
+        }
         let computed = job.computed(table, &columns)?;
         if sharding.is_none() {
             self.transaction.iter_mut().for_each(|it| it.copied_triggers = job.catalog.copied_triggers());

@@ -1,0 +1,101 @@
+-- The functions that routers need in every database of every shard. After a change, increase `VERSION`.
+--
+-- Routers set `quartet.session` when they connect: `routed` for the whole database, `direct` for a single shard.
+-- They set `quartet.scope` while a statement runs on all shards: `definition` for DDL, `copies` for a reference table.
+-- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows.
+--
+-- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
+
+-- Waits up to a second until a connected replica has all WAL written so far.
+CREATE OR REPLACE FUNCTION quartet.await_replica() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  written pg_lsn := pg_current_wal_flush_lsn();
+  deadline timestamptz := clock_timestamp() + interval '1 s';
+BEGIN
+  WHILE (SELECT max(flush_lsn) FROM pg_stat_get_wal_senders()) < written AND clock_timestamp() < deadline LOOP
+    PERFORM pg_sleep(0.001);
+  END LOOP;
+END $$;
+
+-- The time of a transaction is that of its first shard. The router sets `quartet.now` on the others.
+CREATE OR REPLACE FUNCTION quartet.now() RETURNS timestamptz STABLE PARALLEL SAFE
+  RETURN coalesce(nullif(current_setting('quartet.now', true), '')::timestamptz, now());
+CREATE OR REPLACE FUNCTION quartet.transaction_timestamp() RETURNS timestamptz STABLE PARALLEL SAFE RETURN quartet.now();
+CREATE OR REPLACE FUNCTION quartet.statement_timestamp(sent timestamptz) RETURNS timestamptz STABLE PARALLEL SAFE
+  RETURN greatest(sent, quartet.now());
+CREATE OR REPLACE FUNCTION quartet."current_timestamp"(digits int DEFAULT 6) RETURNS timestamptz STABLE PARALLEL SAFE
+  RETURN pg_catalog.timestamptz(quartet.now(), least(digits, 6));
+CREATE OR REPLACE FUNCTION quartet."localtimestamp"(digits int DEFAULT 6) RETURNS timestamp STABLE PARALLEL SAFE
+  RETURN pg_catalog.timestamp(quartet.now()::timestamp, least(digits, 6));
+CREATE OR REPLACE FUNCTION quartet."current_time"(digits int DEFAULT 6) RETURNS timetz STABLE PARALLEL SAFE
+  RETURN pg_catalog.timetz(quartet.now()::timetz, least(digits, 6));
+CREATE OR REPLACE FUNCTION quartet."localtime"(digits int DEFAULT 6) RETURNS time STABLE PARALLEL SAFE
+  RETURN pg_catalog.time(quartet.now()::time, least(digits, 6));
+CREATE OR REPLACE FUNCTION quartet."current_date"() RETURNS date STABLE PARALLEL SAFE RETURN quartet.now()::date;
+
+-- Called by the constraint of a sharded table for a row of another shard.
+CREATE OR REPLACE FUNCTION quartet.misplaced() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  IF current_setting('quartet.session', true) = 'routed' THEN
+    RAISE assert_failure USING SCHEMA = 'quartet', CONSTRAINT = 'quartet_shard',
+      MESSAGE = 'a row would be on another shard than its key says',
+      HINT = 'Give the key as a constant or parameter of its column''s type, and do not change it later.';
+  END IF;
+  RETURN false;
+END $$;
+
+-- The policy of an unsharded table on the other shards. It is declared immutable so that the planner calls it, and the
+-- statement fails although the table is empty.
+CREATE OR REPLACE FUNCTION quartet.is_direct(name regclass) RETURNS boolean LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
+BEGIN
+  IF current_setting('quartet.session', true) = 'routed'
+     AND current_setting('quartet.scope', true) IS DISTINCT FROM 'definition' THEN
+    RETURN quartet.check_repeated(name);
+  END IF;
+  RETURN true;
+END $$;
+
+-- The trigger of changes that must happen on all shards. It adds each row to a digest that the router compares.
+CREATE OR REPLACE FUNCTION quartet.on_all_shards() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+  session text := coalesce(current_setting('quartet.session', true), '');
+  scope text := coalesce(current_setting('quartet.scope', true), '');
+BEGIN
+  IF (session = 'routed' OR session = 'direct' AND TG_ARGV[0] = 'copies')
+     AND scope <> 'copies' AND (scope = '' OR TG_OP <> 'TRUNCATE') THEN
+    RAISE assert_failure USING SCHEMA = 'quartet',
+      MESSAGE = format('this %s would change the table %s on only one shard', TG_OP, TG_RELID::regclass),
+      HINT = 'Send it to the router as a statement of its own, not from a function, trigger or view.';
+  END IF;
+  PERFORM set_config('quartet.digest', (
+    coalesce(nullif(current_setting('quartet.digest', true), ''), '0')::numeric + hashtextextended(format('%s', NEW), 0)
+  )::text, true);
+  RETURN NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
+DECLARE
+  callers text;
+BEGIN
+  GET DIAGNOSTICS callers = PG_CONTEXT;
+  IF TG_EVENT = 'ddl_command_end' THEN
+    PERFORM quartet.check_new_objects(current_setting('search_path'));
+  END IF;
+  IF strpos(callers, E'\n') = 0 OR current_setting('quartet.session', true) IS DISTINCT FROM 'routed'
+     OR current_setting('quartet.scope', true) = 'definition' THEN
+    RETURN;
+  ELSIF TG_EVENT = 'sql_drop' THEN
+    PERFORM FROM pg_event_trigger_dropped_objects() WHERE original AND NOT is_temporary;
+  ELSE
+    PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp';
+  END IF;
+  IF FOUND THEN
+    RAISE assert_failure USING SCHEMA = 'quartet',
+      MESSAGE = format('%s in a function would run on only one shard', TG_TAG),
+      HINT = 'Send it to the router as a statement of its own.';
+  END IF;
+END $$;
+DROP EVENT TRIGGER IF EXISTS quartet_definitions, quartet_drops;
+CREATE EVENT TRIGGER quartet_definitions ON ddl_command_end EXECUTE FUNCTION quartet.check_definition();
+CREATE EVENT TRIGGER quartet_drops ON sql_drop EXECUTE FUNCTION quartet.check_definition();
