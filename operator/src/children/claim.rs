@@ -54,7 +54,7 @@ pub fn owned_by_earlier_resource(parent: &Parent, members: &Members) -> Vec<u16>
 /// If Argo CD finds its objects by labels, it deletes claims without an owner unless they have this annotation.
 const NOT_PRUNED: (&str, &str) = ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false");
 
-/// None for a claim that is being deleted or will be, or whose size cannot be parsed.
+/// None for a claim that is being deleted or will be, or has no size.
 fn claim(
     set: &Set,
     storage: &StorageSpec,
@@ -68,7 +68,7 @@ fn claim(
     let present = requested(live)?;
     let wanted = storage.size.as_str();
     // Never smaller, and never omitted: a field that was applied once and is then omitted would be removed.
-    let size = if quantity::compare(wanted, present)? == Ordering::Greater { wanted } else { present };
+    let size = if quantity::compare(wanted, present) == Some(Ordering::Greater) { wanted } else { present };
     Some(PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: live.metadata.name.clone(),

@@ -1,4 +1,6 @@
 //! Live reads. Watches only trigger reconciliations; decisions depend on what is read here.
+//!
+//! Lists have no `limit`: with one, the API server may return any part, and the rest would count as missing.
 
 use std::fmt::Debug;
 
@@ -13,9 +15,6 @@ use serde::de::DeserializeOwned;
 use super::{Context, request, request_optional};
 use crate::{failure::Failure, plan::ObjectKind};
 
-/// No resource has this many children.
-const LIST_LIMIT: u32 = 500;
-
 pub async fn get<K>(ctx: &Context, namespace: &str, name: &str) -> Result<Option<K>, Failure>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -29,7 +28,7 @@ where
     K: Resource<DynamicType = (), Scope = ClusterResourceScope> + Clone + Debug + DeserializeOwned,
 {
     let api = Api::<K>::all(ctx.client.clone());
-    let params = ListParams::default().limit(LIST_LIMIT);
+    let params = ListParams::default();
     Ok(request(format!("list {}", K::kind(&())), api.list(&params)).await?.items)
 }
 
@@ -38,7 +37,7 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
     let api = Api::<K>::namespaced(ctx.client.clone(), namespace);
-    let params = ListParams::default().labels(labels).limit(LIST_LIMIT);
+    let params = ListParams::default().labels(labels);
     Ok(request(format!("list {} {labels}", K::kind(&())), api.list(&params)).await?.items)
 }
 

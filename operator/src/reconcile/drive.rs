@@ -419,10 +419,17 @@ fn spec_of(live: &DynamicObject) -> &Value {
     live.data.get("spec").unwrap_or(&Value::Null)
 }
 
-/// The live object with the last accepted spec.
+/// The live object with the last accepted spec. What protects data applies even if the current spec cannot be parsed.
 fn last_accepted<K: Kind>(live: &DynamicObject, kept: &[Accepted]) -> Option<K::Resource> {
     let mut object = live.clone();
-    object.data.as_object_mut()?.insert("spec".into(), kept.first()?.spec.clone());
+    let (now, mut spec) = (spec_of(live), kept.first()?.spec.as_object()?.clone());
+    if now.get("deletionPolicy") != spec.get("deletionPolicy") {
+        spec.insert("deletionPolicy".into(), json!("Retain"));
+    }
+    if now["paused"] == true {
+        spec.insert("paused".into(), json!(true));
+    }
+    object.data.as_object_mut()?.insert("spec".into(), spec.into());
     parse::<K>(&object).ok()
 }
 

@@ -111,7 +111,9 @@ pub(crate) fn follow(sources: Sources) -> Result<watch::Receiver<Arc<State>>, Fi
         let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(folder) = &tls else { return Ok(Arc::clone(&last)) };
         let in_folder = |why| FileError::Wrong(format!("{}: {why}", folder.display()));
-        let state = State::unchecked(mode, |name| optional(&folder.join(name))).map_err(in_folder)?;
+        // Losing the file `mode` does not lower it.
+        let state =
+            State::unchecked(mode.max(last.mode), |name| optional(&folder.join(name))).map_err(in_folder)?;
         if **last != state {
             *last = Arc::new(state.checked().map_err(in_folder)?);
             tracing::info!(mode = last.mode.as_str(), "read the certificates");

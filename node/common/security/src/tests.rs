@@ -147,6 +147,12 @@ async fn files_from_windows_are_read_and_a_missing_or_empty_file_lets_nobody_in(
     security.clone().refuses(Peer::Plain, Port::Clients).await;
     assert!(security.now().token(b"secret").is_some());
     assert!(security.now().expires().is_some_and(|at| at > Timestamp::now()));
+    std::fs::remove_file(folder.path().join("mode")).unwrap();
+    write("revision", "2");
+    while security.now().revision != "2" {
+        security.changed().await;
+    }
+    assert_eq!(security.mode(), Mode::Required);
 }
 
 proptest! {

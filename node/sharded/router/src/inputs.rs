@@ -19,6 +19,9 @@ impl Sources {
         let settings: Settings = files::json(&self.settings)?;
         settings.check().map_err(|why| FileError::Wrong(format!("{}: {why}", self.settings.display())))?;
         let token = files::text(&self.token)?.trim().to_owned();
+        if token.is_empty() {
+            return Err(FileError::Wrong(format!("{} is empty", self.token.display())));
+        }
         let access = Access { members: settings.topology.clone(), token };
         Ok((Arc::new(settings), access))
     }

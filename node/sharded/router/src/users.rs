@@ -34,12 +34,12 @@ impl Users {
         Self { folder, verifiers: Mutex::default() }
     }
 
-    /// `None` if the user has no file.
+    /// `None` if the user has no file, or it is empty or unreadable.
     pub(crate) fn password(&self, user: &str) -> Option<String> {
         if user.is_empty() || user.starts_with('.') || user.contains('/') {
             return None;
         }
-        files::text(&self.folder.join(user)).ok()
+        files::text(&self.folder.join(user)).ok().filter(|password| !password.is_empty())
     }
 
     fn verifier(&self, password: &str) -> Option<Verifier> {
@@ -164,11 +164,17 @@ mod tests {
     fn only_the_right_password_is_accepted() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("app"), "päss wörd\r\n").unwrap();
+        std::fs::write(folder.path().join("empty"), "\n").unwrap();
         let users = Users::new(folder.path().to_owned());
         assert_eq!(login(&users, "app", "päss wörd"), Ok(()));
-        for (user, password) in
-            [("app", "pass word"), ("app", ""), ("nobody", ""), ("../app", "päss wörd"), ("", "")]
-        {
+        for (user, password) in [
+            ("app", "pass word"),
+            ("app", ""),
+            ("nobody", ""),
+            ("empty", ""),
+            ("../app", "päss wörd"),
+            ("", ""),
+        ] {
             let refused = login(&users, user, password).unwrap_err();
             assert!(refused.contains("password authentication failed"), "{refused}");
         }

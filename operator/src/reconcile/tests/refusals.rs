@@ -51,6 +51,11 @@ async fn repair_continues_with_a_spec_that_cannot_be_parsed() {
     settle(&api).await;
     assert_eq!(child_size(&api), Some("3".into()));
     assert_eq!(status(&api)["reason"], "SpecInvalid spec");
+
+    set_spec(&api, &json!({"size": "large", "paused": true}));
+    api.remove(CHILD);
+    settle(&api).await;
+    assert_eq!(child_size(&api), None, "unless it is paused");
 }
 
 #[tokio::test]
