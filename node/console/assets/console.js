@@ -267,17 +267,18 @@ async function put(files) {
 }
 
 // fetch does not report upload progress.
-function putOne(file, progress) {
+function putOne(file, progress, options = {}) {
   return new Promise((done) => {
     const request = new XMLHttpRequest();
-    request.open("POST", upload.dataset.upload + "?" + new URLSearchParams({ filename: file.name }));
+    request.open("POST", upload.dataset.upload + "?" + new URLSearchParams({ filename: file.name, ...options }));
     request.setRequestHeader("content-type", "application/octet-stream");
     request.upload.onprogress = ({ loaded, total }) => { progress.value = total ? loaded / total : 1; };
     request.onload = () => {
       if (request.status === 201) return done("stored");
       let why = "refused";
       try { why = JSON.parse(request.responseText).error.message; } catch { /* no reason given */ }
-      done(why);
+      const replace = request.status === 409 && confirm(`${why} Replace it?`);
+      done(replace ? putOne(file, progress, { replace }) : why);
     };
     request.onerror = () => done("the console does not answer");
     request.send(file);

@@ -42,7 +42,8 @@ impl Login {
         headers: &HeaderMap,
         origins: &[String],
     ) -> Result<(), Denied> {
-        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        // An unreadable header is not a missing one.
+        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         if !is_own_site(method, text(ORIGIN), text(HOST), headers, origins) {
             return Err(CROSS_SITE);
         }
@@ -127,7 +128,7 @@ fn is_own_site(
     if origin.is_some_and(|origin| origins.iter().any(|allowed| allowed == origin)) {
         return true;
     }
-    match headers.get("sec-fetch-site").and_then(|site| site.to_str().ok()) {
+    match headers.get("sec-fetch-site").map(|site| site.to_str().unwrap_or("?")) {
         Some(site) => matches!(site, "same-origin" | "none"),
         None => origin.is_none_or(|origin| origin.split_once("://").map(|(_, rest)| rest) == host),
     }
@@ -188,6 +189,8 @@ mod tests {
             (vec![own, ("origin", "http://evil.example")], Err(CROSS_SITE)),
             (vec![own, ("origin", "https://app.example"), ("sec-fetch-site", "cross-site")], Ok(())),
             (vec![("host", "evil.example:8080")], Err(OTHER_HOST)),
+            (vec![("host", "bücher.example")], Err(OTHER_HOST)),
+            (vec![own, ("origin", "http://bücher.example")], Err(CROSS_SITE)),
             (vec![("host", "LOCALHOST")], Ok(())),
             (vec![("host", "[::1]:8080")], Ok(())),
         ] {

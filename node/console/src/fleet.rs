@@ -24,6 +24,7 @@ pub struct Resource {
     /// Details, if it is not ready.
     pub message: String,
     /// Ready members of all members: `3/3`.
+    #[serde(rename = "member_summary")]
     pub members: String,
     pub version: String,
     pub created_at: Option<Timestamp>,
@@ -151,7 +152,7 @@ pub struct Sharded {
     pub shards: Vec<Shard>,
     /// With the addresses of their metrics.
     pub routers: Vec<Member>,
-    /// Table that the page writes to.
+    /// Table that the page shows, and can write to.
     pub table: Option<Table>,
     /// Delay before replicas apply a row.
     pub apply_delay_ms: u64,
@@ -181,6 +182,9 @@ pub struct Table {
     pub name: String,
     /// The sharding column.
     pub column: String,
+    /// `dev` has created it as an example. Any other table is written only if the request names it.
+    #[serde(skip)]
+    pub is_example: bool,
 }
 
 /// The console's login for a database.
@@ -201,7 +205,7 @@ impl fmt::Debug for Database {
     }
 }
 
-/// The console's key for the S3 interface of a StorageCluster. It only has to allow reading.
+/// The console's key for the S3 interface of a StorageCluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct S3Login {
     /// `HOST:PORT`

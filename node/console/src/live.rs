@@ -13,9 +13,10 @@ use futures::Stream;
 use futures::stream;
 use maud::Markup;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::api::{Api, Failure, Shared};
-use crate::fleet::{Fleet, Kind};
+use crate::fleet::Kind;
 use crate::{backups, galera, overview, page, sharded, storage, sync};
 
 const EVERY: Duration = Duration::from_secs(2);
@@ -71,7 +72,7 @@ impl View {
         let resource = api.find(*kind, namespace, name)?;
         let frame = match kind {
             Kind::Sync => sync::frame(&resource),
-            Kind::Storage => storage::frame(&resource),
+            Kind::Storage => storage::frame(&resource, search),
             Kind::Galera => galera::frame(&resource),
             Kind::Sharded => sharded::frame(&resource),
         };
@@ -128,6 +129,13 @@ fn follow(api: Arc<Api>, view: View, search: Search) -> Sse<impl Stream<Item = R
 }
 
 /// `GET /api`
-pub(crate) async fn resources(State(api): Shared) -> Json<Fleet> {
-    Json(api.fleet.borrow().clone())
+pub(crate) async fn resources(State(api): Shared) -> Json<Value> {
+    let mut fleet = json!(*api.fleet.borrow());
+    // A ShardedDatabase has no list of members, and programs read its summary there.
+    for resource in fleet["resources"].as_array_mut().into_iter().flatten() {
+        if resource.get("members").is_none() {
+            resource["members"] = resource["member_summary"].clone();
+        }
+    }
+    Json(fleet)
 }

@@ -112,13 +112,14 @@ async fn columns(client: &Client, sharded: &Sharded) -> Result<Columns, Failure>
                    data (id bigint PRIMARY KEY, value text).";
         Failure::Invalid(why.into())
     };
-    let Table { name, column } = sharded.table.as_ref().ok_or_else(unfit)?;
-    let bare = name.rsplit('.').next().unwrap_or(name);
+    let Table { name, column, .. } = sharded.table.as_ref().ok_or_else(unfit)?;
+    let (schema, bare) = name.rsplit_once('.').unwrap_or(("public", name));
     let wanted = format!(
         "SELECT column_name FROM information_schema.columns WHERE table_name = {} AND column_name <> {} AND data_type IN \
-         ('text', 'character varying') ORDER BY ordinal_position LIMIT 1",
+         ('text', 'character varying') ORDER BY table_schema <> {}, ordinal_position LIMIT 1",
         escape_literal(bare),
-        escape_literal(column)
+        escape_literal(column),
+        escape_literal(schema)
     );
     let found = client.simple_query(&wanted).await.map_err(|error| failure(&error))?;
     let value = found.iter().find_map(|message| match message {
@@ -159,6 +160,7 @@ fn failure(error: &tokio_postgres::Error) -> Failure {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Given {
+    table: Option<String>,
     value: String,
 }
 
@@ -171,11 +173,12 @@ struct Written {
 
 /// Inserts a row with the next number: one more than the highest on any primary.
 async fn write(resource: Resource, body: Body) -> Result<(StatusCode, Json<Written>), Failure> {
-    let Given { value } = body::read(body)?;
+    let Given { table, value } = body::read(body)?;
     if value.len() > 10_000 {
         return Err(Failure::Invalid("value: must have at most 10000 bytes".into()));
     }
     let sharded = detail!(resource, ShardedDatabase);
+    sharded.table.as_ref().map_or(Ok(()), |shown| check_named(shown, table.as_deref()))?;
     let mut client = connect(&sharded).await?;
     let columns = columns(&client, &sharded).await?;
     for _ in 0..TRIES {
@@ -186,6 +189,16 @@ async fn write(resource: Resource, body: Body) -> Result<(StatusCode, Json<Writt
         }
     }
     Err(Failure::Conflict("Too many clients are writing at the same time. Try again.".into()))
+}
+
+fn check_named(table: &Table, given: Option<&str>) -> Result<(), Failure> {
+    if given.map_or(table.is_example, |given| given.trim().eq_ignore_ascii_case(&table.name)) {
+        return Ok(());
+    }
+    Err(Failure::Invalid(format!(
+        "table: must be {:?}, to confirm that a row is inserted into it",
+        table.name
+    )))
 }
 
 async fn insert(
@@ -211,6 +224,13 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     let delay = sharded.apply_delay_ms.div_ceil(1000);
     let above = html! {
         form.request.write data-method="POST" data-api={ "/api" (resource.path()) "/rows" } {
+            @if let Some(Table { name, is_example, .. }) = &sharded.table {
+                label {
+                    "Table"
+                    input name="table" value=[is_example.then_some(name)] placeholder={ "Type " (name) " to write to it" }
+                        required autocomplete="off" autocapitalize="off" spellcheck="false";
+                }
+            }
             label { "Value" input name="value" value="hello" maxlength="2000" autocomplete="off"; }
             button #write-data { "Write Data" }
             button #read-data.plain type="button" data-refresh { "Read Data" }
@@ -222,7 +242,9 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
 }
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let seen = load(api, detail!(resource, ShardedDatabase)).await;
+    let sharded = detail!(resource, ShardedDatabase);
+    let name = sharded.table.as_ref().map(|table| table.name.clone());
+    let seen = load(api, sharded).await;
     let wanted = search.q.trim().to_lowercase();
     let is_wanted =
         |row: &&Row| wanted.is_empty() || row.id == wanted || row.value.to_lowercase().contains(&wanted);
@@ -235,7 +257,7 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
             (table(&["Shard", "Instance", "Role", "Lag", "Term"], &shards, "There are no shards yet."))
         }
         section #data {
-            h2 { "Data" }
+            h2 { "Data" @if let Some(name) = name { " in the table " code { (name) } } }
             @if let Some(problem) = &seen.problem { p.notice.warn { (problem) } }
             @else { (table(&["Id", "Value", "Read from"], &rows, "There are no rows.")) }
         }
@@ -271,4 +293,19 @@ fn instances(shard: &Shard) -> Vec<TableRow> {
         TableRow::new(&instance.name, cells)
     })
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_of_the_user_is_written_only_if_it_is_named() {
+        for is_example in [false, true] {
+            let table = Table { name: "orders".into(), column: "id".into(), is_example };
+            let allowed =
+                [None, Some(""), Some("data"), Some("Orders ")].map(|it| check_named(&table, it).is_ok());
+            assert_eq!(allowed, [is_example, false, false, true]);
+        }
+    }
 }

@@ -49,6 +49,7 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/storage/{namespace}/{name}", get(seen))
         .route("/api/storage/{namespace}/{name}/files", post(upload))
         .route("/api/storage/{namespace}/{name}/files/{key}", get(download).delete(delete))
+        .route("/api/storage/{namespace}/{name}/buckets/{bucket}/objects", post(buckets::upload))
         .route("/api/storage/{namespace}/{name}/nodes/{node}/recover", post(recover))
 }
 
@@ -153,11 +154,15 @@ async fn recover(
     Ok(Json(client(&api, resource).await?.recover(&node).await?))
 }
 
-pub(crate) fn frame(resource: &Resource) -> Frame {
+pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
+    let (path, place) = match &search.bucket {
+        Some(bucket) => (format!("/buckets/{}/objects", in_url(bucket)), format!("the bucket {bucket}")),
+        None => ("/files".to_owned(), "/files".to_owned()),
+    };
     let above = html! {
-        form.drop #upload data-upload={ "/api" (resource.path()) "/files" } {
+        form.drop #upload data-upload={ "/api" (resource.path()) (path) } {
             label {
-                b { "Drop files here" } " or click to choose"
+                b { "Drop files here" } " or click to choose. They are stored in " (place) "."
                 input type="file" multiple;
             }
             ul.uploads aria-live="polite" {}
@@ -268,6 +273,7 @@ fn lost(lost: &LostFiles) -> Markup {
 fn queue(queue: &ReplicationQueue) -> Markup {
     let row = |item: &QueueItem| {
         let status = match item.status {
+            QueueStatus::Pending | QueueStatus::Failed if item.source_node.is_some() => "IN_PROGRESS",
             QueueStatus::Pending => "PENDING",
             QueueStatus::InProgress => "IN_PROGRESS",
             QueueStatus::Failed => "FAILED",
@@ -311,7 +317,7 @@ mod tests {
             "pending": 0, "copies": 1234, "zone": "east", "leaving": true});
         has_all(&nodes(&[from_value(node).unwrap()], "", false), &[">east<", ">leaving<", ">1,234<"]);
         let item = json!({"file_key": Uuid::nil(), "node": "node-1", "source_node": "node-4",
-            "status": "IN_PROGRESS", "retry_count": 0, "created_at": TIME});
+            "status": "PENDING", "retry_count": 0, "created_at": TIME});
         has_all(
             &queue(&from_value(json!({"items": [item], "total": 1})).unwrap()),
             &[">node-4<", ">IN_PROGRESS<"],

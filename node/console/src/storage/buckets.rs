@@ -1,12 +1,17 @@
 //! The part of the page with buckets, and with the objects of one of them.
 
+use axum::body::Body;
+use axum::extract::{Path, Query, State};
+use axum::http::header::CONTENT_LENGTH;
+use axum::http::{HeaderMap, StatusCode};
+use futures::StreamExt;
 use maud::{Markup, html};
 use quartet_input::text::in_url;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::s3::{self, Bucket, Object};
-use crate::api::Failure;
-use crate::fleet::S3Login;
+use crate::api::{Failure, Shared, detail};
+use crate::fleet::{Resource, S3Login};
 use crate::live::Search;
 use crate::page::{self, TableRow, bytes, table};
 
@@ -41,12 +46,52 @@ impl Listing {
     ) -> Result<(), Failure> {
         self.buckets = s3::buckets(http, login).await?;
         let Some(name) = &search.bucket else { return Ok(()) };
-        let bucket = self.buckets.iter().find(|bucket| bucket.name == *name);
-        let bucket = bucket.ok_or_else(|| Failure::NotFound(format!("Bucket {name} not found.")))?;
+        let bucket = find(&self.buckets, name)?;
         let after = search.after.as_deref().unwrap_or_default();
         (self.objects, self.next) = s3::objects(http, login, bucket, &search.q, after).await?;
         Ok(())
     }
+}
+
+fn find<'a>(buckets: &'a [Bucket], name: &str) -> Result<&'a Bucket, Failure> {
+    let bucket = buckets.iter().find(|bucket| bucket.name == name);
+    bucket.ok_or_else(|| Failure::NotFound(format!("Bucket {name} not found.")))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Upload {
+    filename: String,
+    #[serde(default)]
+    replace: bool,
+}
+
+pub(super) async fn upload(
+    State(api): Shared,
+    resource: Resource,
+    Path((_, _, bucket)): Path<(String, String, String)>,
+    Query(Upload { filename: key, replace }): Query<Upload>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<StatusCode, Failure> {
+    // A URL cannot have dots as a segment: the object would get another key or bucket.
+    if key.split('/').any(|part| matches!(part, "" | "." | "..")) {
+        return Err(Failure::Invalid("filename: no part of it may be empty, . or ..".into()));
+    }
+    let length = headers.get(CONTENT_LENGTH);
+    let length = length.ok_or_else(|| Failure::Invalid("The header content-length is missing.".into()))?;
+    let login = resource.s3.ok_or_else(|| Failure::Unavailable("The console has no key for S3.".into()))?;
+    let http = api.http_of(&detail!(resource, StorageCluster))?;
+    let buckets = s3::buckets(&http, &login).await?;
+    let (bucket, mut body) = (find(&buckets, &bucket)?, body.into_data_stream());
+    if !replace && s3::objects(&http, &login, bucket, &key, "").await?.0.iter().any(|it| it.key == key) {
+        // Browsers read the answer only when they have sent everything.
+        while let Some(Ok(_)) = body.next().await {}
+    } else if s3::put(&http, &login, bucket, &key, (length, reqwest::Body::wrap_stream(body)), replace)
+        .await?
+    {
+        return Ok(StatusCode::CREATED);
+    }
+    Err(Failure::Conflict(format!("{key} already exists in the bucket {}.", bucket.name)))
 }
 
 pub(super) fn content(listing: &Listing, page: &str, search: &Search) -> Markup {
@@ -101,7 +146,6 @@ fn objects(objects: &[Object]) -> Markup {
 mod tests {
     use axum::Router;
     use axum::extract::RawQuery;
-    use axum::http::StatusCode;
     use axum::routing::get;
 
     use super::*;

@@ -1,4 +1,4 @@
-//! Lists buckets and objects through S3. The console has a key that can only read, and no token for the operator's port.
+//! Lists and uploads through S3. The console has a key, and no token for the operator's port.
 
 use std::time::Duration;
 
@@ -6,6 +6,8 @@ use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use quartet_client::storage::s3::S3Key;
 use quartet_input::text::in_url;
+use reqwest::header::{CONTENT_LENGTH, HeaderValue, IF_NONE_MATCH};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -97,27 +99,62 @@ pub(super) async fn objects(
     Ok((contents, next))
 }
 
+/// False if the object exists and may not be replaced.
+pub(super) async fn put(
+    http: &reqwest::Client,
+    login: &S3Login,
+    bucket: &Bucket,
+    key: &str,
+    (length, body): (&HeaderValue, reqwest::Body),
+    replace: bool,
+) -> Result<bool, Failure> {
+    let target = format!("/{}/{}", in_url(&bucket.name), in_url(key).replace("%2F", "/"));
+    let request =
+        signed(http, login, Method::PUT, &target, "UNSIGNED-PAYLOAD").header(CONTENT_LENGTH, length);
+    let request = if replace { request } else { request.header(IF_NONE_MATCH, "*") };
+    let answer = request.body(body).send().await.map_err(|error| failed(&error))?;
+    if answer.status() == StatusCode::PRECONDITION_FAILED {
+        return Ok(false);
+    }
+    text(answer).await.map(|_| true)
+}
+
 async fn get<T: DeserializeOwned>(
     http: &reqwest::Client,
     login: &S3Login,
     path: &str,
     query: &str,
 ) -> Result<T, Failure> {
-    let failed = |error: &dyn std::error::Error| {
-        Failure::Unavailable(format!("Cannot read from S3: {}", chain(error)))
-    };
-    let (access_key_id, secret_access_key) = (login.access_key_id.clone(), login.secret_access_key.clone());
-    let key = S3Key { access_key_id, secret_access_key, buckets: None, read_only: true };
     let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-    let headers = key.sign("GET", &login.address, &target, EMPTY, Timestamp::now());
+    let request = signed(http, login, Method::GET, &target, EMPTY).timeout(TIMEOUT);
+    let answer = request.send().await.map_err(|error| failed(&error))?;
+    quick_xml::de::from_str(&text(answer).await?).map_err(|error| failed(&error))
+}
+
+fn signed(
+    http: &reqwest::Client,
+    login: &S3Login,
+    method: Method,
+    target: &str,
+    payload: &str,
+) -> RequestBuilder {
+    let (access_key_id, secret_access_key) = (login.access_key_id.clone(), login.secret_access_key.clone());
+    let key = S3Key { access_key_id, secret_access_key, buckets: None, read_only: false };
+    let headers = key.sign(method.as_str(), &login.address, target, payload, Timestamp::now());
     let scheme = if login.is_https { "https" } else { "http" };
-    let request = http.get(format!("{scheme}://{}{target}", login.address));
-    let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
-    let answer = request.timeout(TIMEOUT).send().await.map_err(|error| failed(&error))?;
+    let request = http.request(method, format!("{scheme}://{}{target}", login.address));
+    headers.into_iter().fold(request, |request, (name, value)| request.header(name, value))
+}
+
+async fn text(answer: Response) -> Result<String, Failure> {
     let (status, text) = (answer.status(), answer.text().await.map_err(|error| failed(&error))?);
     if !status.is_success() {
         let Error { code, message } = quick_xml::de::from_str(&text).unwrap_or_default();
         return Err(Failure::Unavailable(format!("S3 answered {} {code}: {message}", status.as_u16())));
     }
-    quick_xml::de::from_str(&text).map_err(|error| failed(&error))
+    Ok(text)
+}
+
+fn failed(error: &dyn std::error::Error) -> Failure {
+    Failure::Unavailable(format!("The request to S3 failed: {}", chain(error)))
 }

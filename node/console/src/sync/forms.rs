@@ -51,18 +51,20 @@ const fn number(name: &'static str, label: &'static str, value: &'static str) ->
     Field { name, label, kind: Type::Number, value }
 }
 
-const RESOURCE: Field = text("resource", "Resource", "orders");
-const OWNER: Field = text("owner", "Owner", "me");
+/// A click on an unchanged form must not touch a lock, queue or key of an application.
+const EXAMPLE: &str = "console-example";
+const RESOURCE: Field = text("resource", "Resource", EXAMPLE);
+const OWNER: Field = text("owner", "Owner", EXAMPLE);
 const TOKEN: Field = number("fencing_token", "Fencing token", "");
 const TTL: Field = number("ttl_ms", "Expires after (ms)", "30000");
 const WAIT: Field = number("wait_ms", "Wait (ms)", "");
-const QUEUE: Field = text("queue", "Queue", "jobs");
+const QUEUE: Field = text("queue", "Queue", EXAMPLE);
 const BODY: Field = text("body", "Text", "hello");
 const MAX: Field = number("max", "Maximum number", "1");
 const VISIBILITY: Field = number("visibility_timeout_ms", "New timeout (ms)", "15000");
 const MESSAGE: Field = text("msg_id", "Message", "");
 const RECEIPT: Field = text("receipt", "Receipt", "");
-const KEY: Field = text("key", "Key", "greeting");
+const KEY: Field = text("key", "Key", EXAMPLE);
 const VALUE: Field = text("value", "Value", "hello");
 const MODE: Field =
     Field { name: "mode", label: "Mode", kind: Type::Choice(&["exclusive", "shared"]), value: "exclusive" };
