@@ -21,6 +21,7 @@ pub(super) const LONG: &[&str] = &[
     // node/app
     "dev::a_wrong_spec_is_named",
     "galera::upgrade::system_tables_are_upgraded",
+    "released::clients::",
     "shard::elections::a_replica_that_received_more",
     "shard::operation::a_router_accepts_clients_until",
     "shard::parameters::a_database_has_its_extensions",

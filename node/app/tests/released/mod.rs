@@ -2,6 +2,8 @@
 //!
 //! Needs PostgreSQL 15, because the archive has its data.
 
+mod clients;
+
 use std::fmt::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

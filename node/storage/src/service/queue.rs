@@ -51,7 +51,8 @@ pub(super) async fn list(
     let total =
         if status == Some(QueueStatus::InProgress) { found.started.len() as u64 } else { found.total };
     let started = found.started.into_iter().map(queue_item).map(|item| QueueItem {
-        status: QueueStatus::InProgress,
+        // Only a client that asks for `IN_PROGRESS` is known to decode it.
+        status: status.unwrap_or(item.status),
         source_node: source(&item).flatten().map(node_name),
         ..item
     });

@@ -104,11 +104,16 @@ async fn the_queue_shows_a_copy_in_progress() {
     let client = cluster.client(0);
     let listed = async |status| client.replication_queue(status).await.map(|it| it.items).unwrap_or_default();
     until("the copy is in progress", async || listed(Some(QueueStatus::InProgress)).await.len() == 1).await;
-    let statuses = [listed(None).await, listed(Some(QueueStatus::Pending)).await].concat();
+    let statuses = [
+        listed(Some(QueueStatus::InProgress)).await,
+        listed(None).await,
+        listed(Some(QueueStatus::Pending)).await,
+    ]
+    .concat();
     drop(fs::File::options().write(true).open(pipe).unwrap());
     assert_eq!(
         statuses.iter().map(|it| it.status).collect::<Vec<_>>(),
-        [QueueStatus::InProgress, QueueStatus::Pending]
+        [QueueStatus::InProgress, QueueStatus::Pending, QueueStatus::Pending]
     );
     cluster.settled(3).await;
 }

@@ -1,0 +1,63 @@
+//! The Rust client of each release against today's members. Needs the history of the repository.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use quartet_client::StorageClient;
+use quartet_client::storage::QueueStatus;
+
+use crate::installed::{installed, run, tests_folder};
+use crate::processes::{Cluster, free_ports, until};
+
+/// They stand in the program, so that a new one causes a new build.
+fn releases() -> impl Iterator<Item = &'static str> {
+    include_str!("client.rs").lines().next().unwrap().split_once(": ").unwrap().1.split(' ')
+}
+
+/// As an example of each release's crate, with its own dependencies.
+fn compile(program: &Path, into: &Path) {
+    let build = tempfile::tempdir_in(into).unwrap();
+    let (archive, target) = (build.path().join("source.tar"), build.path().join("target"));
+    for commit in releases() {
+        let source = build.path().join(commit);
+        fs::create_dir(&source).unwrap();
+        run(Command::new("git")
+            .args(["archive", commit, "-o"])
+            .arg(&archive)
+            .current_dir(tests_folder("../../..")));
+        run(Command::new("tar").arg("-xmf").arg(&archive).current_dir(&source));
+        let places = ["node/common/client", "node/client"].map(|place| source.join(place));
+        let package = places.iter().find(|place| place.is_dir()).unwrap();
+        fs::create_dir_all(package.join("examples")).unwrap();
+        fs::copy(program, package.join("examples/released.rs")).unwrap();
+        let mut cargo = Command::new("nice");
+        cargo.args(["cargo", "build", "--locked", "--example", "released", "--target-dir"]).arg(&target);
+        run(cargo.current_dir(package));
+        fs::copy(target.join("debug/examples/released"), into.join(commit)).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn each_decodes_the_answers_of_todays_members() {
+    let programs = installed(&tests_folder("released").join("client.rs"), compile);
+    let sync = Cluster::start(&["sync", "--partitions", "2"]).await;
+    let mut storage = Cluster::start(&["storage", "--replication-timeout", "10m"]).await;
+    let (client, admin) =
+        (StorageClient::new(&storage.url(0)).unwrap(), format!("127.0.0.1:{}", free_ports(1)[0]));
+    let data = storage.s3_settings().with_file_name("");
+    storage.kill(2);
+    let key = until("a file is stored", async || client.put("a", "a").await.ok()).await.file_key.to_string();
+    // The member waits for a writer of this pipe, so its copy stays in progress.
+    run(Command::new("mkfifo").arg(data.join("2/blocks").join(&key[key.len() - 2..]).join(&key)));
+    fs::write(data.join("token"), "token").unwrap();
+    storage.environment =
+        vec![("QUARTET_ADMIN", (&admin).into()), ("QUARTET_ADMIN_TOKEN_FILE", data.join("token"))];
+    storage.start_member(2);
+    for commit in releases() {
+        let started =
+            async || client.replication_queue(Some(QueueStatus::InProgress)).await.ok()?.items.pop();
+        until("a copy is in progress", started).await;
+        run(Command::new(programs.join(commit)).args([&sync.url(0), &storage.url(0), &admin]));
+    }
+}
