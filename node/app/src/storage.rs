@@ -1,5 +1,6 @@
 //! `storage`: a member of a StorageCluster.
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,9 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use quartet_client::storage::admin::MEMBERS_MAX;
-use quartet_client::storage::s3::S3Settings;
+use quartet_client::storage::s3::{HOSTS_FILE, S3Hosts, S3Key, S3Settings};
 use quartet_storage::{COPIES_MAX, S3, Settings};
 use quartet_supervise::files::{self, FileError};
+use serde::Deserialize;
 
 use crate::member::{BackupFiles, Member};
 use crate::process::stops;
@@ -44,8 +46,8 @@ struct S3Options {
     /// Address for S3 [default: none]
     #[arg(long = "s3", id = "s3", env = "QUARTET_S3", requires = "s3_settings")]
     listen: Option<SocketAddr>,
-    /// JSON file with the keys and buckets of S3, read again every second:
-    /// {"buckets": [NAME], "keys": [{"accessKeyId", "secretAccessKey", "buckets"?, "readOnly"?}]}
+    /// JSON file with the domains, buckets and keys of S3, read again every second:
+    /// {"domains": [HOST], "buckets": [NAME], "keys": [{"accessKeyId", "secretAccessKey", "buckets"?, "readOnly"?}]}
     #[arg(long, env = "QUARTET_S3_SETTINGS", requires = "s3")]
     s3_settings: Option<PathBuf>,
     /// Multipart uploads are aborted so long after they began
@@ -119,16 +121,37 @@ impl Cluster {
 impl S3Options {
     fn settings(self) -> anyhow::Result<Option<S3>> {
         let Some((listen, path)) = self.listen.zip(self.s3_settings) else { return Ok(None) };
-        let settings = files::follow(move || read_s3_settings(&path)).context("--s3-settings")?;
-        Ok(Some(S3 { listen, settings, upload_expiry: self.s3_upload_expiry }))
+        let same = path.clone();
+        let settings = files::follow(move || Ok(read_s3_settings(&path)?.0)).context("--s3-settings")?;
+        let hosts = files::follow(move || read_s3_hosts(&same)).context("--s3-settings")?;
+        Ok(Some(S3 { listen, settings, hosts, upload_expiry: self.s3_upload_expiry }))
     }
 }
 
-fn read_s3_settings(path: &Path) -> Result<S3Settings, FileError> {
-    let settings: S3Settings = files::json(path)?;
-    quartet_storage::check_s3_settings(&settings)
-        .map_err(|why| FileError::Wrong(format!("{}: {why}", path.display())))?;
-    Ok(settings)
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct S3File {
+    domains: Vec<String>,
+    buckets: Vec<String>,
+    keys: Vec<S3Key>,
+}
+
+/// With the domains.
+fn read_s3_settings(path: &Path) -> Result<(S3Settings, Vec<String>), FileError> {
+    let S3File { domains, buckets, keys } = files::json(path)?;
+    let (settings, wrong) =
+        (S3Settings { buckets, keys }, |why| FileError::Wrong(format!("{}: {why}", path.display())));
+    quartet_storage::check_s3_settings(&settings).map_err(wrong)?;
+    Ok((settings, quartet_storage::check_s3_domains(&domains).map_err(wrong)?))
+}
+
+fn read_s3_hosts(settings: &Path) -> Result<S3Hosts, FileError> {
+    let mut hosts = match files::json(&settings.with_file_name(HOSTS_FILE)) {
+        Err(FileError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => S3Hosts::default(),
+        of_operator => of_operator?,
+    };
+    hosts.domains.extend(read_s3_settings(settings)?.1);
+    Ok(hosts)
 }
 
 fn zone(text: &str) -> Result<String, String> {

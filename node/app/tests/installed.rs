@@ -29,6 +29,15 @@ pub(crate) fn python(folder: &Path) -> PathBuf {
     packages.join("bin/python")
 }
 
+/// `NODE_PATH` for the packages of `package.json` in this folder.
+pub(crate) fn node_modules(folder: &Path) -> PathBuf {
+    let packages = installed(&folder.join("package.json"), |list, into| {
+        std::fs::copy(list, into.join("package.json")).unwrap();
+        run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
+    });
+    packages.join("node_modules")
+}
+
 /// The folder with the packages of a list. Another list gets another folder.
 pub(crate) fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
     let mut hasher = DefaultHasher::new();

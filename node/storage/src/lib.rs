@@ -39,4 +39,4 @@ mod sweep;
 mod upload;
 
 pub use run::{COPIES_MAX, RunError, S3, Settings, start};
-pub use s3::check_s3_settings;
+pub use s3::{check_s3_domains, check_s3_settings};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quartet_client::storage::s3::S3Settings;
+use quartet_client::storage::s3::{S3Hosts, S3Settings};
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
 use quartet_replica::engine::EngineSettings;
@@ -53,13 +53,14 @@ pub struct Settings {
 pub struct S3 {
     pub listen: SocketAddr,
     pub settings: watch::Receiver<S3Settings>,
+    pub hosts: watch::Receiver<S3Hosts>,
     /// Multipart uploads are aborted so long after they began.
     pub upload_expiry: Duration,
 }
 
 impl S3 {
     pub fn new(listen: SocketAddr, settings: watch::Receiver<S3Settings>) -> Self {
-        Self { listen, settings, upload_expiry: WEEK }
+        Self { listen, settings, hosts: watch::channel(S3Hosts::default()).1, upload_expiry: WEEK }
     }
 }
 

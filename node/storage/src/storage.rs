@@ -166,7 +166,7 @@ impl Role for Storage {
 
     fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {
         let port = self.s3_port.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let settings = self.settings.s3.as_ref().map(|s3| s3.settings.clone());
+        let settings = self.settings.s3.clone();
         let security = self.settings.member.security.clone();
         let router = |settings| guard(s3::router(self, settings), &security, Audience::S3);
         port.zip(settings.map(router)).into_iter().collect()

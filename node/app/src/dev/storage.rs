@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use futures::FutureExt;
 use quartet_client::storage::node_name;
-use quartet_client::storage::s3::{REGION, S3Key, S3Settings};
+use quartet_client::storage::s3::{REGION, S3Hosts, S3Key, S3Settings};
 use quartet_console::fleet::{Detail, S3Login};
 use quartet_storage::{RunError, S3};
 use tokio::sync::watch;
@@ -43,6 +43,8 @@ impl Storage {
             read_only: false,
         };
         let (_, keys) = watch::channel(S3Settings { buckets: Vec::new(), keys: vec![key] });
+        let domains = vec!["localhost".to_owned(), "s3.localhost".to_owned()];
+        let (_, hosts) = watch::channel(S3Hosts { domains, namespace: None });
         for ordinal in 0..MEMBERS {
             let port = self.storage_base.checked_add(ordinal);
             let port = port.context("--storage-base leaves no room for all members")?;
@@ -50,7 +52,9 @@ impl Storage {
             let own = data.join(format!("member-{ordinal}"));
             let member = settings(own, "files", 1, ordinal, http, peers.clone())?;
             let settings = quartet_storage::Settings {
-                s3: s3.get(usize::from(ordinal)).map(|listen| S3::new(*listen, keys.clone())),
+                s3: s3
+                    .get(usize::from(ordinal))
+                    .map(|listen| S3 { hosts: hosts.clone(), ..S3::new(*listen, keys.clone()) }),
                 ..quartet_storage::Settings::new(member, (Ipv4Addr::LOCALHOST, 0).into())
             };
             let member = quartet_storage::start(settings).await.map_err(|error| match error {

@@ -1,5 +1,6 @@
 //! S3 of a StorageCluster with real clients: boto3, the AWS CLI, rclone and restic, each with its defaults.
 
+mod hosts;
 pub(crate) mod tools;
 
 use std::process::Command;
@@ -12,20 +13,26 @@ use crate::processes::{Cluster, until};
 const SECRET: &str = "a/secret+of-the-test";
 
 async fn start(role: &'static [&'static str]) -> Cluster {
-    let cluster = Cluster::start(role).await;
+    configured(Cluster::start(role).await).await
+}
+
+async fn configured(cluster: Cluster) -> Cluster {
     let key = |id: &str| json!({"accessKeyId": id, "secretAccessKey": SECRET});
     let (mut reader, mut limited) = (key("reader"), key("limited"));
     (reader["readOnly"], limited["buckets"]) = (json!(true), json!(["declared"]));
-    let settings = json!({"buckets": ["declared"], "keys": [key("app"), reader, limited]});
+    let keys = [key("app"), reader, limited];
+    let settings = json!({"domains": ["S3.example.test."], "buckets": ["declared"], "keys": keys});
     std::fs::write(cluster.s3_settings(), format!("\u{feff}{settings}\r\n")).unwrap();
     // The members started without keys.
     for port in &cluster.s3 {
         let url = format!("http://127.0.0.1:{port}/?AWSAccessKeyId=app&Expires=9999999999&Signature=a");
         let http = quartet_client::http().build().unwrap();
         let is_known = async || {
-            http.get(&url).send().await.unwrap().text().await.unwrap().contains("SignatureDoesNotMatch")
+            let answer = http.get(&url).header("host", "app.s3.example.test").send().await.unwrap();
+            let text = answer.text().await.unwrap();
+            text.contains("SignatureDoesNotMatch") && !text.contains("s3.domains")
         };
-        until("the member knows the key", async || is_known().await.then_some(())).await;
+        until("the member knows the key and the domain", async || is_known().await.then_some(())).await;
     }
     cluster
 }

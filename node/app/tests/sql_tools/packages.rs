@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::database::{Database, folder};
-use crate::installed::{installed, python, run};
+use crate::installed::{installed, node_modules, python, run};
 
 const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
 
@@ -16,12 +16,8 @@ impl Database {
 
     /// Scripts load their packages with `require`.
     pub(crate) fn node(&self, tool: &str) -> Command {
-        let packages = installed(&folder(tool).join("package.json"), |list, into| {
-            std::fs::copy(list, into.join("package.json")).unwrap();
-            run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
-        });
         let mut node = self.command("node");
-        node.current_dir(folder(tool)).env("NODE_PATH", packages.join("node_modules"));
+        node.current_dir(folder(tool)).env("NODE_PATH", node_modules(&folder(tool)));
         node
     }
 

@@ -10,7 +10,7 @@ use s3s::{S3Result, s3_error};
 
 use super::gate::Parameters;
 use super::sums::algorithm_of_header;
-use super::{Api, Operation};
+use super::{Api, Host, Operation};
 
 /// A new cluster needs a moment after its first election.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,6 +130,31 @@ impl Api {
         self.key_with_id(id)
     }
 
+    /// Refuses a request that may mean another bucket than the one it was parsed with.
+    async fn check_style(&self, request: &mut S3AccessContext<'_>, key: &S3Key) -> S3Result {
+        let host = request.extensions_mut().remove::<Host>().ok_or_else(|| s3_error!(InternalError))?;
+        let operation = request.s3_op().name().to_owned();
+        // A new bucket of such a name would shut out every client of this host name.
+        let created = request.s3_path().get_bucket_name().filter(|_| operation == "CreateBucket");
+        let is_expected = |rival: &&String| {
+            created == Some(rival.as_str()) || key.buckets.iter().flatten().any(|bucket| bucket == *rival)
+        };
+        if let Some(rival) = host.rivals.iter().find(is_expected) {
+            return Err(host.ambiguous(rival));
+        }
+        self.check_host(&host).await?;
+        // In the wrong style, DeleteObject would be DeleteBucket. Some SDKs state what they mean.
+        let is_object = request.s3_path().get_object_key().is_some();
+        let parameters = request.extensions_mut().get::<Parameters>().map(|it| &it.0);
+        let stated =
+            parameters.and_then(|it| it.get("x-id")).filter(|it| !is_object && it.ends_with("Object"));
+        let lists_objects = parameters.is_some_and(|it| it.contains_key("list-type"));
+        if stated.is_some() || (lists_objects && operation == "ListBuckets") {
+            return Err(s3_error!(InvalidRequest, "the path lacks the bucket or the key"));
+        }
+        Ok(())
+    }
+
     fn key_with_id(&self, id: &str) -> S3Result<S3Key> {
         let settings = self.settings.borrow();
         let key =
@@ -156,6 +181,14 @@ impl S3Auth for Api {
 impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result {
         let (key, operation) = (self.key(request.credentials())?, request.s3_op().name().to_owned());
+        if !self.storage.view.layout().is_upgraded() {
+            let upgraded = tokio::time::timeout(UPGRADE_TIMEOUT, self.storage.view.upgraded()).await;
+            upgraded
+                .map_err(|_| s3_error!(ServiceUnavailable, "S3 starts when all members run this version"))?;
+        }
+        // If this fails, the request itself reports why.
+        let _ = self.storage.created_buckets.create_declared(&self.storage).await;
+        self.check_style(request, &key).await?;
         request.s3_path().get_bucket_name().map_or(Ok(()), |bucket| check_bucket(&key, bucket))?;
         let (effect, parameters, headers) =
             rule(&operation).ok_or_else(|| s3_error!(NotImplemented, "{operation} is not supported"))?;
@@ -182,13 +215,6 @@ impl S3Access for Api {
                 ));
             }
         }
-        if !self.storage.view.layout().is_upgraded() {
-            let upgraded = tokio::time::timeout(UPGRADE_TIMEOUT, self.storage.view.upgraded()).await;
-            upgraded
-                .map_err(|_| s3_error!(ServiceUnavailable, "S3 starts when all members run this version"))?;
-        }
-        // If this fails, the request itself reports why.
-        let _ = self.storage.created_buckets.create_declared(&self.storage).await;
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Buckets, and deleting the objects in them.
 
 use quartet_client::storage::s3::REGION;
-use s3s::{S3Request, S3Result, dto, s3_error};
+use s3s::{S3ErrorCode, S3Request, S3Result, dto, s3_error};
 
 use super::access::check_bucket;
 use super::headers::{self, time};
@@ -66,7 +66,10 @@ impl Api {
         }
         let location = Some(format!("/{name}"));
         // rclone sends this before each upload, so it must work on full disks and cost no write.
-        if self.bucket(&name).await.is_err() {
+        if let Err(error) = self.bucket(&name).await {
+            if *error.code() != S3ErrorCode::NoSuchBucket {
+                return Err(error);
+            }
             self.execute(
                 ObjectChange::CreateBucket(Bucket { name, created_ms: now_ms(), ..Bucket::default() }).into(),
             )

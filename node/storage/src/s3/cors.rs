@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 use s3s::{S3Error, S3Request, S3Result, dto, s3_error};
 
-use super::{Api, sums};
+use super::{Api, Host, sums};
 use crate::naming::message::{Bucket, ObjectChange};
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -14,6 +14,7 @@ const RULES_BYTES_MAX: usize = 16 << 10;
 
 /// What a browser asks for.
 pub(super) struct Asked {
+    host: Host,
     bucket: String,
     origin: String,
     method: String,
@@ -21,13 +22,14 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    pub(super) fn of(request: &Request) -> Option<Self> {
+    pub(super) fn of(request: &Request, host: &Host) -> Option<Self> {
         let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
         let origin = text(header::ORIGIN)?.to_owned();
         let own_method = Some(request.method()).filter(|it| *it != Method::OPTIONS).map(Method::as_str);
         let headers = text(header::ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default().split(',');
         Some(Self {
-            bucket: request.uri().path().split('/').nth(1)?.to_owned(),
+            host: host.clone(),
+            bucket: host.bucket.as_deref().or(request.uri().path().split('/').nth(1))?.to_owned(),
             origin,
             method: text(header::ACCESS_CONTROL_REQUEST_METHOD).or(own_method)?.to_owned(),
             headers: headers
@@ -72,6 +74,7 @@ impl Api {
 
     pub(super) async fn cors_headers(&self, asked: Option<Asked>) -> Option<HeaderMap> {
         let asked = asked?;
+        self.check_host(&asked.host).await.ok()?;
         let rule =
             self.rules(&asked.bucket).await.ok()?.into_iter().find(|rule| asked.is_allowed_by(rule))?;
         let is_open = rule.allowed_origins.iter().any(|origin| origin == "*");

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use quartet_serve::Refusal;
-use s3s::{S3Error, S3ErrorCode};
+use s3s::{HttpResponse, S3Error, S3ErrorCode};
 
 use crate::download::Unreadable;
 use crate::names::NamingError;
@@ -54,4 +54,16 @@ pub(super) fn custom(code: &'static str, status: StatusCode, message: String) ->
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), message);
     error.set_status_code(status);
     error
+}
+
+/// Adds to the message of an error that `s3s` has already written as XML. Leaves other answers as they are.
+pub(super) fn explain(response: &mut HttpResponse, hint: &str) {
+    let is_refusal = response.status().is_client_error() || response.status() == StatusCode::NOT_IMPLEMENTED;
+    let Some(xml) = response.body().bytes().filter(|_| is_refusal) else { return };
+    let xml = String::from_utf8_lossy(&xml);
+    let explained = match xml.split_once("</Message>") {
+        Some((start, end)) => format!("{}. {hint}</Message>{end}", start.trim_end_matches('.')),
+        None => xml.replacen("</Code>", &format!("</Code><Message>{hint}</Message>"), 1),
+    };
+    *response.body_mut() = explained.into();
 }

@@ -1,6 +1,6 @@
 //! S3, on a port of its own. The crate `s3s` parses requests and checks signatures.
 //!
-//! A request passes `gate` (before `s3s`), `access` (after the signature), and then its operation. Whatever these do
+//! A request passes `host` and `gate` (before `s3s`), `access` (after the signature), and then its operation. Whatever these do
 //! not list is `NotImplemented`.
 
 mod access;
@@ -11,6 +11,7 @@ mod errors;
 mod gate;
 mod get;
 mod headers;
+mod host;
 mod list;
 mod multipart;
 mod operations;
@@ -27,15 +28,18 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use quartet_client::storage::s3::S3Settings;
+use host::Host;
+pub use host::check_s3_domains;
+use quartet_client::storage::s3::{S3Hosts, S3Settings};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{HttpResponse, S3Error, S3Result, s3_error};
 use tokio::sync::watch;
 pub(crate) use upkeep::{CreatedBuckets, Upkeep};
 
 use crate::backup;
 use crate::naming::message::{ObjectChange, ObjectCommand, ObjectRead, Objects, answer, command};
+use crate::run::S3;
 use crate::storage::Storage;
 
 pub(crate) const ROUTES: [&str; 2] = ["/", "/{*path}"];
@@ -46,40 +50,34 @@ const XML_BYTES_MAX: usize = 4 << 20;
 struct Api {
     storage: Arc<Storage>,
     settings: watch::Receiver<S3Settings>,
+    hosts: watch::Receiver<S3Hosts>,
 }
 
-/// Extension of a request: its operation, once it is known.
+/// Extension of a request: its operation, once that and its bucket are known.
 #[derive(Clone, Default)]
 struct Operation(Arc<OnceLock<String>>);
 
-pub(crate) fn router(storage: Arc<Storage>, settings: watch::Receiver<S3Settings>) -> Router {
-    let api = Api { storage, settings };
-    let mut config = S3Config::default();
-    config.xml_max_body_size = XML_BYTES_MAX;
-    let mut service = S3ServiceBuilder::new(api.clone());
-    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-    service.set_auth(api.clone());
-    service.set_access(api.clone());
+pub(crate) fn router(storage: Arc<Storage>, S3 { settings, hosts, .. }: S3) -> Router {
+    let api = Api { storage, settings, hosts };
     let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
-    routes.with_state(Arc::new((api, service.build())))
+    routes.with_state(Arc::new(api))
 }
 
-async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request) -> Response {
-    let ((api, service), operation) = (&*state, Operation::default());
+async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
+    let operation = Operation::default();
     request.extensions_mut().insert(operation.clone());
     let is_head = request.method() == Method::HEAD;
     let waits_to_send = request.headers().contains_key(header::EXPECT);
-    let cors = cors::Asked::of(&request);
-    let answer = if let Err(refusal) = backup::refusal(&api.storage, request.method()) {
-        Err(errors::refused(refusal))
-    } else if request.method() == Method::OPTIONS {
-        api.preflight(cors).await
-    } else {
-        let mut response = call(service, request).await.unwrap_or_else(error_response);
-        response.headers_mut().extend(api.cors_headers(cors).await.unwrap_or_default());
-        Ok(response)
+    let host = api.host(&request);
+    let hint = host.as_ref().ok().and_then(Host::hint);
+    let answer = match host {
+        Ok(host) => api.respond(host, request).await,
+        Err(error) => Err(error),
     };
     let mut response = answer.unwrap_or_else(error_response);
+    if let Some(hint) = hint.filter(|_| operation.0.get().is_none()) {
+        errors::explain(&mut response, hint);
+    }
     if let Ok(id) = HeaderValue::try_from(uuid::Uuid::new_v4().to_string()) {
         response.headers_mut().insert("x-amz-request-id", id);
     }
@@ -96,21 +94,45 @@ async fn serve(State(state): State<Arc<(Api, S3Service)>>, mut request: Request)
     api.storage
         .metrics
         .s3_answered(operation.0.get().map_or("other", String::as_str), response.status().as_u16());
-    response
+    response.map(Body::new)
 }
 
-async fn call(service: &S3Service, request: Request) -> S3Result<Response> {
-    let answer = service.call(gate::admit(request)?).await;
-    Ok(answer.map_err(|error| s3_error!(InternalError, "{error:?}"))?.map(Body::new))
-}
-
-fn error_response(error: S3Error) -> Response {
+fn error_response(error: S3Error) -> HttpResponse {
     error
         .to_http_response()
-        .map_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response(), |it| it.map(Body::new))
+        .unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response().map(|_| s3s::Body::empty()))
 }
 
 impl Api {
+    async fn respond(&self, host: Host, request: Request) -> S3Result<HttpResponse> {
+        backup::refusal(&self.storage, request.method()).map_err(errors::refused)?;
+        let cors = cors::Asked::of(&request, &host);
+        if request.method() == Method::OPTIONS {
+            return Ok(self.preflight(cors).await?.map(|_| s3s::Body::empty()));
+        }
+        let mut response = self.call(host, request).await.unwrap_or_else(error_response);
+        response.headers_mut().extend(self.cors_headers(cors).await.unwrap_or_default());
+        Ok(response)
+    }
+
+    async fn call(&self, host: Host, mut request: Request) -> S3Result<HttpResponse> {
+        request.extensions_mut().insert(host.clone());
+        let answer = self.service(host).call(gate::admit(request)?).await;
+        answer.map_err(|error| s3_error!(InternalError, "{error:?}"))
+    }
+
+    /// One for each request, so that all its steps see the same bucket while the domains change.
+    fn service(&self, host: Host) -> S3Service {
+        let mut config = S3Config::default();
+        config.xml_max_body_size = XML_BYTES_MAX;
+        let mut service = S3ServiceBuilder::new(self.clone());
+        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+        service.set_auth(self.clone());
+        service.set_access(self.clone());
+        service.set_host(host);
+        service.build()
+    }
+
     async fn read(&self, read: ObjectRead) -> S3Result<Objects> {
         Ok(self.storage.names.objects(read).await?)
     }
