@@ -20,7 +20,7 @@ pub enum Action {
     Up(Up),
     /// Run format, lints, unit tests, simulation, and failure tests on the kind cluster, which is created if missing.
     Test(Test),
-    /// Remove the kind cluster. Caches are kept.
+    /// Remove the kind cluster and its routes, and restore Docker's CPU weight. Packages and caches are kept.
     Down,
     /// Run the deterministic simulation with several seeds, or replay one with its trace.
     Sim(Sim),
@@ -59,6 +59,9 @@ pub struct Test {
     /// All scenarios, and more seeds in the other tests. Takes hours.
     #[arg(long, env = ALL, conflicts_with = "filter", value_parser = FalseyValueParser::new())]
     pub all: bool,
+    /// Change this machine without asking. Without a terminal, it never asks.
+    #[arg(long, short, env = "QUARTET_YES", value_parser = FalseyValueParser::new())]
+    pub yes: bool,
     #[command(flatten)]
     pub up: Up,
     /// Number of seeds of the simulation; 200, or 1000 with `--all`.

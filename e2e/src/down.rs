@@ -4,7 +4,8 @@ use anyhow::Result;
 
 use crate::cluster::{hosts, kind, routes};
 use crate::command::Command;
-use crate::machine::{lock::RunLock, tools};
+use crate::consent;
+use crate::machine::{lock::RunLock, priority, tools};
 use crate::paths::Paths;
 use crate::progress::Progress;
 
@@ -14,6 +15,10 @@ for d in $(losetup -l -n -O NAME,BACK-FILE | grep /var/quartet- | cut -d' ' -f1)
 
 pub async fn run(paths: &Paths, progress: &Progress) -> Result<()> {
     let _lock = RunLock::take(paths).await?;
+    consent::forget(paths);
+    if let Err(error) = priority::restore(paths) {
+        progress.note(&format!("{error:#}"));
+    }
     if !Command::new("docker").args(["info"]).succeeds().await {
         progress.finish("Docker is not running; nothing to remove");
         return Ok(());
@@ -29,7 +34,7 @@ pub async fn run(paths: &Paths, progress: &Progress) -> Result<()> {
             let routes = routes::remove().await.unwrap_or_default();
             kind::delete(paths).await?;
             let removed = format!("{} hosts and {routes} routes removed", hosts.len());
-            Ok(((), format!("{removed}; tools, images and build output are kept")))
+            Ok(((), format!("{removed}; packages, tools, images and build output are kept")))
         })
         .await
 }

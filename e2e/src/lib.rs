@@ -11,6 +11,7 @@ mod checks;
 mod clients;
 mod cluster;
 mod command;
+mod consent;
 mod console;
 mod down;
 mod faults;

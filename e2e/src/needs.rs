@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
-use crate::args::Up;
+use crate::args::{Test, Up};
 use crate::cluster::kind;
 use crate::command::in_path;
 use crate::machine::tools::{self, Need};
@@ -19,7 +19,6 @@ use crate::progress::Progress;
 pub enum Work {
     Cluster,
     Scenarios,
-    Checks,
 }
 
 #[derive(Debug, Default)]
@@ -34,52 +33,59 @@ struct Missing {
 /// Also starts the Docker engine, which is needed to find out the rest.
 pub async fn check(paths: &Paths, progress: &Progress, work: Work, options: &Up) -> Result<()> {
     let mut missing = Missing::default();
-    if options.existing {
-        missing.add_tools(paths, Need::Only("kubectl"));
-    } else {
-        missing.add_for_kind(paths, progress, work, options).await?;
+    missing.add_for_cluster(paths, progress, work, options).await;
+    missing.into_result()
+}
+
+/// For `test` without a filter. Fails if the checks cannot run. If only the scenarios cannot, it returns the reason.
+pub async fn check_tests(
+    paths: &Paths,
+    progress: &Progress,
+    options: &Test,
+) -> Result<Option<anyhow::Error>> {
+    let mut missing = Missing::default();
+    missing.add_for_checks(paths);
+    let can_check = missing.others.is_empty() && missing.packages.is_empty() && missing.tools.is_empty();
+    missing.add_for_cluster(paths, progress, Work::Scenarios, &options.up).await;
+    if options.all {
+        missing.packages.extend(packages::unavailable(&packages::LONG_SCENARIOS.concat()));
     }
-    if work == Work::Checks {
-        if !rust::IS_TARGET {
-            missing.others.push("Linux on x86-64: the tests run the programs of the images".into());
-        }
-        if !in_path("rustup") {
-            missing.others.push("rustup".into());
-        }
-        missing.add_tools(paths, Need::Client);
-        missing.add_tools(paths, Need::Clients);
-        for needed in [
-            packages::COMPILERS,
-            packages::BROWSER,
-            packages::POSTGRES,
-            packages::SQL_TOOLS,
-            packages::STORAGE_TOOLS,
-            packages::MARIADB_CLIENT,
-        ] {
-            missing.packages.extend(packages::unavailable(needed));
-        }
-    }
-    match missing.lines().as_slice() {
-        [] => Ok(()),
-        lines => bail!("this command needs what this machine lacks:\n  - {}", lines.join("\n  - ")),
+    match missing.into_result() {
+        Err(error) if !can_check => Err(error),
+        cluster => Ok(cluster.err()),
     }
 }
 
 impl Missing {
-    async fn add_for_kind(
-        &mut self,
-        paths: &Paths,
-        progress: &Progress,
-        work: Work,
-        options: &Up,
-    ) -> Result<()> {
+    fn add_for_checks(&mut self, paths: &Paths) {
+        if !rust::IS_TARGET {
+            self.others.push("Linux on x86-64: the tests run the programs of the images".into());
+        }
+        if !in_path("rustup") {
+            self.others.push("rustup".into());
+        }
+        self.add_tools(paths, Need::Only("helm"));
+        self.add_tools(paths, Need::Clients);
+        for needed in [packages::COMPILERS, packages::BROWSER].iter().chain(packages::UNIT_TESTS) {
+            self.packages.extend(packages::unavailable(needed));
+        }
+    }
+
+    async fn add_for_cluster(&mut self, paths: &Paths, progress: &Progress, work: Work, options: &Up) {
+        if options.existing {
+            return self.add_tools(paths, Need::Only("kubectl"));
+        }
         self.add_tools(paths, Need::Client);
         let mut root_for = Vec::new();
         println!("==> Docker engine");
         let started = Instant::now();
-        match engine::ensure(paths).await.map(|engine| progress.took(started, &engine)) {
+        let must_build = async {
+            progress.took(started, &engine::ensure(paths).await?);
+            kind::must_build_node_image(paths, options.node_image.as_deref()).await
+        };
+        match must_build.await {
             Err(error) => self.others.push(format!("a Docker engine: {error:#}")),
-            Ok(()) if kind::must_build_node_image(paths, options.node_image.as_deref()).await? => {
+            Ok(true) => {
                 progress.note(
                     "kind's node image cannot be used here; one must be built, or given with --node-image",
                 );
@@ -87,7 +93,7 @@ impl Missing {
                 self.packages.extend(packages::unavailable(packages::NODE_IMAGE));
                 root_for.push("to build kind's node image");
             }
-            Ok(()) => {}
+            Ok(false) => {}
         }
         if work >= Work::Scenarios {
             self.packages.extend(packages::unavailable(packages::ROUTES));
@@ -97,7 +103,6 @@ impl Missing {
         if !root_for.is_empty() && !may_be_root {
             self.others.push(format!("root on Linux, {}", root_for.join(" and ")));
         }
-        Ok(())
     }
 
     fn add_tools(&mut self, paths: &Paths, need: Need) {
@@ -106,7 +111,7 @@ impl Missing {
         }
     }
 
-    fn lines(self) -> Vec<String> {
+    fn into_result(self) -> Result<()> {
         let list = |names: BTreeSet<&str>| Vec::from_iter(names).join(", ");
         let mut lines = self.others;
         for (installer, tools) in self.tools {
@@ -118,6 +123,11 @@ impl Missing {
         if !self.packages.is_empty() {
             lines.push(format!("packages, by their names in Debian: {}", list(self.packages)));
         }
-        lines
+        ensure!(
+            lines.is_empty(),
+            "this command needs what this machine lacks:\n  - {}",
+            lines.join("\n  - ")
+        );
+        Ok(())
     }
 }

@@ -8,11 +8,11 @@ use anyhow::{Context, Result, anyhow};
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::{Api, Client};
-use rustix::process::setpriority_pgrp;
 
 use crate::bundle;
 use crate::cluster::{OPERATOR_NAMESPACE, hosts, ready};
 use crate::faults::{self, operator};
+use crate::machine::priority;
 use crate::paths::Paths;
 use crate::report::Outcome;
 use crate::scenarios::Scenario;
@@ -23,16 +23,10 @@ const AT_ONCE: usize = 3;
 const RECOVERY_DEADLINE: Duration = Duration::from_mins(3);
 const REPLICAS: i32 = 2;
 
-/// CPU weight of all containers together (cgroups v1, v2). By default, it is that of a single process.
-const CONTAINERS: [(&str, &str); 2] =
-    [("/sys/fs/cgroup/cpu/docker/cpu.shares", "16384"), ("/sys/fs/cgroup/docker/cpu.weight", "1600")];
-/// The same weight for the harness and its clients.
-const OUR_PRIORITY: i32 = -12;
-
 pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scenario>) -> Vec<Outcome> {
     let ours = test_cluster.images.is_some();
     if ours {
-        raise_priority();
+        priority::raise(paths);
     }
     let restore = async || if ours { restore(&test_cluster.client).await } else { Ok(()) };
     let (run, skipped): (Vec<_>, Vec<_>) =
@@ -59,15 +53,6 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
         println!("    {error:#}");
     }
     outcomes
-}
-
-/// Scenarios measure time, so the cluster and its clients get priority over other programs on this machine, such as
-/// compilers. Does nothing if this machine does not allow it.
-fn raise_priority() {
-    for (group, weight) in CONTAINERS {
-        std::fs::write(group, weight).ok();
-    }
-    setpriority_pgrp(None, OUR_PRIORITY).ok();
 }
 
 /// Repairs what an earlier scenario broke: ends faults, and starts stopped hosts and the operator.

@@ -1,22 +1,23 @@
 //! `cargo e2e test`: the checks and the default scenarios, everything, or the scenarios that match a filter.
 
 use std::process::ExitCode;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
 use crate::args::Test;
 use crate::machine::rust;
 use crate::machine::{lock::RunLock, tools};
-use crate::needs::{self, Work};
+use crate::needs;
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
 use crate::scenarios::{self, Scenario};
-use crate::{checks, clients, console, readme, runner, up};
+use crate::{checks, clients, consent, console, readme, runner, up};
 
 pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<ExitCode> {
     let chosen = choose(options)?;
+    consent::ask(paths, options).await?;
     let may_build = !options.up.existing && rust::can_build_here() && rust::was_last_to_build(paths);
     if options.filter.is_some() && may_build {
         // Build before taking the lock, because another run may still use the cluster.
@@ -25,8 +26,11 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<E
     let _lock = RunLock::take(paths).await?;
     let outcomes = if options.filter.is_some() {
         on_cluster(paths, progress, options, chosen, async { Vec::new() }).await
+    } else if let Some(reason) = needs::check_tests(paths, progress, options).await? {
+        progress.note(&format!("{reason:#}\n    only the checks that need no cluster will run"));
+        let checked = Box::pin(without_cluster(paths, progress, options)).await;
+        [checked, not_run(&chosen, Duration::ZERO, reason)].concat()
     } else {
-        needs::check(paths, progress, Work::Checks, &options.up).await?;
         let first = first_checks(paths, progress, options).await;
         let rest = on_cluster(paths, progress, options, chosen, local_checks(paths, progress, options.all));
         let (background, rest) = tokio::join!(checks::in_background(paths, options), Box::pin(rest));
@@ -52,12 +56,23 @@ async fn on_cluster(
             outcomes.extend(runner::run(paths, &test_cluster, chosen).await);
         }
         // Report the checks that ran before.
-        Err(error) => {
-            let error = error.context(format!("{} scenarios did not run", chosen.len()));
-            outcomes.push(Outcome::report("cluster", started.elapsed(), Err(error)));
-        }
+        Err(error) => outcomes.extend(not_run(&chosen, started.elapsed(), error)),
     }
     outcomes
+}
+
+async fn without_cluster(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
+    let first = checks::first(paths, progress, options).await;
+    let (background, local) =
+        tokio::join!(checks::in_background(paths, options), local_checks(paths, progress, options.all));
+    [first, background, local].concat()
+}
+
+/// Names each scenario, and fails the run: nothing shows that they would pass.
+fn not_run(chosen: &[Scenario], took: Duration, reason: anyhow::Error) -> Vec<Outcome> {
+    let reason = reason.context(format!("{} scenarios did not run", chosen.len()));
+    let skipped = chosen.iter().map(|scenario| Outcome::skipped(scenario.name, "no cluster"));
+    skipped.chain([Outcome::report("cluster", took, Err(reason))]).collect()
 }
 
 fn choose(options: &Test) -> Result<Vec<Scenario>> {

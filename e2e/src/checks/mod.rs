@@ -35,21 +35,14 @@ pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Ou
         Outcome::skipped("licences", "cargo-deny is not installed (cargo install cargo-deny)")
     });
     // Before the unit tests, because those of the chart need helm.
-    outcomes.push(match tools::ensure(paths, progress, tools::Need::Client).await {
+    outcomes.push(match tools::ensure(paths, progress, tools::Need::Only("helm")).await {
         Ok(_) => {
             let lint = Command::new(tools::path(paths, "helm")).args(["lint", "--strict", "charts/quartet"]);
             logged(paths, "chart", lint).await
         }
         Err(error) => one("chart", async { Err(error.context("helm")) }).await,
     });
-    for programs in [
-        packages::POSTGRES,
-        packages::SQL_TOOLS,
-        packages::STORAGE_TOOLS,
-        packages::MARIADB_CLIENT,
-        packages::REDIS_TOOLS,
-        packages::GALERA,
-    ] {
+    for programs in packages::UNIT_TESTS {
         if let Err(error) = packages::install(paths, programs).await {
             progress.note(&format!("{error:#}"));
         }
@@ -119,7 +112,8 @@ pub async fn with_dev(
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     let log = paths.logs().join(format!("check-{name}-dev.log"));
-    let members = Command::new(rust::node(paths, rust::QUICK).await?).arg("dev").dir(paths.checkout());
+    let members =
+        Command::new(rust::node(paths, rust::QUICK).await?).args(["dev", "--verbose"]).dir(paths.checkout());
     let members = members.without_leftovers()?;
     tokio::select! {
         ended = members.args(arguments.split_whitespace()).deadline(DEADLINE).logged(&log) => {

@@ -26,7 +26,7 @@ pub async fn operator(paths: &Paths, progress: &Progress, client: &Client, image
     progress
         .step("operator", async {
             objects::ensure_namespace(client, OPERATOR_NAMESPACE, json!({})).await?;
-            helm(paths, images).await?;
+            helm(paths, &paths.checkout().join("charts/quartet"), images, &[]).await?;
             // Renews kubectl's list of kinds. With an older one, `kubectl get quartet` finds no such category.
             let kinds =
                 Command::new(tools::path(paths, "kubectl")).args(["--context", CONTEXT, "api-resources"]);
@@ -36,7 +36,8 @@ pub async fn operator(paths: &Paths, progress: &Progress, client: &Client, image
         .await
 }
 
-async fn helm(paths: &Paths, images: &Images) -> Result<()> {
+/// Installs or upgrades the release with Helm 3 or 4. `more`: further arguments.
+pub async fn helm(paths: &Paths, chart: &Path, images: &Images, more: &[&str]) -> Result<()> {
     let own = images.of_chart().into_iter().flat_map(|(name, image)| {
         let set = |field: &str, value: &str| format!("image.{name}.{field}={value}");
         [
@@ -49,9 +50,10 @@ async fn helm(paths: &Paths, images: &Images) -> Result<()> {
     let version = Command::new(tools::path(paths, "helm")).args(["version", "--short"]).text().await?;
     Command::new(tools::path(paths, "helm"))
         .args(["upgrade", "--install", RELEASE])
-        .arg(paths.checkout().join("charts/quartet"))
+        .arg(chart)
         .args(["--kube-context", CONTEXT, "-n", OPERATOR_NAMESPACE])
         .args(own)
+        .args(more)
         .args(["--set-string", "image.pullPolicy=IfNotPresent"])
         .args(["--set", "console.write=true"])
         // If the CRDs were applied with kubectl, it owns their fields. Helm 3 ignores owners and lacks the option.

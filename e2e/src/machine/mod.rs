@@ -3,7 +3,9 @@
 pub mod engine;
 pub mod lock;
 pub mod packages;
+pub mod priority;
 pub mod rust;
+mod services;
 pub mod stamp;
 pub mod tools;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use tokio::sync::Mutex;
 
+use super::services;
 use crate::command::{Command, in_path};
 use crate::paths::Paths;
 
@@ -46,6 +47,14 @@ pub const TLS_TOOLS: &[Program] =
     &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];
 /// For building the node image.
 pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
+/// For the later sections of the quickstart.
+pub const QUICKSTART: &[Program] = &[("jq", "jq"), ("psql", "postgresql-client")];
+
+/// All that the unit tests need.
+pub const UNIT_TESTS: &[&[Program]] =
+    &[POSTGRES, SQL_TOOLS, STORAGE_TOOLS, MARIADB_CLIENT, REDIS_TOOLS, GALERA];
+/// All that scenarios outside of the default run install.
+pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS];
 
 /// apt-get cannot run twice at the same time.
 static LOCK: Mutex<()> = Mutex::const_new(());
@@ -66,8 +75,16 @@ pub async fn install(paths: &Paths, programs: &[Program]) -> Result<Vec<&'static
     };
     // Ignore errors: the package list of an unrelated repository may be unreadable. Otherwise the installation fails.
     apt(&["update", "-q"]).logged(&log).await.ok();
-    apt(&["install", "-y", "-q", "--no-install-recommends"]).args(&missing).logged(&log).await?;
+    // Without --no-remove, MariaDB would replace this machine's MySQL.
+    let install = apt(&["install", "-y", "-q", "--no-install-recommends", "--no-remove"]).args(&missing);
+    let install = Box::pin(install.env(services::NO_START, "1").logged(&log));
+    Box::pin(services::without_starting(&missing, install)).await?;
     Ok(missing)
+}
+
+/// The packages that [`install`] would install.
+pub fn installable(programs: &[Program]) -> Vec<&'static str> {
+    if can_install() { missing(programs) } else { Vec::new() }
 }
 
 /// The packages that are missing and that [`install`] cannot install.

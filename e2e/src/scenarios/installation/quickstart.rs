@@ -24,7 +24,7 @@ pub(super) async fn first_kind(stage: Stage) -> Result<()> {
 
 pub(super) async fn other_kinds(stage: Stage) -> Result<()> {
     let paths = Paths::find()?;
-    packages::install(&paths, &[("jq", "jq"), ("psql", "postgresql-client")]).await?;
+    packages::install(&paths, packages::QUICKSTART).await?;
     packages::install(&paths, packages::MARIADB_CLIENT).await?;
     run(&stage, &paths, |section| section != FIRST_KIND).await
 }

@@ -9,9 +9,7 @@ use serde_json::json;
 use super::all_kinds::{AllKinds, Data};
 use super::earlier::Earlier;
 use crate::cluster::images::Images;
-use crate::cluster::{CONTEXT, OPERATOR_NAMESPACE, install};
-use crate::command::Command;
-use crate::machine::tools;
+use crate::cluster::install;
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::stage::Stage;
@@ -65,19 +63,8 @@ pub(super) async fn under_load(stage: Stage) -> Result<()> {
 
 /// It watches only the scenario's namespace, so that it does not downgrade other resources.
 async fn install_earlier(paths: &Paths, stage: &Stage, earlier: &Earlier, images: &Images) -> Result<()> {
-    let mut values = json!({"watchNamespace": stage.namespace, "console": {"write": true}});
-    for (name, image) in images.of_chart() {
-        values["image"][name] = json!({"repository": image.repository, "tag": image.tag});
-    }
-    Command::new(tools::path(paths, "helm"))
-        .args(["upgrade", "quartet"])
-        .arg(earlier.chart())
-        .args(["--kube-context", CONTEXT, "-n", OPERATOR_NAMESPACE, "--set-json", &values.to_string()])
-        .args(["--force-conflicts", "--wait", "--timeout", "150s"])
-        .deadline(Duration::from_mins(3))
-        .logged(&paths.logs().join("helm.log"))
-        .await?;
-    Ok(())
+    let namespace = format!("watchNamespace={}", stage.namespace);
+    install::helm(paths, &earlier.chart(), images, &["--set-string", &namespace]).await
 }
 
 /// Every pod has this image of `quartet-node`, as its container or to install the program.
