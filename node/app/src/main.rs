@@ -25,7 +25,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[tokio::main]
 async fn main() -> ExitCode {
     let args::Arguments { command, log_format } = quartet_input::flags::parse();
-    process::log(log_format);
+    process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
     let ended = match command {
         args::Command::Sync(sync) => sync::run(sync).await,
         args::Command::Storage(storage) => storage::run(storage).await,

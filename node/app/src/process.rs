@@ -10,9 +10,10 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::args::LogFormat;
 
-/// Logs to standard error. `RUST_LOG` sets the level; the default is `info`.
-pub(crate) fn log(format: LogFormat) {
-    let filter = EnvFilter::builder().with_default_directive(LevelFilter::INFO.into()).from_env_lossy();
+/// Logs to standard error. `RUST_LOG` sets the level; the default is `info`, or `error` if `is_quiet`.
+pub(crate) fn log(format: LogFormat, is_quiet: bool) {
+    let level = if is_quiet { LevelFilter::ERROR } else { LevelFilter::INFO };
+    let filter = EnvFilter::builder().with_default_directive(level.into()).from_env_lossy();
     // It logs every answer such as 404 as an error, and whole requests at lower levels.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

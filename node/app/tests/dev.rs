@@ -14,6 +14,7 @@ async fn dev(folder: &Path, spec: &str) -> String {
     let mut dev = Command::new(env!("CARGO_BIN_EXE_quartet-node"));
     dev.args(["dev", "--members", "1", "--storage-base", "0", "--console", "off", "--data"]).arg(folder);
     dev.args(["--http-base", &ports[0].to_string(), "--database", &format!("127.0.0.1:{}", ports[1])]);
+    dev.env_remove("RUST_LOG");
     dev.arg("--database-spec").arg(file).stdin(Stdio::null()).stdout(output.try_clone().unwrap());
     let (mut dev, mut is_stopping) = (Process(dev.stderr(output).spawn().unwrap()), false);
     until("dev ends", async || {
@@ -44,6 +45,7 @@ async fn a_wrong_spec_is_named_and_can_be_corrected_but_fixed_fields_stay() {
         ("shards: 2", "spec.shards cannot be changed from 1 to 2"),
     ] {
         let output = dev(folder.path(), spec).await;
+        assert!(!output.contains(" INFO ") && !output.contains(" WARN "), "logs need --verbose:\n{output}");
         let said =
             output.lines().find(|line| line.starts_with("quartet-node: ") || line.starts_with("Ready."));
         assert!(said.is_some_and(|line| line.contains(last_line)), "{spec}:\n{output}");

@@ -29,7 +29,7 @@ impl Server {
         let (spec, data) = (folder.path().join("spec.json"), folder.path().join("data"));
         std::fs::write(&spec, manifest).unwrap();
         let mut dev = Command::new(env!("CARGO_BIN_EXE_quartet-node"));
-        dev.args(["dev", "--members", "1", "--storage-base", "0", "--console", "off"]);
+        dev.args(["dev", "--verbose", "--members", "1", "--storage-base", "0", "--console", "off"]);
         dev.args(["--http-base", &free_port().to_string(), "--database", &format!("127.0.0.1:{port}")]);
         dev.arg("--database-spec").arg(spec).arg("--data").arg(&data);
         Self::start(&mut dev, port, folder, "-TERM", "Ready.")

@@ -37,13 +37,16 @@ pub(crate) struct Dev {
     /// IP address of the members' ports for clients and of the console. The members have no authentication
     #[arg(long, env = "QUARTET_DEV_LISTEN", default_value = "127.0.0.1", value_parser = ip, value_name = "IP")]
     listen: IpAddr,
-    #[command(flatten)]
+    /// Prints the logs of all members, not only their errors
+    #[arg(long, short, env = "QUARTET_VERBOSE")]
+    pub(crate) verbose: bool,
+    #[command(flatten, next_help_heading = "SyncCluster")]
     sync: sync::Sync,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "StorageCluster")]
     storage: storage::Storage,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "ShardedDatabase")]
     database: database::Database,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Console")]
     console: console::Console,
 }
 
@@ -65,6 +68,9 @@ struct Started {
 pub(crate) async fn run(dev: Dev) -> anyhow::Result<()> {
     let (data, _removed_at_the_end) = directory(dev.data.clone())?;
     let mut signals = stops()?;
+    if !dev.verbose {
+        eprintln!("Starting. --verbose shows the logs.");
+    }
     let (stop, stops) = watch::channel(0);
     let request_stop = |times: u32| stop.send_modify(|stops| *stops = times.max(*stops));
     let (serving, ready, shown) = (FuturesUnordered::new(), Vec::new(), Vec::new());
