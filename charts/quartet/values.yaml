@@ -14,30 +14,32 @@ image:
   # -- Registry and path that all images are pulled from, as given to `release/images`: registry.example.com/quartet
   # It is put before each repository below, unless that one begins with a registry itself.
   registry: ""
+  # -- Tag of all images, as `release/tag` prints it. Default: the chart's appVersion.
+  tag: ""
   operator:
     # -- Image of the operator.
     repository: quartet-operator
-    # -- Tag of the image. Default: the chart's appVersion.
+    # -- Tag of the image. Default: image.tag.
     tag: ""
   node:
     # -- Default image of SyncCluster, StorageCluster and routers. It also manages the databases.
     repository: quartet-node
-    # -- Tag of the image. Default: the chart's appVersion.
+    # -- Tag of the image. Default: image.tag.
     tag: ""
   mariadb:
     # -- Default image of MariaDB in a GaleraCluster. spec.image sets another one.
     repository: quartet-mariadb
-    # -- Tag of the image. Default: the chart's appVersion.
+    # -- Tag of the image. Default: image.tag.
     tag: ""
   haproxy:
     # -- Default image of HAProxy in a GaleraCluster. spec.proxy.image sets another one.
     repository: quartet-haproxy
-    # -- Tag of the image. Default: the chart's appVersion.
+    # -- Tag of the image. Default: image.tag.
     tag: ""
   postgres:
     # -- Default image of PostgreSQL in a ShardedDatabase. spec.image sets another one.
     repository: quartet-postgres
-    # -- Tag of the image. Default: the chart's appVersion.
+    # -- Tag of the image. Default: image.tag.
     tag: ""
   # -- Pull policy of all images: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent

@@ -62,7 +62,7 @@ port, or is localhost.
 {{- if and $root.Values.image.registry (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" $image.repository)) -}}
 {{- trimSuffix "/" $root.Values.image.registry }}/
 {{- end -}}
-{{- printf "%s:%s" $image.repository (default $root.Chart.AppVersion $image.tag) -}}
+{{- printf "%s:%s" $image.repository (coalesce $image.tag $root.Values.image.tag $root.Chart.AppVersion) -}}
 {{- end -}}
 
 {{/*

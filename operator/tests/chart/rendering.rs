@@ -240,6 +240,10 @@ fn images_are_configurable_and_default_to_the_charts_version() {
     };
     let default = ["operator", "node", "mariadb", "haproxy"].map(|of| format!("quartet-{of}:0.2.0"));
     assert_eq!(images(&render(&[])), default);
+    assert_eq!(
+        images(&render(&[r#"image.tag="all""#, r#"image.node.tag="own""#])),
+        ["quartet-operator:all", "quartet-node:own", "quartet-mariadb:all", "quartet-haproxy:all"]
+    );
     let registry = r#"image.registry="mirror.example:5000/q/""#;
     let own = [r#"image.node.repository="localhost/n""#, r#"image.haproxy.repository="team/h""#];
     assert_eq!(
