@@ -13,6 +13,10 @@ const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");
 
 const { port } = new URL(process.env.AWS_ENDPOINT_URL);
 const at = (host, options) => new S3({ endpoint: `http://${host}:${port}`, ...options });
+const properties = { authSchemes: [{ name: "sigv4", signingName: "s3", signingRegion: "us-east-1", disableDoubleEncoding: true }] };
+// By default, the SDK puts a bucket with dots into the path.
+const hosted = (host, Bucket) =>
+  at(host, Bucket.includes(".") ? { endpointProvider: () => ({ url: new URL(`http://${Bucket}.${host}:${port}`), properties }) } : {});
 const direct = at("127.0.0.1");
 const read = async (Bucket, Key, s3 = direct) => (await s3.getObject({ Bucket, Key })).Body.transformToString();
 const keys = async (Bucket, s3 = direct) => ((await s3.listObjectsV2({ Bucket })).Contents ?? []).map((it) => it.Key);
@@ -51,7 +55,7 @@ async function served(s3, Bucket) {
   await s3.putBucketCors({ Bucket, CORSConfiguration });
   equal((await preflight(url)).status, 200);
   const put = await send(url, { method: "PUT", headers: { origin: "http://a.test" } }, "signed");
-  deepEqual([put.status, put.headers["access-control-allow-origin"]], [200, "http://a.test"]);
+  deepEqual([put.status, put.headers["access-control-allow-origin"]], [200, "http://a.test"], `${url}: ${put.text}`);
   equal((await send(await getSignedUrl(s3, new GetObjectCommand({ Bucket, Key })))).text, "signed");
   equal((await send(url.replace(Bucket, "images"), { method: "PUT" }, "moved")).status, 403);
   await s3.deleteObjects({ Bucket, Delete: { Objects: [{ Key }] } });
@@ -69,7 +73,7 @@ async function refused(s3, Bucket, exists) {
 }
 
 async function members() {
-  for (const Bucket of ["app", "my.app"]) await served(at("s3.example.test"), Bucket);
+  for (const Bucket of ["app", "my.app"]) await served(hosted("s3.example.test", Bucket), Bucket);
   for (const Bucket of ["app", "my.app", "files", "files-0"]) await direct.createBucket({ Bucket });
   const loud = at("s3.example.test");
   const shout = (next) => (call) => {
@@ -85,7 +89,7 @@ async function members() {
   await rejects(limited.putObject({ Bucket: "images", Key: "declared/a", Body: "" }), { name: "AccessDenied" });
 
   for (const host of ["other.test", "localhost", "files.default.svc"]) {
-    for (const Bucket of ["app", "my.app", "absent"]) await refused(at(host), Bucket, Bucket !== "absent");
+    for (const Bucket of ["app", "my.app", "absent"]) await refused(hosted(host, Bucket), Bucket, Bucket !== "absent");
   }
   const own = ["files", "files.default", "files.default.svc", "files-0.files-members.default.svc.cluster.local"];
   for (const host of [...own, "localhost", "s3.example.test", "storage.other.test"]) await roundTrip(at(host, { forcePathStyle: true }), "files");
