@@ -12,7 +12,7 @@ DECLARE
   -- A function or relation in a node tree.
   named CONSTANT text := ':(funcid|opfuncid|aggfnoid|winfnoid|relid) (\d+)';
 BEGIN RETURN (
-WITH schemas AS (
+WITH RECURSIVE schemas AS (
   SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('quartet', 'information_schema')
 ), relations AS (
   SELECT * FROM pg_class WHERE oid >= 16384 AND relnamespace IN (TABLE schemas) AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
@@ -27,27 +27,33 @@ WITH schemas AS (
   WHERE p.oid >= 16384 AND prokind <> 'a' AND lanname NOT IN ('sql', 'plpgsql') AND (lanname NOT IN ('c', 'internal')
     OR provolatile <> 'i' AND proparallel = 'u' AND prosrc NOT IN ('moddatetime', 'insert_username')
        AND NOT 'internal'::regtype = ANY (proargtypes))
+), type_code (type, called) AS (
+  -- Functions that may run when a value of a type is made, also inside of another value.
+  SELECT type, called FROM (
+    SELECT contypid, matched[2]::oid FROM pg_constraint, regexp_matches(conbin::text, named, 'g') AS matched WHERE contypid >= 16384
+    UNION ALL SELECT casttarget, castfunc FROM pg_cast WHERE casttarget >= 16384 AND castcontext <> 'e') AS own (type, called)
+    JOIN pg_proc ON oid = called WHERE provolatile <> 'i' OR called IN (SELECT oid FROM functions UNION ALL SELECT oid FROM opaque)
+  UNION SELECT container, called FROM type_code JOIN (
+    SELECT oid, unnest(ARRAY[typelem, typbasetype]) FROM types
+    UNION ALL SELECT types.oid, atttypid FROM types JOIN pg_attribute ON attrelid = typrelid WHERE atttypid >= 16384
+  ) AS parts (container, type) USING (type)
 ), implied (name, called) AS (
   -- Code that runs where a statement has the name of something else.
   SELECT proname, unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[])
     FROM pg_aggregate JOIN pg_proc ON pg_proc.oid = aggfnoid WHERE aggfnoid::oid >= 16384
   UNION SELECT oprname, oprcode::oid FROM pg_operator WHERE oid >= 16384
   UNION SELECT typname, castfunc FROM pg_cast JOIN types ON types.oid IN (castsource, casttarget)
-  UNION SELECT typname, matched[2]::oid FROM types JOIN pg_constraint ON contypid <> 0 AND contypid IN (types.oid, typbasetype),
-    regexp_matches(conbin::text, named, 'g') AS matched WHERE typtype = 'd'
+  UNION SELECT typname, called FROM type_code JOIN types ON oid = type
   UNION SELECT proname, p.oid FROM pg_proc AS p JOIN pg_type ON pg_type.oid = proargtypes[0]
     WHERE p.oid >= 16384 AND pronargs - pronargdefaults <= 1 AND typtype IN ('c', 'p')
 ), trees (relation, part, tree) AS (
-  SELECT adrelid, 'default', adbin::text FROM pg_attrdef
+  SELECT adrelid, CASE attgenerated WHEN '' THEN 'default' ELSE 'check' END, adbin::text
+    FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
   UNION ALL SELECT attrelid, 'default', typdefaultbin::text FROM types JOIN pg_attribute ON atttypid = types.oid
     WHERE typdefaultbin IS NOT NULL AND NOT atthasdef
   UNION ALL SELECT conrelid, 'check', conbin::text FROM pg_constraint
     WHERE conbin IS NOT NULL AND conname <> 'quartet_shard'
-  UNION ALL SELECT attrelid, 'check', conbin::text FROM types
-    JOIN pg_constraint ON contypid <> 0 AND contypid IN (types.oid, typbasetype)
-    JOIN pg_attribute ON atttypid IN (types.oid, typarray) WHERE typtype = 'd'
-  UNION ALL SELECT attrelid, 'check', ':funcid ' || castfunc FROM pg_cast JOIN pg_attribute ON atttypid = casttarget
-    WHERE casttarget >= 16384 AND castcontext <> 'e'
+  UNION ALL SELECT attrelid, 'check', ':funcid ' || called FROM type_code JOIN pg_attribute ON atttypid = type
   UNION ALL SELECT indrelid, 'check', concat(indexprs, indpred) FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
   UNION ALL SELECT tgrelid, 'check', tgqual::text FROM pg_trigger WHERE tgqual IS NOT NULL
   UNION ALL SELECT polrelid, 'read', concat(polqual, polwithcheck) FROM pg_policy WHERE polname !~ '^quartet_'

@@ -1,6 +1,6 @@
 //! Checks DDL before it runs, and adapts it for the shards.
 
-use pg_query::protobuf::{AlterTableType, IndexElem, Token};
+use pg_query::protobuf::{AlterTableType, IndexElem, RangeVar, Token};
 use pg_query::{Node, NodeEnum};
 
 use super::block;
@@ -24,15 +24,22 @@ impl Statement {
         statement_sql(NodeEnum::DropStmt(pg_query::protobuf::DropStmt { missing_ok: true, ..drop.clone() }))
     }
 
+    /// Whether it is a TRUNCATE of tables that have rows only on shard 0.
+    pub(crate) fn truncates_only_first_shard(&self, schema: &Schema) -> bool {
+        matches!(self.node, NodeEnum::TruncateStmt(_))
+            && self.scan.relations.iter().all(|(_, name)| is_unsharded(schema, name))
+    }
+
     /// Whether the code that it runs cannot have a result that counts on other shards than 0.
     pub(crate) fn computes_only_on_first_shard(&self, schema: &Schema) -> bool {
-        let is_unsharded = |name: &String| schema.table(name).is_none() && !schema.partial.contains(name);
         match &self.node {
             NodeEnum::TruncateStmt(_) => true,
             NodeEnum::AlterTableStmt(alter) => {
-                alter.relation.iter().all(|table| is_unsharded(&table.relname))
+                alter.relation.iter().all(|table| is_unsharded(schema, &table.relname))
             }
-            NodeEnum::IndexStmt(index) => index.relation.iter().all(|table| is_unsharded(&table.relname)),
+            NodeEnum::IndexStmt(index) => {
+                index.relation.iter().all(|table| is_unsharded(schema, &table.relname))
+            }
             NodeEnum::DoStmt(block) => {
                 block::definitions(block).iter().flatten().all(|it| it.computes_only_on_first_shard(schema))
             }
@@ -51,11 +58,49 @@ impl Statement {
         }
     }
 
+    /// Rejects code that needs shard 0, but would run for the rows of all shards.
+    fn check_code(&self, schema: &Schema) -> Result<(), SqlError> {
+        let is_distributed = |table: &RangeVar| schema.table(&table.relname).is_some();
+        let needs_first = |node: &NodeEnum| schema.called(&Scan::of(node)).needs_first_shard();
+        // A default is computed when a row is inserted. That of a new column is checked after the statement.
+        let computes = |part: &&NodeEnum| {
+            let later = [AlterTableType::AtColumnDefault, AlterTableType::AtAddColumn];
+            !matches!(part, NodeEnum::AlterTableCmd(it) if later.contains(&it.subtype()))
+        };
+        let is_wrong = self.depth.with_stack(|| match &self.node {
+            NodeEnum::AlterTableStmt(alter) if alter.relation.iter().any(is_distributed) => {
+                alter.cmds.iter().filter_map(|part| part.node.as_ref()).filter(computes).any(needs_first)
+            }
+            NodeEnum::IndexStmt(index) => {
+                index.relation.iter().any(is_distributed) && needs_first(&self.node)
+            }
+            // It adds a constraint.
+            NodeEnum::AlterDomainStmt(alter) if alter.subtype == "C" => {
+                let shapes = schema.tables.iter().filter_map(|table| schema.shapes.get(&table.name));
+                shapes.flat_map(|shape| &shape.columns).any(|column| column.domain) && needs_first(&self.node)
+            }
+            _ => false,
+        });
+        if is_wrong {
+            let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
+                       sharded or reference table";
+            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
+        }
+        Ok(())
+    }
+
     /// Rejects DDL that cannot be checked after it has run.
     pub(crate) fn check_definition(&self, schema: &Schema) -> Result<(), SqlError> {
+        self.check_code(schema)?;
         let (table, parts) = match &self.node {
             NodeEnum::IndexStmt(index) if index.unique && index.concurrent => {
                 (&index.relation, &index.index_params)
+            }
+            NodeEnum::CreateFunctionStmt(create)
+                if schema.shards > 1 && names(&create.funcname).contains(&"pg_temp".into()) =>
+            {
+                let why = "a temporary function is not supported on several shards";
+                return Err(SqlError::unsupported(why, "Create a regular function, and drop it afterwards."));
             }
             NodeEnum::AlterTableStmt(alter) => (&alter.relation, &alter.cmds),
             NodeEnum::DoStmt(block) => {
@@ -67,18 +112,6 @@ impl Statement {
             _ => return Ok(()),
         };
         let table = table.as_ref().and_then(|table| schema.table(&table.relname));
-        // A default is computed when a row is inserted. That of a new column is checked after the statement.
-        let computes = |part: &&Node| {
-            let later = [AlterTableType::AtColumnDefault, AlterTableType::AtAddColumn];
-            !matches!(&part.node, Some(NodeEnum::AlterTableCmd(it)) if later.contains(&it.subtype()))
-        };
-        let mut scans = parts.iter().filter(computes).filter_map(|part| part.node.as_ref()).map(Scan::of);
-        if table.is_some() && self.depth.with_stack(|| scans.any(|it| schema.called(&it).needs_first_shard()))
-        {
-            let why = "a sequence, an advisory lock or a function that builds statements cannot change the rows of a \
-                       sharded or reference table";
-            return Err(SqlError::unsupported(why, "Create a new table and copy the rows."));
-        }
         let Some(sharding) = table.and_then(|table| table.placement.sharding.as_ref()) else { return Ok(()) };
         let (column, mut parts) = (&sharding.column, parts.iter().filter_map(|part| part.node.as_ref()));
         if matches!(self.node, NodeEnum::IndexStmt(_)) {
@@ -109,6 +142,10 @@ impl Statement {
         }
         Ok(())
     }
+}
+
+fn is_unsharded(schema: &Schema, name: &str) -> bool {
+    schema.table(name).is_none() && !schema.partial.contains(name)
 }
 
 /// Whether the index is certain to tell all different keys apart.

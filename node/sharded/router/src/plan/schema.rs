@@ -161,7 +161,12 @@ impl Schema {
 
     /// The effects of the functions that a statement may run without calling them by name.
     pub(super) fn implied(&self, scan: &Scan) -> Effects {
-        let is_used = |name: &String| scan.words.contains(name) || scan.functions.contains(name);
+        // CASE, BETWEEN, USING and others compare without naming the operator.
+        let is_used = |name: &String| {
+            ["=", "<", ">", "<=", ">="].contains(&&name[..])
+                || scan.words.contains(name)
+                || scan.functions.contains(name)
+        };
         self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| *effects).collect()
     }
 

@@ -39,7 +39,8 @@ impl Session {
     ) -> Result<String, QueryError> {
         let settings = self.router.settings.borrow().clone();
         let mut before = self.catalog().await?;
-        let shards = self.direct.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
+        let only = self.direct.or(statement.truncates_only_first_shard(&before.schema).then_some(0));
+        let shards = only.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
         if statement.adds_data() {
             self.check_space(&shards)?;
         }
@@ -82,16 +83,8 @@ impl Session {
         );
         let mut tag = String::new();
         for connection in &connections {
-            if self.direct.is_none() {
-                self.connections.get(*connection)?.queue(BEGIN_SCOPE)?;
-            }
-            if self.direct.is_none() && connection.shard > 0 {
-                let instance = self.connections.get(*connection)?;
-                instance.forget_old_plans(before.snapshot.fingerprint);
-                if statement.computes_only_on_first_shard(&before.schema) {
-                    instance.queue(REPEATED)?;
-                    instance.distrust_plans();
-                }
+            if only.is_none() {
+                begin_scope(self.connections.get(*connection)?, statement, &before)?;
             }
             let has_policies = is_checked && connection.shard > 0;
             if has_policies {
@@ -197,6 +190,15 @@ impl Session {
         }
         Ok(tag)
     }
+}
+
+fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog) -> std::io::Result<()> {
+    instance.forget_old_plans(catalog.snapshot.fingerprint);
+    if instance.target.shard > 0 && statement.computes_only_on_first_shard(&catalog.schema) {
+        instance.queue(REPEATED)?;
+        instance.distrust_plans();
+    }
+    instance.queue(BEGIN_SCOPE)
 }
 
 /// Each shard fills a new column from its own sequence. That is right only if the `others` than shard 0 have no rows.
