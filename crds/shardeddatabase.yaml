@@ -1541,6 +1541,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              formerClusterIds:
+                description: IDs of groups that were replaced after routers lost their volumes, the latest first.
+                items:
+                  type: string
+                type: array
               lastBackupAttempt:
                 description: The backup that was started last.
                 nullable: true
@@ -1610,6 +1615,7 @@ spec:
                     - Demote
                     - Reset
                     - Restart
+                    - Recover
                     type: string
                   members:
                     description: The members that the operation concerns.

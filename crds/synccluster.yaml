@@ -414,6 +414,34 @@ spec:
                     - message: queue.visibilityTimeout must be between 1s and 12h
                       rule: duration(self.lowerAscii().replace(' ', '')) >= duration('1s') && duration(self.lowerAscii().replace(' ', '')) <= duration('12h')
                 type: object
+              recovery:
+                description: Manual recovery.
+                nullable: true
+                properties:
+                  bootstrapFrom:
+                    description: |-
+                      After a lost quorum: continue with the data of this member. **Changes that it has not received are lost.** Make
+                      sure that members that do not answer are off: they could still be serving clients.
+                    nullable: true
+                    properties:
+                      member:
+                        description: 'Name of the member: `shop-1`.'
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      position:
+                        description: The member's `position` in `status.members`. It takes effect only once, because the data gets a new UUID.
+                        maxLength: 64
+                        minLength: 38
+                        type: string
+                        x-kubernetes-validations:
+                        - message: recovery.bootstrapFrom.position must be UUID:SEQNO, as in status.members
+                          rule: self.matches('^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}:[0-9]{1,19}$')
+                    required:
+                    - member
+                    - position
+                    type: object
+                type: object
               replicas:
                 default: 3
                 description: 'Number of members: 1, 3, 5 or 7.'
@@ -1414,6 +1442,10 @@ spec:
                     partitionsLed:
                       format: int32
                       type: integer
+                    position:
+                      description: 'While there is no quorum: the value for `recovery.bootstrapFrom`, if the member has data.'
+                      nullable: true
+                      type: string
                     role:
                       enum:
                       - Voter
@@ -1463,6 +1495,7 @@ spec:
                     - Demote
                     - Reset
                     - Restart
+                    - Recover
                     type: string
                   members:
                     description: The members that the operation concerns.
@@ -1502,6 +1535,53 @@ spec:
                 description: Number of members that are ready and vote in every partition.
                 format: int32
                 type: integer
+              recovery:
+                description: The last use of `recovery.bootstrapFrom`.
+                nullable: true
+                properties:
+                  clusterId:
+                    description: ID of the cluster after the recovery.
+                    type: string
+                  formerClusterId:
+                    description: ID of the cluster that the member's data belonged to.
+                    type: string
+                  lastEntries:
+                    description: Where the member's logs ended, by Raft group. Members with later entries do not rejoin by themselves.
+                    items:
+                      description: Ordered as Raft compares logs.
+                      properties:
+                        index:
+                          format: int64
+                          type: integer
+                        term:
+                          format: int64
+                          type: integer
+                      required:
+                      - index
+                      - term
+                      type: object
+                    maxItems: 64
+                    type: array
+                  member:
+                    type: string
+                  message:
+                    description: What may be missing.
+                    type: string
+                  position:
+                    type: string
+                  startedAt:
+                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    format: date-time
+                    type: string
+                required:
+                - clusterId
+                - formerClusterId
+                - lastEntries
+                - member
+                - message
+                - position
+                - startedAt
+                type: object
               replicas:
                 default: 0
                 description: Number of pods.

@@ -1,9 +1,11 @@
-//! Status fields of all kinds that use Raft.
+//! Fields of all kinds that use Raft.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common;
+pub use crate::galera_cluster::BootstrapFrom;
 
 /// An operation on members of Raft groups.
 pub type Operation = common::Operation<OperationKind, Founding>;
@@ -33,4 +35,31 @@ pub enum OperationKind {
     Reset,
     /// Moves leaderships away from a member and restarts its pod.
     Restart,
+    /// Continues the cluster from one member, as `recovery.bootstrapFrom` asks.
+    Recover,
+}
+
+/// The last use of `recovery.bootstrapFrom`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoveryStatus {
+    pub member: String,
+    pub position: String,
+    pub started_at: Time,
+    /// What may be missing.
+    pub message: String,
+    /// ID of the cluster that the member's data belonged to.
+    pub former_cluster_id: String,
+    /// ID of the cluster after the recovery.
+    pub cluster_id: String,
+    /// Where the member's logs ended, by Raft group. Members with later entries do not rejoin by themselves.
+    #[schemars(length(max = 64))]
+    pub last_entries: Vec<LastEntry>,
+}
+
+/// Ordered as Raft compares logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct LastEntry {
+    pub term: i64,
+    pub index: i64,
 }

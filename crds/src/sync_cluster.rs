@@ -10,6 +10,7 @@ use crate::{
     conditions::Type,
     duration::Duration,
     quantity::Bytes,
+    raft::{BootstrapFrom, RecoveryStatus},
 };
 
 pub use crate::raft::{Operation, OperationKind};
@@ -83,6 +84,8 @@ pub struct SyncClusterSpec {
     pub cache: CacheSpec,
     #[serde(default)]
     pub lock: LockSpec,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoverySpec>,
     /// Image of the members. Default: the operator's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
@@ -116,6 +119,7 @@ impl Default for SyncClusterSpec {
             queue: QueueSpec::default(),
             cache: CacheSpec::default(),
             lock: LockSpec::default(),
+            recovery: None,
             image: None,
             resources: Resources::default(),
             service: None,
@@ -230,6 +234,16 @@ impl Default for LockSpec {
     }
 }
 
+/// Manual recovery.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoverySpec {
+    /// After a lost quorum: continue with the data of this member. **Changes that it has not received are lost.** Make
+    /// sure that members that do not answer are off: they could still be serving clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap_from: Option<BootstrapFrom>,
+}
+
 /// State of the cluster. It does not change while the cluster is idle.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -269,6 +283,8 @@ pub struct SyncClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
@@ -282,6 +298,9 @@ pub struct MemberStatus {
     /// ID of the member's volume. An emptied volume gets a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
+    /// While there is no quorum: the value for `recovery.bootstrapFrom`, if the member has data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
     pub role: MemberRole,
     pub partitions_led: i32,
     /// Node that the pod runs on.

@@ -30,6 +30,9 @@ pub const SETTINGS_HASH: &str = "quartet.dev/settings-hash";
 /// mounted files at once, and not after a minute or two.
 pub const MOUNTED_HASH: &str = "quartet.dev/mounted-hash";
 
+/// Annotation that users set on a pod: its member may give up data that a recovery has left behind.
+pub const REJOIN: &str = "quartet.dev/rejoin";
+
 /// Prefixes of labels and annotations that only the operator or Kubernetes may set.
 pub const RESERVED: [&str; 6] = [
     "app.kubernetes.io/",

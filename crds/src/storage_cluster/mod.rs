@@ -16,7 +16,7 @@ use crate::{
     conditions::Type,
     duration::{self, Duration},
     quantity::Bytes,
-    raft::Operation,
+    raft::{BootstrapFrom, Operation, RecoveryStatus},
 };
 
 /// What a StorageCluster has conditions about. With `metadata.mysql`, it also has `MetadataCopied`.
@@ -144,7 +144,7 @@ impl AsMut<CommonSpec> for StorageClusterSpec {
     }
 }
 
-/// How missing copies are repaired.
+/// How missing copies are repaired, and manual recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverySpec {
@@ -163,6 +163,10 @@ pub struct RecoverySpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('1h')")
         .message("recovery.replicationTimeout must be between 1s and 1h"))]
     pub replication_timeout: Duration,
+    /// After a lost quorum: continue with the data of this member. **Changes that it has not received are lost.** Make
+    /// sure that members that do not answer are off: they could still be serving clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap_from: Option<BootstrapFrom>,
 }
 
 fn default_interval() -> Duration {
@@ -183,6 +187,7 @@ impl Default for RecoverySpec {
             interval: default_interval(),
             health_timeout: default_health_timeout(),
             replication_timeout: default_replication_timeout(),
+            bootstrap_from: None,
         }
     }
 }
@@ -247,6 +252,8 @@ pub struct StorageClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
@@ -271,6 +278,9 @@ pub struct MemberStatus {
     /// ID of the member's volume. An emptied volume gets a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
+    /// While there is no quorum: the value for `recovery.bootstrapFrom`, if the member has data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
     /// Node that the pod runs on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,

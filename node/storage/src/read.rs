@@ -168,8 +168,15 @@ impl Reader {
 }
 
 /// Listed copies first: this member's, then by the speed of their members. The others may be damaged only in part.
+/// Without a listed copy, all members are asked: a recovery may have lost the record that a copy was moved.
 fn best_first(storage: &Storage, file: &File, except: NodeSet) -> VecDeque<u16> {
-    let mut copies: Vec<u16> = file.owners.iter().filter(|node| !except.contains(*node)).collect();
+    let mut asked = file.owners;
+    if file.held.count() == 0 {
+        for node in storage.view.nodes().iter() {
+            asked.insert(node.ordinal);
+        }
+    }
+    let mut copies: Vec<u16> = asked.iter().filter(|node| !except.contains(*node)).collect();
     copies.sort_by_cached_key(|node| {
         let seen = storage.peers.health.of(*node).map(|seen| (!seen.up, seen.latency));
         (!file.held.contains(*node), *node != storage.view.node, seen)

@@ -1,8 +1,11 @@
 //! Deletes blocks without a file. A member that crashes before it registers a file leaves them behind.
+//!
+//! A block from before a recovery is set aside instead: its file may have been registered in the part of the log that is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quartet_client::recovery::is_recovered;
 use uuid::Uuid;
 
 use crate::blocks::{BlockError, blocking};
@@ -43,11 +46,26 @@ async fn sweep(storage: &Storage, age: Duration) -> Result<usize, String> {
         let strays = query::Kind::Strays(Strays { node: storage.view.node.into(), keys });
         let answer = storage.names.query(strays).await.map_err(|error| error.to_string())?;
         let answer::Kind::Keys(strays) = answer else { return Err("unexpected answer".into()) };
+        let (current, claimed) = (storage.shell.report().await.cluster, *storage.identity.borrow());
+        let own =
+            claimed.filter(|own| Some(own.cluster.as_u128()) == current).ok_or("the cluster has changed")?;
         for key in strays.keys.iter().filter_map(|key| Uuid::from_slice(key).ok()) {
+            if is_recovered(own.cluster)
+                && set_aside(storage, key).await.map_err(|error| error.to_string())?
+            {
+                tracing::warn!(block = %key, "moved a block from before the recovery to blocks/unlisted");
+                continue;
+            }
             let store = storage.store.clone();
             blocking(move || store.remove(key)).await.map_err(|error| error.to_string())?;
             removed += 1;
         }
     }
     Ok(removed)
+}
+
+async fn set_aside(storage: &Storage, key: Uuid) -> Result<bool, BlockError> {
+    let store = storage.store.clone();
+    let failed = |source| BlockError::Io { operation: "set aside", source };
+    blocking(move || store.set_aside_if_inherited(key).map_err(failed)).await
 }

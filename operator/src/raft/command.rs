@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use quartet_client::admin::{ChangeMembership, CommandOutcome, Drain, Found, Reset};
+use quartet_client::{
+    admin::{ChangeMembership, CommandOutcome, Drain, Found, Reset},
+    recovery::Recover,
+};
 
 use super::Observed;
 use crate::{failure::Failure, kube::Context, members};
@@ -16,11 +19,12 @@ pub enum Command {
     ChangeMembership(ChangeMembership),
     Drain(Drain),
     Reset(Reset),
+    Recover(Recover),
 }
 
 /// Whether the command takes a member out of service. A drain does not: the other members serve, and it ends by itself.
 pub fn is_disruptive(call: &Call) -> bool {
-    matches!(call.command, Command::Reset(_))
+    matches!(call.command, Command::Reset(_) | Command::Recover(_))
 }
 
 impl fmt::Display for Command {
@@ -44,6 +48,7 @@ impl fmt::Display for Command {
                 Ok(())
             }
             Self::Drain(_) => write!(f, "leave the Service and move all leaderships"),
+            Self::Recover(recover) => write!(f, "continue alone as cluster {}", recover.cluster),
             Self::Reset(reset) => write!(f, "delete the data of {}", reset.incarnation),
         }
     }
@@ -55,6 +60,7 @@ pub async fn call(ctx: &Context, seen: &Observed, call: &Call) -> Result<(), Fai
         Command::Found(command) => member.found(command).await,
         Command::ChangeMembership(command) => member.change_membership(command).await,
         Command::Drain(command) => member.drain(command).await,
+        Command::Recover(command) => member.recover(command).await.map(|()| CommandOutcome::default()),
         Command::Reset(command) => member.reset(command).await,
     };
     let refusals = refusals(&answer.map_err(|error| call.failed(error))?);

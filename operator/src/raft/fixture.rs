@@ -1,6 +1,7 @@
 //! Simulates members of Raft groups for the tests of all kinds that use Raft. After every step it checks invariants.
 
 mod group_state;
+pub(crate) mod recovery;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -74,6 +75,8 @@ pub(crate) use common_fields;
 pub(crate) struct Raft<K: OnRaft> {
     /// The state of all groups, by cluster. More than one entry means that a second cluster was created.
     pub(crate) clusters: BTreeMap<Uuid, Vec<group_state::GroupState>>,
+    /// Clusters that a recovery has replaced.
+    former: BTreeMap<Uuid, Vec<group_state::GroupState>>,
     /// Members that ignore the command to drain.
     pub(crate) ignores_drain: BTreeSet<u16>,
     /// The number of pods that are members of the groups. None: all.
@@ -87,8 +90,8 @@ pub(crate) struct Raft<K: OnRaft> {
 
 impl<K: OnRaft> Default for Raft<K> {
     fn default() -> Self {
-        let (clusters, ignores_drain, voters, hold, restarting, state) = Default::default();
-        Self { clusters, ignores_drain, voters, hold, restarting, state }
+        let (clusters, former, ignores_drain, voters, hold, restarting, state) = Default::default();
+        Self { clusters, former, ignores_drain, voters, hold, restarting, state }
     }
 }
 
@@ -98,6 +101,7 @@ pub(crate) struct Volume {
     pub(crate) damaged: bool,
     /// Contains everything that its groups have acknowledged.
     pub(crate) complete: bool,
+    pub(crate) last_index: u64,
 }
 
 #[derive(Default)]
@@ -189,7 +193,7 @@ impl<K: OnRaft> Model for Raft<K> {
     }
 
     fn volume(cluster: &mut Cluster<K>) -> Volume {
-        Volume { incarnation: cluster.fresh(), cluster: None, damaged: false, complete: false }
+        Volume { incarnation: cluster.fresh(), cluster: None, damaged: false, complete: false, last_index: 1 }
     }
 
     fn process(_: &mut Cluster<K>) -> Process {

@@ -5,7 +5,10 @@
 //! So if it comes back with another incarnation, it counts as one that has lost data. The operation starts again only
 //! if too few members can have joined to form a quorum.
 
-use quartet_client::admin::{self, MemberReport, MemberState, Peer};
+use quartet_client::{
+    admin::{self, MemberReport, MemberState, Peer},
+    recovery::supersedes,
+};
 use quartet_crds::{
     conditions::Reason,
     raft::{Founding, Operation, OperationKind},
@@ -40,6 +43,8 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     let mut clusters: Vec<Uuid> = view.seen.reports.values().filter_map(|report| report.cluster).collect();
     clusters.sort_unstable();
     clusters.dedup();
+    let all = clusters.clone();
+    clusters.retain(|cluster| !all.iter().any(|newer| supersedes(*newer, *cluster)));
     Some(match clusters[..] {
         [] => start_founding(view),
         [cluster] => adopt(view, cluster),
@@ -184,7 +189,7 @@ fn knows_voters(report: &MemberReport) -> bool {
 }
 
 /// Records the cluster's ID and closes the operation.
-fn record_cluster(cluster: Uuid) -> Record {
+pub(super) fn record_cluster(cluster: Uuid) -> Record {
     let status = json!({"clusterId": cluster.to_string(), "operation": null});
     Record { status, operation: None }
 }

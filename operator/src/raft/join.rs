@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::{
     Call, ClusterView, Plan,
     members::{self, DesiredPeers, member, recorded},
+    rejoin,
     view::is_caught_up,
 };
 use crate::{
@@ -57,14 +58,20 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
             .iter()
             .all(|group| group.configuration.is_none_or(|now| joined(view, now, ordinal).next().is_some()))
     };
-    let new: Vec<u16> = (0..wanted).filter(|ordinal| !has_joined(*ordinal)).collect();
+    let mut new: Vec<u16> = (0..wanted).filter(|ordinal| !has_joined(*ordinal)).collect();
     let from = *new.first()?;
     let can_join = |ordinal: &u16| {
         let state = view.seen.report(*ordinal).map(|report| report.state);
         state == Some(MemberState::Empty) || view.serving(*ordinal).is_some()
     };
     let silent: Vec<u16> = new.iter().filter(|ordinal| !can_join(ordinal)).copied().collect();
-    if !silent.is_empty() {
+    // Members that a recovery has left behind may never come back. The data gets its further copies without them.
+    if view.is_recovered() && silent.len() < new.len() && silent.iter().all(|it| is_a_member(view, *it)) {
+        new.retain(can_join);
+    } else if !silent.is_empty() {
+        if let Some(step) = rejoin::step(view) {
+            return Some(step);
+        }
         let unknown: Vec<u16> =
             silent.iter().filter(|ordinal| !is_a_member(view, **ordinal)).copied().collect();
         let name = |ordinal| format!("new member {ordinal}");
@@ -73,7 +80,7 @@ pub(super) fn grow(view: &ClusterView<'_>) -> Option<Plan> {
             return Some(step);
         }
         let foreign =
-            |ordinal: &u16| view.seen.report(*ordinal).is_some_and(|report| report.cluster.is_some());
+            |ordinal: &u16| view.seen.report(*ordinal).is_some_and(|report| view.is_foreign(report));
         let message = if silent.iter().any(foreign) {
             let foreign: Vec<u16> = silent.iter().copied().filter(foreign).collect();
             format!(

@@ -14,7 +14,7 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
         .seen
         .reports
         .values()
-        .filter(|report| report.cluster.is_some_and(|other| other != cluster))
+        .filter(|report| view.is_foreign(report))
         .map(|report| report.ordinal)
         .collect();
     all_empty(view).or_else(|| quorum_lost(view)).or_else(|| {
@@ -60,8 +60,8 @@ fn quorum_lost(view: &ClusterView<'_>) -> Option<Plan> {
     groups.dedup();
     (!groups.is_empty()).then(|| {
         let message = format!(
-            "The volumes of {} are lost, and with them a majority in {} of {} {}. Bring the volumes back. \
-             Or save the data of the other members, delete the resource, and create it again.",
+            "The volumes of {} are lost, and with them a majority in {} of {} {}. Bring the volumes back, \
+             and keep those of the other members.",
             member_list(&members),
             groups.len(),
             view.groups.len(),

@@ -82,7 +82,8 @@ pub(super) fn reset(view: &ClusterView<'_>) -> Option<Plan> {
     view.recorded.cluster?;
     (0..view.pods_wanted()).find_map(|ordinal| {
         let peer = view.peer(ordinal)?;
-        match view.seen.report(ordinal)?.state {
+        // This cluster has no copy of the data of another one.
+        match view.seen.report(ordinal).filter(|report| !view.is_foreign(report))?.state {
             MemberState::Blocked => Some(reset_blocked(view, peer)),
             MemberState::Serving if is_removed(view, peer) => Some(command(
                 view,
@@ -154,7 +155,7 @@ fn can_lose(view: &ClusterView<'_>, peer: Peer) -> bool {
     })
 }
 
-fn command(view: &ClusterView<'_>, peer: Peer, message: String) -> Plan {
+pub(super) fn command(view: &ClusterView<'_>, peer: Peer, message: String) -> Plan {
     let members = vec![member(peer.ordinal, peer.incarnation)];
     let (operation, record) = view.open(Operation::new(OperationKind::Reset, members));
     let reset = admin::Reset { operation, incarnation: peer.incarnation };

@@ -12,6 +12,8 @@ mod found;
 mod join;
 mod lost;
 mod members;
+mod recover;
+mod rejoin;
 mod restart;
 mod shrink;
 pub mod status;
@@ -21,12 +23,16 @@ mod view;
 pub(crate) mod fixture;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
-use quartet_client::admin::{GroupRole, MemberClient, MemberReport, MemberState};
+use quartet_client::{
+    admin::{GroupRole, MemberClient, MemberReport, MemberState},
+    recovery::CLUSTER_FILE,
+};
 use quartet_crds::{conditions::Reason, raft::Operation};
 use uuid::Uuid;
 
 pub use command::{Call, Command, call, is_disruptive};
 pub use desired::Desired;
+pub use recover::Recovery;
 pub use view::{ClusterView, Group};
 
 use crate::{
@@ -84,6 +90,8 @@ pub struct Recorded {
     /// The highest ordinal plus one.
     pub members: u16,
     pub conditions: Vec<Condition>,
+    /// None for kinds without `recovery.bootstrapFrom`.
+    pub recovery: Option<Recovery>,
 }
 
 impl Recorded {
@@ -96,10 +104,12 @@ impl Recorded {
     ) -> Self {
         Self {
             created_at: resource.creation_timestamp.clone(),
-            cluster: cluster.and_then(|id| id.parse().ok()),
+            // An unreadable ID is that of no member. Without an ID, an empty cluster would be created.
+            cluster: cluster.map(|id| id.parse().unwrap_or(Uuid::nil())),
             operation,
             members: ordinals.filter_map(|ordinal| u16::try_from(ordinal + 1).ok()).max().unwrap_or(0),
             conditions,
+            recovery: None,
         }
     }
 }
@@ -110,17 +120,19 @@ pub fn quorum(voters: u16) -> u16 {
 }
 
 /// The first step that applies is taken. Steps that protect data come first.
-const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 14] = [
+const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 16] = [
     restart::replace_dead,
     restart::replace_unavailable,
     |view| view.desired.common.hibernated.then(|| hibernate::step(&view.seen.members)),
     found::step,
+    recover::step,
     lost::step,
     shrink::remove_volumes,
     members::reset,
     join::replace,
     shrink::step,
     join::grow,
+    rejoin::step,
     demote::step,
     restart::roll,
     |view| rollout::wait_for_controller(&view.seen.members),
@@ -152,7 +164,7 @@ fn settle(view: &ClusterView<'_>) -> Option<Plan> {
 }
 
 pub fn step(view: &ClusterView<'_>) -> Plan {
-    STEPS.iter().find_map(|step| step(view)).unwrap_or_else(Plan::settled)
+    recover::offer(view, STEPS.iter().find_map(|step| step(view)).unwrap_or_else(Plan::settled))
 }
 
 /// The plan of a kind that has only these members: the next step and all children.
@@ -166,9 +178,16 @@ pub fn plan(view: &ClusterView<'_>) -> Plan {
 pub fn children<Call>(view: &ClusterView<'_>, plan: &mut crate::plan::Plan<Call>) {
     let (desired, members, inputs) = (view.desired, &view.seen.members, view.inputs);
     let (set, pods) = (&desired.set, view.pods_wanted());
+    let mut admin = secrets::admin(&set.parent, members.secret.as_ref(), &inputs.secret);
+    if let Some(cluster) = view.recorded.cluster.filter(|_| view.is_recovered()) {
+        admin
+            .data
+            .get_or_insert_default()
+            .insert(CLUSTER_FILE.to_owned(), secrets::text(&cluster.to_string()));
+    }
     plan.apply.extend([
         Child::new(desired.config_map()),
-        Child::new(secrets::admin(&set.parent, members.secret.as_ref(), &inputs.secret)),
+        Child::new(admin),
         Child::new(desired.members_service()),
         Child::new(desired.clients_service()),
         Child::new(desired.network_policy(&inputs.settings.namespace)),

@@ -14,8 +14,9 @@ use uuid::Uuid;
 use super::{
     ClusterView, Plan, drain,
     members::{self, DesiredPeers},
+    rejoin,
 };
-use crate::plan::{Deletion, Grounds, ObjectKind, close, member_list};
+use crate::plan::{Deletion, Grounds, IDLE, ObjectKind, close, member_list};
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     view.recorded.cluster?;
@@ -25,7 +26,11 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     let keep = view.desired.members;
     let known = view.members_known();
     if known > keep {
-        return Some(remove_members(view, keep, known));
+        // After a recovery, a leaving member may have the only copy. Those that stay are added first.
+        if view.is_recovered() && !staying_members_vote(view) {
+            return None;
+        }
+        return keep_other_data(view, keep).or_else(|| Some(remove_members(view, keep, known)));
     }
     if view.operation_of(OperationKind::Shrink).is_some() && view.all_led() {
         // A removal that has reached the log is completed first, so that its volumes are deleted.
@@ -36,6 +41,22 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
         });
     }
     cancel_growth(view, keep)
+}
+
+fn staying_members_vote(view: &ClusterView<'_>) -> bool {
+    let mut known = view.groups.iter().filter_map(|group| group.configuration);
+    known.all(|now| (0..view.desired.voters).all(|ordinal| now.voters.iter().any(|it| it.ordinal == ordinal)))
+}
+
+/// The volumes of leaving members will be deleted, so they must have no data that the cluster lacks.
+fn keep_other_data(view: &ClusterView<'_>, keep: u16) -> Option<Plan> {
+    let mut leaving = view.seen.reports.range(keep..);
+    let (ordinal, _) = leaving.find(|(_, report)| view.is_foreign(report) || view.is_former(report))?;
+    let message = format!(
+        "Member {ordinal} is not removed, because its volume belongs to another cluster and would be deleted. \
+         Attach the right volume, or an empty one."
+    );
+    rejoin::step(view).or_else(|| Some(Plan::wait(Reason::ForeignMember, message).after(IDLE)))
 }
 
 /// Scaling up was cancelled before the new members joined. Those that report an empty volume are removed. Volumes with

@@ -5,7 +5,7 @@
 use quartet_client::admin::{MemberReport, MemberState, Peer};
 use quartet_crds::conditions::{Observation, Reason, Status, Type};
 
-use super::ClusterView;
+use super::{ClusterView, recover};
 use crate::{
     members::pods::explain,
     names,
@@ -49,6 +49,7 @@ pub fn membership(view: &ClusterView<'_>, ordinal: u16) -> Membership {
     match report.state {
         MemberState::Empty => Membership::Empty,
         MemberState::Blocked => Membership::Blocked,
+        MemberState::Serving if view.is_former(report) => Membership::Outside,
         MemberState::Serving if view.votes_everywhere(peer) => Membership::Voter,
         MemberState::Serving if in_some => Membership::Learner,
         MemberState::Serving => Membership::Outside,
@@ -79,6 +80,7 @@ pub struct Member {
     pub incarnation: Option<String>,
     pub version: Option<String>,
     pub host: Option<String>,
+    pub position: Option<String>,
 }
 
 impl Members {
@@ -100,6 +102,7 @@ impl Members {
                 leads: view.groups_led_by(ordinal),
                 incarnation: report.map(|report| report.incarnation.to_string()).or(last.0),
                 version: report.map(|report| report.version.clone()).or(last.1),
+                position: report.and_then(|report| recover::position(view, report)),
                 host: view.pod(ordinal).and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
             }
         };
@@ -188,7 +191,7 @@ impl Conditions<'_> {
     }
 
     fn available(&self) -> Observation {
-        if self.is_lost() {
+        if self.is_lost() && !self.view.all_led() {
             return Observation::new(Type::Available, false, self.shared.reason, self.shared.message());
         }
         let led = self.leader_elected();
@@ -223,12 +226,11 @@ impl Conditions<'_> {
             let is = |ordinal: &u16| view.seen.report(*ordinal).is_some_and(is);
             (0..view.desired.members).filter(is).collect()
         };
-        let blocked = those(&|report| report.state == MemberState::Blocked);
+        let blocked = those(&|report| report.state == MemberState::Blocked && !view.is_foreign(report));
         if !blocked.is_empty() {
             return is(Reason::MemberBlocked, format!("The data of {} is damaged.", member_list(&blocked)));
         }
-        let cluster = view.recorded.cluster;
-        let foreign = those(&|report| report.cluster.is_some() && report.cluster != cluster);
+        let foreign = those(&|report| view.is_foreign(report));
         if !foreign.is_empty() {
             let message = format!(
                 "The volumes of {} belong to another cluster. Attach the right volumes, or delete the \

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quartet_client::admin::{
     Address, GroupConfiguration, GroupReport, GroupRole, MemberReport, MemberState, Peer,
 };
+use quartet_client::recovery::{is_recovered, supersedes};
 use quartet_crds::raft::{Operation, OperationKind};
 use uuid::Uuid;
 
@@ -72,6 +73,20 @@ impl<'a> ClusterView<'a> {
         let report = self.seen.report(ordinal)?;
         let ours = self.recorded.cluster.is_some() && report.cluster == self.recorded.cluster;
         (ours && report.state == MemberState::Serving).then_some(report)
+    }
+
+    pub(super) fn is_recovered(&self) -> bool {
+        self.recorded.cluster.is_some_and(is_recovered)
+    }
+
+    /// The member has data of this cluster from before a recovery.
+    pub(super) fn is_former(&self, report: &MemberReport) -> bool {
+        self.recorded.cluster.zip(report.cluster).is_some_and(|(now, its)| supersedes(now, its))
+    }
+
+    /// The member has data of another cluster.
+    pub(super) fn is_foreign(&self, report: &MemberReport) -> bool {
+        report.cluster.is_some() && report.cluster != self.recorded.cluster && !self.is_former(report)
     }
 
     /// The highest ordinal in any known configuration, plus one.

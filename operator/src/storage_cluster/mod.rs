@@ -105,7 +105,14 @@ impl Kind for StorageClusters {
 fn recorded(obj: &StorageCluster) -> Recorded {
     let status = obj.status.clone().unwrap_or_default();
     let ordinals = status.members.iter().map(|member| member.ordinal);
-    Recorded::new(&obj.metadata, status.cluster_id, status.operation, ordinals, status.conditions)
+    let asked = obj.spec.recovery.bootstrap_from.clone();
+    let losses = "the newest files and objects may be missing, and deleted or overwritten ones may come back. The \
+                  condition FullyReplicated names files without a copy afterwards.";
+    let recovery = Some(raft::Recovery { asked, last: status.recovery, losses });
+    Recorded {
+        recovery,
+        ..Recorded::new(&obj.metadata, status.cluster_id, status.operation, ordinals, status.conditions)
+    }
 }
 
 #[cfg(test)]

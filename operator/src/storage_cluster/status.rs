@@ -57,6 +57,7 @@ pub(super) fn status(
         version: now.version.or(before.version),
         cluster_id: before.cluster_id,
         operation: before.operation,
+        recovery: before.recovery,
     }
 }
 
@@ -190,6 +191,7 @@ fn of_member(member: Member, valid: &Valid, view: &ClusterView<'_>, seen: &Obser
         voter: member.membership == Membership::Voter,
         zone: seen.zones.get(&ordinal).cloned(),
         incarnation: member.incarnation,
+        position: member.position,
         host: member.host,
         version: member.version,
     }

@@ -102,6 +102,14 @@ fn a_member_with_an_empty_volume_recovers() {
 }
 
 #[test]
+fn bootstrap_from_continues_from_any_survivor_and_deletes_no_newer_data() {
+    for (seed, members) in crate::fixture::seeds(48).zip([3, 7, 2, 4, 8].into_iter().cycle()) {
+        cluster()
+            .survives_lost_quorums(members, seed, |spec, from| spec.recovery.bootstrap_from = Some(from));
+    }
+}
+
+#[test]
 fn no_member_is_restarted_while_copies_are_missing() {
     let mut cluster = cluster().three_members();
     let uids = |cluster: &Cluster| cluster.pods.values().map(|pod| pod.uid.clone()).collect::<Vec<_>>();

@@ -163,6 +163,7 @@ impl Kind for SyncClusters {
             version: now.version.or(before.version),
             cluster_id: before.cluster_id,
             operation: before.operation,
+            recovery: before.recovery,
         }
     }
 
@@ -193,7 +194,14 @@ fn with_memory_request(spec: &SyncClusterSpec) -> Resources {
 fn recorded(obj: &SyncCluster) -> Recorded {
     let status = obj.status.clone().unwrap_or_default();
     let ordinals = status.members.iter().map(|member| member.ordinal);
-    Recorded::new(&obj.metadata, status.cluster_id, status.operation, ordinals, status.conditions)
+    let asked = obj.spec.recovery.as_ref().and_then(|recovery| recovery.bootstrap_from.clone());
+    let losses = "the newest messages and durable keys may be missing, acknowledged messages may come again, and all \
+                  locks are released.";
+    let recovery = Some(raft::Recovery { asked, last: status.recovery, losses });
+    Recorded {
+        recovery,
+        ..Recorded::new(&obj.metadata, status.cluster_id, status.operation, ordinals, status.conditions)
+    }
 }
 
 fn of_member(member: Member) -> MemberStatus {
@@ -210,6 +218,7 @@ fn of_member(member: Member) -> MemberStatus {
             Membership::Unreachable => MemberRole::Unreachable,
         },
         partitions_led: i32::try_from(member.leads).unwrap_or(i32::MAX),
+        position: member.position,
         host: member.host,
         version: member.version,
     }

@@ -2,6 +2,7 @@
 
 mod children;
 mod plan;
+mod recovery;
 mod removal;
 mod simulation;
 mod status;

@@ -396,8 +396,31 @@ spec:
                   healthTimeout: 2s
                   interval: 30s
                   replicationTimeout: 30s
-                description: How missing copies are repaired.
+                description: How missing copies are repaired, and manual recovery.
                 properties:
+                  bootstrapFrom:
+                    description: |-
+                      After a lost quorum: continue with the data of this member. **Changes that it has not received are lost.** Make
+                      sure that members that do not answer are off: they could still be serving clients.
+                    nullable: true
+                    properties:
+                      member:
+                        description: 'Name of the member: `shop-1`.'
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      position:
+                        description: The member's `position` in `status.members`. It takes effect only once, because the data gets a new UUID.
+                        maxLength: 64
+                        minLength: 38
+                        type: string
+                        x-kubernetes-validations:
+                        - message: recovery.bootstrapFrom.position must be UUID:SEQNO, as in status.members
+                          rule: self.matches('^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}:[0-9]{1,19}$')
+                    required:
+                    - member
+                    - position
+                    type: object
                   healthTimeout:
                     default: 2s
                     description: Timeout of a health check, 100ms to 1m.
@@ -1542,6 +1565,10 @@ spec:
                     ordinal:
                       format: int32
                       type: integer
+                    position:
+                      description: 'While there is no quorum: the value for `recovery.bootstrapFrom`, if the member has data.'
+                      nullable: true
+                      type: string
                     role:
                       description: All roles do the same work.
                       enum:
@@ -1608,6 +1635,7 @@ spec:
                     - Demote
                     - Reset
                     - Restart
+                    - Recover
                     type: string
                   members:
                     description: The members that the operation concerns.
@@ -1647,6 +1675,53 @@ spec:
                 description: Number of members that are ready.
                 format: int32
                 type: integer
+              recovery:
+                description: The last use of `recovery.bootstrapFrom`.
+                nullable: true
+                properties:
+                  clusterId:
+                    description: ID of the cluster after the recovery.
+                    type: string
+                  formerClusterId:
+                    description: ID of the cluster that the member's data belonged to.
+                    type: string
+                  lastEntries:
+                    description: Where the member's logs ended, by Raft group. Members with later entries do not rejoin by themselves.
+                    items:
+                      description: Ordered as Raft compares logs.
+                      properties:
+                        index:
+                          format: int64
+                          type: integer
+                        term:
+                          format: int64
+                          type: integer
+                      required:
+                      - index
+                      - term
+                      type: object
+                    maxItems: 64
+                    type: array
+                  member:
+                    type: string
+                  message:
+                    description: What may be missing.
+                    type: string
+                  position:
+                    type: string
+                  startedAt:
+                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    format: date-time
+                    type: string
+                required:
+                - clusterId
+                - formerClusterId
+                - lastEntries
+                - member
+                - message
+                - position
+                - startedAt
+                type: object
               replicas:
                 default: 0
                 description: Number of pods.

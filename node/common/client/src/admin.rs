@@ -10,6 +10,7 @@
 //! | `POST /v1/found` [`Found`] | an empty member creates the cluster, together with others |
 //! | `POST /v1/membership` [`ChangeMembership`] | changes the members of the groups that this member leads |
 //! | `POST /v1/drain` [`Drain`] | becomes not ready for a while, and moves all leaderships to other voters |
+//! | `POST /v1/recover` [`crate::recovery::Recover`] | continues the cluster alone, after its quorum is lost |
 //! | `POST /v1/reset` [`Reset`] | a removed or damaged member deletes its data and becomes an empty member with a new incarnation |
 
 use std::{
@@ -75,6 +76,7 @@ pub enum MemberState {
 pub struct GroupReport {
     pub group: u16,
     pub role: GroupRole,
+    /// Of the last entry, which for a leader is the current term. Version 0.1 always reports the current term.
     pub term: u64,
     pub leader: Option<Peer>,
     pub last_index: u64,

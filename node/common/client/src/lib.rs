@@ -15,6 +15,7 @@ pub mod manager;
 pub mod parameters;
 mod placement;
 pub mod queue;
+pub mod recovery;
 mod request;
 pub mod security;
 pub mod sharding;

@@ -264,7 +264,9 @@ impl<S: StateMachine> Member for Single<S> {
                 MemberCommand::Handover { cluster, .. } if Some(cluster) != state.cluster => {
                     Err("this member belongs to another cluster".into())
                 }
-                MemberCommand::Handover { .. } => Ok(Vec::new()),
+                MemberCommand::Handover { .. }
+                | MemberCommand::Recover(_)
+                | MemberCommand::Supersede { .. } => Ok(Vec::new()),
             }
         })
     }

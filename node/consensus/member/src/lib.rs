@@ -21,6 +21,7 @@ mod draining;
 pub mod fixture;
 mod member;
 mod metrics;
+mod newest_cluster;
 #[cfg(any(test, feature = "fixture"))]
 pub mod openapi;
 mod readiness;

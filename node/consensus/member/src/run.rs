@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join_all, join3};
+use futures::future::{OptionFuture, join_all, join4};
 use quartet_backup::Backups;
+use quartet_client::recovery::CLUSTER_FILE;
 use quartet_replica::engine::{EngineSettings, MemberCommand};
 use quartet_replica::runtime::{self, RuntimeSettings};
 use quartet_replica::{GroupId, StateMachine};
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::routes::Served;
-use crate::{About, Role, Shell, Snapshots, admin};
+use crate::{About, Role, Shell, Snapshots, admin, newest_cluster};
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -108,6 +109,11 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
         ..EngineSettings::default()
     };
     tune(&mut engine);
+    let cluster_file = settings.admin.as_ref().map(|admin| admin.token_file.with_file_name(CLUSTER_FILE));
+    if let Some(path) = &cluster_file {
+        let unreadable = |source| runtime::StartError::ClusterId { path: path.clone(), source };
+        engine.newest_cluster = newest_cluster::read(path).await.map_err(unreadable)?;
+    }
     // Ports first, so that a port in use fails before anything else is started.
     let http = Bounded::bind(settings.http, connections_max()).await?;
     let admin = match &settings.admin {
@@ -141,7 +147,8 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     // The other members get the state from the first one.
     let restore =
         restoring.filter(|_| settings.ordinal == first).map(|backups| snapshots.clone().restore(backups));
-    let work = join3(Arc::clone(&role).work(), OptionFuture::from(restore), shell.take_share(handle));
+    let follow = OptionFuture::from(cluster_file.map(|file| newest_cluster::follow(file, shell.clone())));
+    let work = join4(follow, Arc::clone(&role).work(), OptionFuture::from(restore), shell.take_share(handle));
     let work = tokio::spawn(work.map(drop));
     let served = Served::new(shell.clone(), Arc::clone(&role) as Arc<dyn Role>, settings.security.clone());
     let mut clients = vec![Server::start(http.with_tls(&settings.security, role.port()), served.router())];

@@ -173,6 +173,11 @@ impl Raft {
         self.log.last_time()
     }
 
+    /// The entries after the last applied one.
+    pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.log.between(self.applied, self.log.last().index)
+    }
+
     /// Index of the first entry that is still in the log.
     pub fn first_index(&self) -> Index {
         self.log.first_index()

@@ -83,6 +83,10 @@ pub trait StateMachine: Send + 'static {
     fn restore_backup(&mut self, snapshot: Pieces, _time_us: u64) -> Result<(), CorruptSnapshot> {
         self.restore(snapshot)
     }
+
+    /// The cluster continues from this state after a lost quorum, although other members may have gone on after it.
+    /// `time_us`: the time since 1970. Runs on one member only.
+    fn recover(&mut self, _time_us: u64) {}
 }
 
 /// An estimate of the memory that a state would use with all its blobs. At least the size of its snapshot.

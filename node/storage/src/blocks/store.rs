@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use quartet_client::recovery::supersedes;
 use quartet_replica::store::StoreSettings;
 use rustix::fs::{StatVfs, statvfs};
 use uuid::Uuid;
@@ -20,6 +21,8 @@ use super::{Block, BlockError, CHUNK_BYTES, Digests};
 const TEMPORARY: &str = "tmp";
 /// File that contains the ID of the cluster that owns the blocks.
 const CLUSTER: &str = "cluster";
+/// Folder of blocks whose files a recovery has lost.
+const UNLISTED: &str = "unlisted";
 /// Syncing in steps keeps the writes of the Raft log from waiting for a whole large file.
 const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
 /// Small files use up the inodes of a volume before its space, and the log must still create files.
@@ -87,8 +90,9 @@ impl BlockStore {
         if known == own {
             return Ok(Ok(()));
         }
+        let is_former = known.parse().is_ok_and(|known| supersedes(cluster, known));
         // Version 0.1.0 writes the file in place, so a crash may have left only its beginning.
-        if !own.starts_with(known) {
+        if !is_former && !own.starts_with(known) {
             return Ok(Err(known.to_owned()));
         }
         let temporary = self.temporary();
@@ -168,6 +172,19 @@ impl BlockStore {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(BlockError::io("remove")(error)),
             _ => Ok(()),
         }
+    }
+
+    /// Moves the block to a folder that nothing deletes, if it was here before the current cluster ID. Returns whether
+    /// it was.
+    pub(crate) fn set_aside_if_inherited(&self, key: Uuid) -> io::Result<bool> {
+        let Some(block) = unless_missing(fs::metadata(self.path(key)))? else { return Ok(false) };
+        if block.modified()? > fs::metadata(self.folder.join(CLUSTER))?.modified()? {
+            return Ok(false);
+        }
+        let folder = self.folder.join(UNLISTED);
+        fs::create_dir_all(&folder)?;
+        File::open(&self.folder)?.sync_all()?;
+        fs::rename(self.path(key), folder.join(key.to_string())).map(|()| true)
     }
 
     /// Blocks that were last modified at least `age` ago.

@@ -117,7 +117,8 @@ async fn copy_while_leading(storage: &Storage, url_file: &Path, cluster: Uuid) -
         .await
         .map_err(|_| CopyError::TimedOut)??;
     let mut nodes_written = None;
-    while storage.shell.leads(GROUP) && read().await? == login {
+    let is_same_cluster = || storage.identity.borrow().is_some_and(|own| own.cluster == cluster);
+    while storage.shell.leads(GROUP) && is_same_cluster() && read().await? == login {
         let began = Instant::now();
         let round = timeout(TIMEOUT, copy_next(storage, &mut connection, &mut nodes_written));
         let is_current = round.await.map_err(|_| CopyError::TimedOut)??;

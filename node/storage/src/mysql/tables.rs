@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Transaction, TxOpts, Value};
+use quartet_client::recovery::supersedes;
 use quartet_client::storage::{NodeStatus, node_name};
 use serde::Serialize;
 use uuid::Uuid;
@@ -84,7 +85,13 @@ pub(super) async fn prepare(connection: &mut Conn, database: &str, cluster: Uuid
     connection.exec_drop(claim, (cluster.to_string(),)).await?;
     let owner: Option<String> = connection.query_first("SELECT cluster FROM quartet_position").await?;
     if let Some(other) = owner.filter(|owner| *owner != cluster.to_string()) {
-        return Err(CopyError::OtherCluster(other));
+        if !other.parse().is_ok_and(|other| supersedes(cluster, other)) {
+            return Err(CopyError::OtherCluster(other));
+        }
+        // The tables may have changes that the recovery has lost, so all files are copied again.
+        let inherit =
+            "UPDATE quartet_position SET cluster = ?, step = step + 1, log_index = NULL WHERE cluster = ?";
+        connection.exec_drop(inherit, (cluster.to_string(), other)).await?;
     }
     for table in TABLES.iter().filter(|table| !exists(table)) {
         connection.query_drop("UPDATE quartet_position SET step = step + 1, log_index = NULL").await?;

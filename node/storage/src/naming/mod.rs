@@ -141,6 +141,11 @@ impl StateMachine for Naming {
     fn restore_backup(&mut self, snapshot: Pieces, _: u64) -> Result<(), CorruptSnapshot> {
         self.load_backup(snapshot)
     }
+
+    /// A copy that was given up may be the last one now. The sweep deletes it when its file has all copies.
+    fn recover(&mut self, _: u64) {
+        self.deleted.retain(|(_, key)| self.files.get(*key).is_none());
+    }
 }
 
 fn encode(outcome: Outcome) -> Bytes {

@@ -111,8 +111,11 @@ impl Naming {
         let node = u16::try_from(node).unwrap_or(u16::MAX);
         let stray = |bytes: &Vec<u8>| {
             let key = Uuid::from_slice(bytes).unwrap_or_default();
-            // Blocks of deleted files are deleted by the repair.
-            !self.files.get(key).is_some_and(|file| file.owners.contains(node))
+            // Blocks of deleted files are deleted by the repair. An unlisted block may be the last copy of its file.
+            !self
+                .files
+                .get(key)
+                .is_some_and(|file| file.owners.contains(node) || file.held.count() < file.copies)
                 && !self.deleted.contains(&(node, key))
         };
         Keys { keys: keys.into_iter().filter(stray).collect() }

@@ -366,12 +366,14 @@ impl StateMachine for Partition {
         Ok(())
     }
 
-    /// No counter has grown by more than one per microsecond, so the time is above all numbers given out before.
     fn restore_backup(&mut self, snapshot: Pieces, time_us: u64) -> Result<(), CorruptSnapshot> {
-        self.restore(snapshot)?;
+        self.restore(snapshot).map(|()| self.recover(time_us))
+    }
+
+    /// No counter has grown by more than one per microsecond, so the time is above all numbers given out before.
+    fn recover(&mut self, time_us: u64) {
         self.locks.release_all(time_us);
         self.queues.skip_numbers(time_us);
-        Ok(())
     }
 }
 

@@ -101,7 +101,10 @@ impl OnRaft for Storage {
             assert!(claim.is_some(), "the volume of member {ordinal} was deleted while it holds copies");
         }
         for group in cluster.own.clusters.values().flatten().filter(|_| cluster.own.state.old.is_empty()) {
-            assert!(group.configuration.voters.len() <= VOTERS_MAX.into(), "too many voters: {group:?}");
+            // A recovery can begin with a learner, which votes until the others do.
+            let most = usize::from(VOTERS_MAX)
+                + usize::from(cluster.resource.spec.recovery.bootstrap_from.is_some());
+            assert!(group.configuration.voters.len() <= most, "too many voters: {group:?}");
         }
     }
 }

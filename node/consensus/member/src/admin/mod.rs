@@ -14,9 +14,10 @@ use axum::{Json, Router};
 use quartet_client::admin::{
     Address, ChangeMembership, CommandOutcome, Drain, Found, GroupOutcome, MemberReport, Peer, Reset,
 };
-use quartet_raft::MemberId;
+use quartet_client::recovery::Recover;
+use quartet_raft::{Index, MemberId};
 use quartet_replica::GroupId;
-use quartet_replica::engine::{GroupChange, MemberCommand, WAITS_FOR_BACKUP};
+use quartet_replica::engine::{self, GroupChange, MemberCommand, WAITS_FOR_BACKUP};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, routes, token};
 use uuid::Uuid;
@@ -49,6 +50,7 @@ pub(crate) fn router(
         .route("/v1/found", post(found))
         .route("/v1/membership", post(change_membership))
         .route("/v1/drain", post(drain))
+        .route("/v1/recover", post(recover))
         .route("/v1/reset", post(reset))
         .with_state(Arc::new(Admin { quiet, shell, role }));
     token::required(routes::only(routes.merge(own)), token_file)
@@ -96,7 +98,7 @@ async fn change_membership(
         .into_iter()
         .map(|change| GroupChange {
             group: GroupId(change.group),
-            expected: quartet_raft::Index(change.expected_index),
+            expected: Index(change.expected_index),
             voters: change.voters.into_iter().map(addressed).collect(),
             learners: change.learners.into_iter().map(addressed).collect(),
         })
@@ -113,6 +115,19 @@ async fn drain(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<Comma
     }
     admin.shell.drain_for(DRAIN_LAPSES);
     Ok(outcome)
+}
+
+async fn recover(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<CommandOutcome>, Refusal> {
+    let Recover { operation, cluster, member, last_indexes } = body::read(body)?;
+    tracing::info!(%operation, %cluster, "asked to recover the cluster");
+    let now = jiff::Timestamp::now().as_microsecond();
+    let recover = engine::Recover {
+        cluster: cluster.as_u128(),
+        member: addressed(member),
+        last_indexes: last_indexes.into_iter().map(|(group, last)| (GroupId(group), Index(last))).collect(),
+        time_us: now.try_into().map_err(|_| conflict("this member's clock is before 1970"))?,
+    };
+    admin.command(MemberCommand::Recover(recover)).await
 }
 
 async fn reset(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<CommandOutcome>, Refusal> {

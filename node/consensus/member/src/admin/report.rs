@@ -45,7 +45,7 @@ fn group(report: &engine::GroupReport) -> GroupReport {
     GroupReport {
         group: report.group.0,
         role: role_of(report.role),
-        term: report.term.0,
+        term: report.last.term.0,
         leader: report.leader.map(peer),
         last_index: last,
         commit_index: report.committed.0,

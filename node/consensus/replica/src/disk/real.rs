@@ -34,8 +34,8 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            // Ignore directories: a new volume may contain lost+found.
-            if entry.file_type()?.is_file()
+            // Ignore directories: a new volume may contain lost+found. Links count, or their volume would look empty.
+            if !entry.file_type()?.is_dir()
                 && let Ok(name) = entry.file_name().into_string()
             {
                 names.push(name);
@@ -154,5 +154,7 @@ mod tests {
         assert!(disk.free_bytes().unwrap() <= disk.total_bytes().unwrap());
         disk.remove("b").unwrap();
         assert!(disk.list().unwrap().is_empty());
+        std::os::unix::fs::symlink("moved", directory.path().join("data/identity")).unwrap();
+        assert_eq!(disk.list().unwrap(), ["identity"]);
     }
 }

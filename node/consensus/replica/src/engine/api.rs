@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::{Configuration, Index, LogTime, MemberId, Position, Progress, Role, Standing, Term};
 
-use super::{Read, SavedGroup};
+use super::{Read, Recover, SavedGroup};
 use crate::store::{Batch, Identity, Written};
 use crate::wire::{Failure, Key, PeerMessage};
 use crate::{GroupId, Size};
@@ -17,6 +17,8 @@ pub struct EngineSettings {
     pub groups: u16,
     /// A new cluster starts from a backup ([`MemberCommand::Load`]), never empty.
     pub restores: bool,
+    /// See [`MemberCommand::Supersede`].
+    pub newest_cluster: Option<u128>,
     pub raft: quartet_raft::Settings,
     /// Length of a Raft tick.
     pub tick: Duration,
@@ -54,6 +56,7 @@ impl Default for EngineSettings {
         Self {
             groups: 8,
             restores: false,
+            newest_cluster: None,
             raft: quartet_raft::Settings::default(),
             tick: Duration::from_millis(50),
             snapshot_after_bytes: 8 << 20,
@@ -158,6 +161,13 @@ pub enum MemberCommand {
     Change {
         cluster: u128,
         groups: Vec<GroupChange>,
+    },
+    /// Answered when the decision is on disk. Then see [`super::Engine::must_restart`].
+    Recover(Recover),
+    /// This cluster exists. If it is a recovery of this member's cluster, the member stops taking part, and keeps its
+    /// data.
+    Supersede {
+        cluster: u128,
     },
     /// Transfers all leaderships to other members. Answered immediately; the report shows when the transfers are
     /// complete.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::Engine;
-use super::api::Event;
+use super::api::{Event, MemberCommand};
 use super::broken::BrokenRule;
 use super::group::Group;
 use crate::state_machine::StateMachine;
@@ -51,12 +51,17 @@ impl<S: StateMachine> Engine<S> {
         let disk = self.disk.hangs(self.settings.disk_patience).map(|waited| {
             format!("the disk has not responded for {} s, so this member leads no groups", waited.as_secs())
         });
-        disk.or_else(|| self.groups.values().find_map(Group::trouble))
+        disk.or_else(|| self.why_superseded()).or_else(|| self.groups.values().find_map(Group::trouble))
     }
 
-    /// Whether the event can be handled while the disk hangs. Messages are dropped, as if the network had lost them.
+    /// Whether the member takes no part in its groups.
+    pub(super) fn is_halted(&self) -> bool {
+        self.disk_hangs() || self.superseded.is_some()
+    }
+
+    /// Whether a halted member can handle the event. Messages are dropped, as if the network had lost them.
     /// Requests and commands are refused.
-    pub(super) fn can_handle_without_disk(&mut self, event: &Event) -> bool {
+    pub(super) fn can_handle_halted(&mut self, event: &Event) -> bool {
         match event {
             Event::Message {
                 message: PeerMessage::Raft { .. } | PeerMessage::SnapshotChunk { .. }, ..
@@ -66,11 +71,14 @@ impl<S: StateMachine> Engine<S> {
                 self.answers.push((*id, Err(Failure::Unavailable)));
                 false
             }
-            Event::Command { id, .. } => {
+            Event::Command { id, command }
+                if self.disk_hangs() && !matches!(command, MemberCommand::Supersede { .. }) =>
+            {
                 self.command_results.push((*id, Err("this member's disk does not respond".to_owned())));
                 false
             }
             Event::Tick
+            | Event::Command { .. }
             | Event::Message { .. }
             | Event::Disconnected { .. }
             | Event::Gone { .. }

@@ -85,6 +85,12 @@ pub(super) struct Group<S> {
     pub(super) refused: Option<RefusedSnapshot>,
 }
 
+impl EngineSettings {
+    pub(super) fn raft_of(&self, group: GroupId) -> quartet_raft::Settings {
+        quartet_raft::Settings { seed: self.raft.seed ^ (u64::from(group.0) << 32), ..self.raft.clone() }
+    }
+}
+
 impl<S: StateMachine> Group<S> {
     pub(super) fn open(
         id: GroupId,
@@ -104,8 +110,7 @@ impl<S: StateMachine> Group<S> {
         state.machine.blobs_mut().map_or(Ok(()), |blobs| blobs.find(&opened.packs, None))?;
         let mut packs = Packs::new(id, &opened.packs);
         packs.saved(files_of(&state.machine));
-        let mut raft_settings = settings.raft.clone();
-        raft_settings.seed ^= u64::from(id.0) << 32;
+        let raft_settings = settings.raft_of(id);
         let unapplied_bytes = entry_bytes(&opened.recovered.entries);
         let saved = Saved { snapshot_bytes, state_bytes: state.bytes() };
         Ok(Self {
@@ -221,7 +226,7 @@ impl<S: StateMachine> Group<S> {
         };
     }
 
-    fn apply(&mut self, entry: Entry, out: &mut Outbox) {
+    pub(super) fn apply(&mut self, entry: Entry, out: &mut Outbox) {
         let at = At { index: entry.index, time: entry.time };
         self.applied = entry.index;
         self.applied_time = entry.time;

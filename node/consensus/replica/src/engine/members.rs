@@ -45,6 +45,14 @@ impl<S: StateMachine> Engine<S> {
                 Ok(Some(())) => Ok(Vec::new()),
                 Err(why) => Err(why),
             },
+            MemberCommand::Recover(recover) => match self.decide_recovery(recover) {
+                Ok(()) => return self.outbox.commands.push(id),
+                Err(why) => Err(why),
+            },
+            MemberCommand::Supersede { cluster } => {
+                self.supersede(cluster);
+                Ok(Vec::new())
+            }
             MemberCommand::Change { cluster, groups } => {
                 self.check_cluster(cluster).map(|()| self.change(now, groups))
             }

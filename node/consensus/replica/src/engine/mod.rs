@@ -15,6 +15,7 @@ mod outbox;
 mod packs;
 mod reads;
 mod receiving;
+mod recovery;
 mod requests;
 mod room;
 mod routing;
@@ -39,6 +40,7 @@ pub use api::{
 pub use backup::{SavedGroup, WAITS_FOR_BACKUP};
 pub(crate) use backup::{applied_query, read_applied};
 pub use reads::Read;
+pub use recovery::Recover;
 pub(crate) use share::{LEAD, group_to_take};
 
 #[cfg(feature = "broken-rules")]
@@ -57,6 +59,7 @@ use members::Joining;
 use orphans::Suspicions;
 use outbox::{Install, Outbox};
 use receiving::Chunk;
+use recovery::Superseded;
 use requests::Requests;
 
 /// One member.
@@ -68,6 +71,7 @@ pub struct Engine<S> {
     groups: BTreeMap<GroupId, Group<S>>,
     requests: Requests,
     joining: Option<Joining>,
+    superseded: Option<Superseded>,
     /// The groups of a backup, until this member creates a cluster from them.
     loaded: BTreeMap<GroupId, Loaded>,
     outbox: Outbox,
@@ -118,6 +122,7 @@ impl<S: StateMachine> Engine<S> {
             identity_changed: true,
             make: Box::new(make),
             joining: None,
+            superseded: None,
             loaded: BTreeMap::new(),
             outbox: Outbox::default(),
             next_batch: 1,
@@ -139,6 +144,7 @@ impl<S: StateMachine> Engine<S> {
                 engine.add_group(now, id, groups.remove(&id).unwrap_or_default())?;
             }
         }
+        engine.start_recovered();
         Ok(engine)
     }
 
@@ -162,7 +168,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub fn handle(&mut self, now: Duration, event: Event) {
-        if self.disk_hangs() && !self.can_handle_without_disk(&event) {
+        if self.is_halted() && !self.can_handle_halted(&event) {
             return;
         }
         match event {
@@ -240,7 +246,7 @@ impl<S: StateMachine> Engine<S> {
         });
         Report {
             id: self.identity.id,
-            cluster: self.identity.cluster.filter(|_| self.joining.is_none()),
+            cluster: self.running_cluster().filter(|_| self.joining.is_none()),
             damage: None,
             trouble: self.trouble(),
             short_of_space: self.short_of_space,
@@ -260,10 +266,10 @@ impl<S: StateMachine> Engine<S> {
     fn tick(&mut self, now: Duration) {
         self.disk.tick(self.settings.tick, self.next_batch - 1 > self.synced);
         self.suspicions.tick();
-        let (disk_hangs, is_full) = (self.disk_hangs(), std::mem::take(&mut self.refused_growth));
+        let (is_halted, is_full) = (self.is_halted(), std::mem::take(&mut self.refused_growth));
         let patience = self.settings.tick * self.settings.raft.election_ticks * LEADERLESS_ELECTIONS;
         for group in self.groups.values_mut() {
-            if disk_hangs {
+            if is_halted {
                 group.step_down(now, &mut self.outbox);
             } else {
                 group.tick(now, is_full, &mut self.outbox);
@@ -336,6 +342,7 @@ impl<S: StateMachine> Engine<S> {
             self.outbox.fatal = Some(error.to_string());
         }
         if first {
+            self.finish_recovery();
             self.outbox.stood.extend(self.groups.keys());
         }
         while let Some(done) = self.unsynced.pop_front_if(|first| first.batch <= batch) {

@@ -1,6 +1,8 @@
 //! The thread that owns the engine. It also serves the connections to other members, because waking another thread
 //! costs more than handling a message.
 
+mod restart;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -13,10 +15,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::RuntimeSettings;
 use super::counters::Counters;
 use super::transport::Peers;
 use super::writer::{Queue, Synced};
-use super::{INPUTS_MAX, RuntimeSettings, new_identity};
 use crate::GroupId;
 use crate::engine::{
     CommandResult, Engine, Event, MemberCommand, Output, Report, Request, RequestId, SavedGroup,
@@ -177,6 +179,11 @@ impl<S: StateMachine> Loop<S> {
                 },
             }
             self.process_output();
+            if matches!(&self.member, Member::Active(engine) if engine.must_restart()) {
+                tracing::warn!("recovering the cluster from this member alone");
+                // Fails only if the member is stopping.
+                let _ = self.restart(None).await;
+            }
             if !self.driver.inputs.is_empty() {
                 // Lets the connections send and receive.
                 tokio::task::yield_now().await;
@@ -402,45 +409,6 @@ impl<S: StateMachine> Loop<S> {
             Member::Active(engine) => engine.report(),
             Member::Blocked { damage } => {
                 Report::without_groups(&self.driver.identity.borrow(), Some(damage.clone()))
-            }
-        }
-    }
-
-    async fn reset(&mut self, incarnation: u128) -> Result<(), String> {
-        let current = self.driver.identity.borrow().id;
-        if current.incarnation != incarnation {
-            return Err(format!("this member is {current}, not the incarnation to reset"));
-        }
-        tracing::warn!("resetting member {current}: its data is deleted and it becomes an empty member");
-        self.member = Member::Blocked { damage: "the member is being reset".to_owned() };
-        self.driver.peers.clear();
-        for (_, answer) in std::mem::take(&mut self.requests) {
-            let _ = answer.send(Err(Failure::Unknown));
-        }
-        self.commands.clear();
-        self.identities.clear();
-        self.unsent.clear();
-        self.reads = mpsc::unbounded_channel();
-        let identity = new_identity(self.driver.settings.ordinal);
-        let opened = self.driver.queue.reset(identity.clone()).await.map_err(|_| STOPPED)?;
-        // The new engine numbers its batches from 1, so earlier sync results must be ignored.
-        self.driver.synced.mark_unchanged();
-        self.driver.identity.send_replace(identity);
-        self.driver.standings.send_replace(BTreeMap::new());
-        // Connections opened in the meantime were meant for the old incarnation.
-        self.driver.peers.clear();
-        self.start(opened);
-        self.drop_old_events();
-        Ok(())
-    }
-
-    /// Drops events from connections to the old incarnation.
-    fn drop_old_events(&mut self) {
-        for _ in 0..INPUTS_MAX {
-            match self.driver.inputs.try_recv() {
-                Ok(Input::Event(_)) => {}
-                Ok(input) => self.process_or_refuse(input),
-                Err(_) => return,
             }
         }
     }

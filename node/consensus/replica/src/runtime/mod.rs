@@ -76,6 +76,8 @@ pub enum StartError {
     Listen { address: SocketAddr, source: io::Error },
     #[error("the list of peers does not contain this member's ordinal {ordinal}")]
     NotListed { ordinal: u16 },
+    #[error("cannot read the cluster's ID from {path}")]
+    ClusterId { path: PathBuf, source: io::Error },
     #[error("cannot start a thread")]
     Thread(#[source] io::Error),
 }
@@ -249,7 +251,7 @@ fn open<D: Disk>(settings: &RuntimeSettings, disk: D) -> Result<Volume<D>, Start
 
 fn new_identity(ordinal: u16) -> Identity {
     let id = MemberId { ordinal, incarnation: uuid::Uuid::new_v4().as_u128() };
-    Identity { id, cluster: None, groups: 0, boots: 0 }
+    Identity { id, cluster: None, groups: 0, boots: 0, recovery: None }
 }
 
 fn persist<D: Disk>(store: &mut Store<D>, identity: &Identity) -> Result<(), StoreError> {

@@ -50,9 +50,9 @@ enum Stop {
     Now,
 }
 
-/// Deletes all data. `identity`: the new member on this volume.
+/// Opens the store again. With an `identity`, deletes all data first: it is the new member on this volume.
 struct Reset {
-    identity: Identity,
+    identity: Option<Identity>,
     done: oneshot::Sender<Opened>,
 }
 
@@ -84,7 +84,7 @@ impl Queue {
     }
 
     /// Discards all batches that are not written yet.
-    pub(super) fn reset(&self, identity: Identity) -> oneshot::Receiver<Opened> {
+    pub(super) fn reset(&self, identity: Option<Identity>) -> oneshot::Receiver<Opened> {
         let (done, wait) = oneshot::channel();
         let mut state = self.state();
         state.batches.clear();
@@ -172,7 +172,7 @@ pub(super) fn spawn<D: Disk>(
                 Work::Idle => or_end(publish(&mut store, &synced)),
                 Work::Reset(reset) => {
                     let opened;
-                    (store, opened) = or_end(wipe(store, &reset.identity));
+                    (store, opened) = or_end(reopen(store, reset.identity.as_ref()));
                     // The new engine numbers its batches from 1.
                     synced.send_replace(None);
                     // The driver may have stopped.
@@ -245,9 +245,10 @@ fn join_first(batches: &mut VecDeque<Batch>) -> Option<Batch> {
     Some(joined)
 }
 
-fn wipe<D: Disk>(store: Store<D>, identity: &Identity) -> Result<(Store<D>, Opened), StoreError> {
+fn reopen<D: Disk>(store: Store<D>, identity: Option<&Identity>) -> Result<(Store<D>, Opened), StoreError> {
     let settings = store.settings().clone();
     let disk = store.into_disk();
+    let Some(identity) = identity else { return Store::open(disk, settings) };
     Store::wipe(&disk)?;
     let (mut store, opened) = Store::open(disk, settings)?;
     persist(&mut store, identity)?;
@@ -279,7 +280,7 @@ mod tests {
         let id = MemberId { ordinal: 0, incarnation: 1 };
         Batch {
             number,
-            identity: Some(Identity { id, cluster: None, groups: 1, boots: 1 }),
+            identity: Some(Identity { id, cluster: None, groups: 1, boots: 1, recovery: None }),
             records: vec![Record::HardState { group: GroupId(0), state }],
         }
     }
@@ -317,7 +318,7 @@ mod tests {
         let (_, queue, mut from_writer, thread) = writer(0);
         queue.push(batch(7));
         from_writer.wait_for(|done| done.as_ref().is_some_and(|(number, _)| *number == 7)).await.unwrap();
-        queue.reset(batch(1).identity.unwrap()).await.unwrap();
+        queue.reset(batch(1).identity).await.unwrap();
         queue.stop_after_all();
         thread.join().unwrap();
         assert!(from_writer.borrow().is_none());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use quartet_raft::{Entry, HardState, Index, MemberId, Recovered, SnapshotMeta};
+use quartet_raft::{Entry, HardState, Index, MemberId, Recovered, SnapshotMeta, Term};
 
 use crate::blobs::Pack;
 use crate::{GroupId, Pieces};
@@ -38,12 +38,25 @@ pub struct Identity {
     pub groups: u16,
     /// How often this incarnation has started. Orders the sessions of its clients.
     pub boots: u64,
+    /// Set until all groups have their first snapshot in `cluster`.
+    pub recovery: Option<Recovery>,
+}
+
+/// The decision to continue a cluster from this member alone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// The first term of the new cluster.
+    pub term: Term,
+    /// See [`crate::StateMachine::recover`].
+    pub time_us: u64,
+    /// Of this member.
+    pub address: String,
 }
 
 impl Identity {
     /// For a volume with data that cannot be read. It must not be treated as empty.
     pub(crate) fn unknown(ordinal: u16) -> Self {
-        Self { id: MemberId { ordinal, incarnation: 0 }, cluster: None, groups: 0, boots: 0 }
+        Self { id: MemberId { ordinal, incarnation: 0 }, cluster: None, groups: 0, boots: 0, recovery: None }
     }
 
     pub(crate) fn is_unknown(&self) -> bool {

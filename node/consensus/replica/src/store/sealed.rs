@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quartet_raft::{Index, MemberId, SnapshotMeta};
 
-use super::{Identity, StoreError};
+use super::{Identity, Recovery, StoreError};
 use crate::GroupId;
 use crate::disk::{Disk, DiskFile};
 use crate::wire::codec::{Coded, Malformed, Reader, coded_structs, decode, encode, write_count};
@@ -28,8 +28,24 @@ pub(crate) struct FoundingPlan {
 }
 
 coded_structs! {
-    Identity { id, cluster, groups, boots }
+    Recovery { term, time_us, address }
     FoundingPlan { cluster, members }
+}
+
+/// A recovery has no tag, so that earlier versions can read every identity without one.
+impl Coded for Identity {
+    fn write(&self, out: &mut BytesMut) {
+        ((self.id, self.cluster), (self.groups, self.boots)).write(out);
+        if let Some(recovery) = &self.recovery {
+            recovery.write(out);
+        }
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, Malformed> {
+        let ((id, cluster), (groups, boots)) = Coded::read(from)?;
+        let recovery = if from.is_empty() { None } else { Some(Coded::read(from)?) };
+        Ok(Self { id, cluster, groups, boots, recovery })
+    }
 }
 
 pub(crate) fn write_founding<D: Disk>(disk: &D, plan: &FoundingPlan) -> Result<(), StoreError> {

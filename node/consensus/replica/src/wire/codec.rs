@@ -103,6 +103,10 @@ impl Reader {
         (0..count).map(|_| T::read(self)).collect()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn next_is(&self, byte: u8) -> bool {
         self.0.first() == Some(&byte)
     }

@@ -47,8 +47,13 @@ impl Member {
     fn open(disk: MemoryDisk, settings: (StoreSettings, EngineSettings)) -> Self {
         let (store, opened) = Store::open(disk.clone(), settings.0.clone()).unwrap();
         assert_eq!(opened.damage, None);
-        let identity =
-            opened.identity.clone().unwrap_or(Identity { id: ID, cluster: None, groups: 0, boots: 0 });
+        let identity = opened.identity.clone().unwrap_or(Identity {
+            id: ID,
+            cluster: None,
+            groups: 0,
+            boots: 0,
+            recovery: None,
+        });
         let (engine, now) = (EngineSettings { groups: PARTITIONS, ..settings.1.clone() }, Duration::ZERO);
         let engine = Engine::new(engine, identity, opened, |_| Partition::at_level(LEVEL), now).unwrap();
         Self { disk, store, engine, batch: 0, now, settings, may_fail: false, has_failed: false }

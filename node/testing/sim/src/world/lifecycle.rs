@@ -67,7 +67,7 @@ impl World {
             health: Health::Sound,
         };
         // The runtime does the same on a new volume.
-        let identity = Identity { id, cluster: None, groups: self.plan.groups, boots: 0 };
+        let identity = Identity { id, cluster: None, groups: self.plan.groups, boots: 0, recovery: None };
         let first_batch = Batch { number: 0, identity: Some(identity), records: Vec::new() };
         let created = host.volume.open().map(|_| ()).and_then(|()| {
             host.volume.write(&first_batch)?;

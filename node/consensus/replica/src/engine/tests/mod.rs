@@ -14,6 +14,7 @@ use crate::wire::Key;
 mod backups;
 mod members;
 mod packs;
+mod recovery;
 mod requests;
 mod room;
 mod snapshots;
@@ -107,7 +108,7 @@ impl Net {
     }
 
     fn start(&mut self, id: MemberId, disk: Opened) {
-        let new = Identity { id, cluster: None, groups: 0, boots: 0 };
+        let new = Identity { id, cluster: None, groups: 0, boots: 0, recovery: None };
         let identity = disk.identity.clone().unwrap_or(new);
         let mut settings = self.settings.clone();
         settings.raft.seed = id.ordinal.into();

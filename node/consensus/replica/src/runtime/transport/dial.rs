@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{self, Hears, Incoming, PeerError};
-use crate::engine::Event;
-use crate::runtime::driver::Input;
+use crate::engine::{Event, MemberCommand};
+use crate::runtime::driver::{self, Input};
 use crate::store::Identity;
 use crate::wire::{Frame, Hello, PeerMessage};
 
@@ -110,6 +110,7 @@ impl Link {
         let hello = connection::hello(&own, self.groups, Some(self.peer), self.bulk);
         let address = self.address.borrow().clone();
         let (theirs, incoming, out) = handshake(&address, &self.security, hello).await?;
+        report_other_cluster(&self.inputs, &own, &theirs).await;
         if theirs.from != self.peer {
             return Err(PeerError::Refused(format!("member {} answered", theirs.from)));
         }
@@ -130,6 +131,14 @@ impl Link {
             return PeerError::Stopped;
         }
         error
+    }
+}
+
+/// The other member's cluster may have replaced that of this member.
+pub(super) async fn report_other_cluster(inputs: &mpsc::Sender<Input>, own: &Identity, theirs: &Hello) {
+    if let Some(cluster) = theirs.cluster.filter(|theirs| own.cluster.is_some_and(|own| own != *theirs)) {
+        // Refused only by a member that takes no part anyway.
+        let _ = driver::command(inputs, MemberCommand::Supersede { cluster }).await;
     }
 }
 

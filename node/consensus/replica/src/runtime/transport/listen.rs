@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::connection::{self, Incoming, PeerError};
+use super::dial::report_other_cluster;
 use super::peers::Peers;
 use crate::engine::{Event, MemberCommand};
 use crate::runtime::driver::{self, Input};
@@ -93,6 +94,7 @@ impl Listener {
         }
         let answer = connection::hello(&own, self.groups, Some(theirs.from), theirs.bulk);
         connection::write_frame(&mut out, &Frame::Hello(answer)).await?;
+        report_other_cluster(&self.inputs, &own, &theirs).await;
         let Some(to) = theirs.to else { return Ok((theirs, incoming, out)) };
         if to != own.id {
             return Err(PeerError::Refused(format!("the connection was meant for member {to}")));
@@ -118,9 +120,10 @@ impl Listener {
     ) -> PeerError {
         let peer = hello.from;
         let (accepted, mut messages) = self.peers.add_accepted(peer, hello.bulk, hello.version);
-        // A reset closes only the connections that are registered at that time.
-        if hello.to != Some(self.identity.borrow().id) {
-            return PeerError::Refused("this member was reset".to_owned());
+        // A reset or a recovery closes only the connections that are registered at that time.
+        let own = self.identity.borrow().clone();
+        if hello.to != Some(own.id) || (own.cluster.is_some() && own.cluster != hello.cluster) {
+            return PeerError::Refused("this member was reset or recovered".to_owned());
         }
         let role = self.peers.role();
         let error = tokio::select! {

@@ -57,7 +57,7 @@ fn me() -> MemberId {
 }
 
 fn identity() -> Identity {
-    Identity { id: me(), cluster: Some(5), groups: 3, boots: 1 }
+    Identity { id: me(), cluster: Some(5), groups: 3, boots: 1, recovery: None }
 }
 
 fn open(disk: &MemoryDisk) -> (Store<MemoryDisk>, Opened) {
