@@ -11,7 +11,7 @@ use super::instance::Instance;
 use super::nothing_is_lost;
 use crate::processes::until;
 
-async fn insert(session: &Client, ids: Range<i64>) -> Vec<i64> {
+pub(super) async fn insert(session: &Client, ids: Range<i64>) -> Vec<i64> {
     for id in ids.clone() {
         session.batch_execute(&format!("INSERT INTO data VALUES ({id})")).await.unwrap();
     }

@@ -11,6 +11,7 @@ mod faults;
 mod instance;
 mod operation;
 mod parameters;
+mod rebuild;
 mod router;
 mod sequences;
 mod space;

@@ -6,13 +6,15 @@ use quartet_topology::message::Duty;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Data {
     Empty,
-    /// A rewind failed or was interrupted. The data must be copied again.
+    /// A rewind failed or was interrupted, or the control file is missing. The data must be copied again.
     Broken,
     /// It was last used by a primary.
     Primary,
     Standby,
     /// A promotion was interrupted. The data may not be on its new timeline yet.
     Promoting,
+    /// The volume returns errors. Nothing is started or replaced.
+    Unreadable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +69,7 @@ pub fn decide(situation: &Situation) -> Step {
             Data::Primary => Step::StartPrimary,
             // If it were started as a primary, it would continue the timeline of the old primary.
             Data::Standby | Data::Promoting => Step::StartStandby,
-            Data::Empty | Data::Broken => Step::Wait,
+            Data::Empty | Data::Broken | Data::Unreadable => Step::Wait,
         },
         (Duty::Lead, Server::Standby) => Step::Promote,
         (Duty::Lead, Server::Primary) if lowers_limits => Step::Restart,
@@ -84,7 +86,7 @@ pub fn decide(situation: &Situation) -> Step {
         (Duty::Follow, Server::Down) => match data {
             Data::Empty | Data::Broken | Data::Promoting => Step::Clone,
             Data::Primary if rewindable => Step::Rewind,
-            Data::Primary => Step::Wait,
+            Data::Primary | Data::Unreadable => Step::Wait,
             Data::Standby => Step::StartStandby,
         },
         // A running standby can report its WAL position and be promoted.
@@ -99,7 +101,8 @@ mod tests {
     use super::*;
 
     const DUTIES: [Duty; 5] = [Duty::Wait, Duty::Found, Duty::Lead, Duty::Follow, Duty::Yield];
-    const DATA: [Data; 5] = [Data::Empty, Data::Broken, Data::Primary, Data::Standby, Data::Promoting];
+    const DATA: [Data; 6] =
+        [Data::Empty, Data::Broken, Data::Primary, Data::Standby, Data::Promoting, Data::Unreadable];
     const SERVERS: [Server; 4] = [Server::Down, Server::Starting, Server::Standby, Server::Primary];
 
     fn follows(data: Data, server: Server) -> Situation {
@@ -145,6 +148,7 @@ mod tests {
             }
             if matches!(step, Step::Rewind | Step::Clone) {
                 assert_eq!(situation.duty, Duty::Follow, "{situation:?}");
+                assert_ne!(situation.data, Data::Unreadable);
             }
             if step == Step::Initialise {
                 assert_eq!((situation.duty, situation.data), (Duty::Found, Data::Empty));

@@ -8,7 +8,7 @@
 //! | [`decide`] | decides the next step; pure |
 //! | [`config`] | PostgreSQL's configuration files; pure |
 //! | `fence` | kills PostgreSQL when the lease expires |
-//! | `reporter` | reports to the topology |
+//! | `reporter`, `memory` | reports to the topology; what is saved of its answers |
 //! | `manager` | the task that runs the steps |
 //! | `volume` | data, identity and unfinished operations on the volume |
 //! | [`space`], `reserve` | when the volume is full; what can be freed then |
@@ -25,6 +25,7 @@ pub mod decide;
 mod fence;
 pub mod inputs;
 mod manager;
+mod memory;
 mod passwords;
 mod reporter;
 mod reserve;

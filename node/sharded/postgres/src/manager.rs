@@ -377,11 +377,12 @@ impl Manager {
         let until = *self.parts.drain_until.borrow();
         let draining = until != self.drained && until.is_some_and(|until| Instant::now() < until);
         let stopping = *self.parts.stops.borrow() > 0;
-        let (system, synced) = (self.parts.volume.system(), self.jobs.synced);
+        let (data, synced) = (self.parts.volume.inspect(), self.jobs.synced);
         self.parts.facts.send_if_modified(|facts| {
             let new = Facts {
                 server: self.current_server(),
-                system,
+                // Data that cannot be read is still there.
+                system: data.map_or(facts.system, |(_, system)| system),
                 led: saved.led,
                 joined: saved.joined,
                 followed: saved.followed,

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::fence::Fence;
 use crate::inputs::Inputs;
+use crate::memory::MemoryFile;
 use crate::run::Options;
 use crate::sql::{Local, Probe, Session};
 
@@ -54,6 +55,7 @@ pub(crate) struct Reporter {
     pub(crate) options: Arc<Options>,
     pub(crate) id: Id,
     pub(crate) boot: u64,
+    pub(crate) memory: MemoryFile,
     pub(crate) client: TopologyClient,
     pub(crate) inputs: watch::Receiver<Inputs>,
     pub(crate) facts: watch::Receiver<Facts>,
@@ -99,7 +101,18 @@ impl Reporter {
             let report = self.report(&facts, &known, sequence);
             let sent = Instant::now();
             let access = self.inputs.borrow().access();
-            let answer = self.client.report(&access, &report).await;
+            let answer = match self.client.report(&access, &report).await {
+                Ok(assignment) => self.memory.accept(&assignment, facts.system).await.map(|()| assignment),
+                Err(error) => {
+                    if self.status.borrow().error.is_none() {
+                        tracing::warn!(
+                            error = &error as &dyn std::error::Error,
+                            "cannot report to the routers"
+                        );
+                    }
+                    Err(format!("Cannot reach the routers: {error}"))
+                }
+            };
             let again = self.handle_response(answer, sent, &facts, &known);
             let pace = match known.probe.role {
                 _ if again => IMMEDIATELY,
@@ -114,7 +127,7 @@ impl Reporter {
     /// Returns true if the term has changed. The topology then needs a new report at once.
     fn handle_response(
         &self,
-        answer: Result<Assignment, quartet_topology::client::TopologyError>,
+        answer: Result<Assignment, String>,
         sent: Instant,
         facts: &Facts,
         known: &LastProbe,
@@ -130,12 +143,7 @@ impl Reporter {
                 }
                 (status.assignment, status.at, status.error) = (assignment, Some(sent), None);
             }
-            Err(error) => {
-                if status.error.is_none() {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "cannot report to the routers");
-                }
-                status.error = Some(format!("Cannot reach the routers: {error}"));
-            }
+            Err(error) => status.error = Some(error),
         }
         let again = status.error.is_none() && status.assignment.term != known.term;
         self.status.send_replace(status);
@@ -203,6 +211,8 @@ impl Reporter {
             full: facts.full,
             admin_port: self.options.admin.as_ref().map_or(0, |admin| admin.listen.port().into()),
             restore_error: error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned(),
+            memory: Some(self.memory.saved()),
+            nonce: 0,
         }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn release(root: &Path) {
 pub(crate) fn prune(data: &Path, redo: u64) {
     let _ = fs::remove_dir_all(data.join("base/pgsql_tmp"));
     // After a copy or a rewind, recovery starts at the position in this file.
-    let redo = if data.join("backup_label").exists() { 0 } else { redo };
+    let redo = if matches!(data.join("backup_label").try_exists(), Ok(false)) { redo } else { 0 };
     for entry in fs::read_dir(data.join("pg_wal")).into_iter().flatten().flatten() {
         let Some(start) = entry.file_name().to_str().and_then(segment_start) else { continue };
         if start + SEGMENT_BYTES <= redo || first_page(&entry.path()).is_ok_and(|page| page < start) {

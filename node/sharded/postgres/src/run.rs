@@ -21,6 +21,7 @@ use crate::archive::{Archiver, Instance};
 use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::manager::{Manager, Parts};
+use crate::memory::MemoryFile;
 use crate::reporter::{Facts, Reporter, Status};
 use crate::service::{self, ServiceState};
 use crate::sql::{Local, socket};
@@ -126,7 +127,7 @@ pub async fn run(
     let fence = Fence::new(volume.pgdata()).map_err(RunError::Thread)?;
     let options = Arc::new(options);
     let local = Local { run_dir: options.run_dir.clone(), port };
-    let (facts_sender, facts) = watch::channel(Facts { system: volume.system(), ..Facts::default() });
+    let (facts_sender, facts) = watch::channel(Facts { system: volume.inspect()?.1, ..Facts::default() });
     let (status_sender, status) = watch::channel(Status::default());
     let (drain, drain_until) = watch::channel(None);
     let (report_sender, report) = watch::channel(initial_report(&options));
@@ -149,6 +150,7 @@ pub async fn run(
         options: Arc::clone(&options),
         id: Id { ordinal: options.ordinal, incarnation: saved.incarnation },
         boot: saved.boots,
+        memory: MemoryFile::open(volume.root())?,
         client: TopologyClient::with_security(options.security.clone())?,
         inputs: inputs.clone(),
         facts,

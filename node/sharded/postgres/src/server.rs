@@ -111,10 +111,11 @@ impl Server {
 pub(crate) fn kill_all(folder: &Path) {
     loop {
         let left = processes_in(folder);
-        if left.is_empty() {
+        // Without a list, as when no more files can be opened, a primary may still run.
+        if left.as_ref().is_ok_and(Vec::is_empty) {
             return;
         }
-        for process in left {
+        for process in left.into_iter().flatten() {
             let _ = kill_process(process, Signal::KILL);
         }
         std::thread::sleep(Duration::from_millis(2));
@@ -123,7 +124,7 @@ pub(crate) fn kill_all(folder: &Path) {
 
 /// Whether the process that replays WAL is asleep. SQL cannot tell: a standby that lacks WAL may accept no connections.
 pub(crate) fn waits_for_wal(data: &Path) -> bool {
-    processes_in(data).into_iter().any(|process| {
+    processes_in(data).into_iter().flatten().any(|process| {
         let read =
             |file| fs::read_to_string(format!("/proc/{}/{file}", process.as_raw_pid())).unwrap_or_default();
         // The title is `postgres: <cluster_name>: startup recovering <segment>`.
@@ -132,9 +133,13 @@ pub(crate) fn waits_for_wal(data: &Path) -> bool {
 }
 
 /// Zombies have no working directory, so they are not included.
-fn processes_in(folder: &Path) -> Vec<Pid> {
-    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
+fn processes_in(folder: &Path) -> io::Result<Vec<Pid>> {
+    let processes: Vec<_> = match fs::read_dir("/proc") {
+        // Only Linux has it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        other => other?.collect::<io::Result<_>>()?,
+    };
     let works_there = |process: &PathBuf| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder);
-    let numbers = processes.flatten().map(|entry| entry.path()).filter(works_there);
-    numbers.filter_map(|path| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)).collect()
+    let numbers = processes.iter().map(fs::DirEntry::path).filter(works_there);
+    Ok(numbers.filter_map(|path| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)).collect())
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use quartet_supervise::Children;
 use rustix::fs::{FlockOperation, flock};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::control::Control;
@@ -84,7 +85,7 @@ impl Volume {
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| VolumeError::Used { path: root.clone() })?;
         let mut volume = Self { programs, saved: SavedState::default(), _lock: lock, root };
-        volume.saved = volume.read()?;
+        volume.saved = read_state(&volume.root.join(STATE_FILE))?;
         if volume.saved.incarnation == 0 {
             volume.saved.incarnation = uuid::Uuid::new_v4().as_u64_pair().0.max(1);
         }
@@ -95,17 +96,6 @@ impl Volume {
         volume.make_room(children).await;
         volume.save(|saved| saved.boots += 1)?;
         Ok(volume)
-    }
-
-    fn read(&self) -> Result<SavedState, VolumeError> {
-        let path = self.root.join(STATE_FILE);
-        match fs::read(&path) {
-            Ok(text) => {
-                serde_json::from_slice(&text).map_err(|source| VolumeError::Unreadable { path, source })
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SavedState::default()),
-            Err(source) => Err(VolumeError::Read { path, source }),
-        }
     }
 
     pub(crate) fn saved(&self) -> SavedState {
@@ -119,15 +109,7 @@ impl Volume {
         if saved == self.saved {
             return Ok(());
         }
-        let path = self.root.join(STATE_FILE);
-        writing(&path, || {
-            let partial = path.with_extension("new");
-            let mut file = File::create(&partial)?;
-            file.write_all(&serde_json::to_vec(&saved)?)?;
-            file.sync_all()?;
-            fs::rename(&partial, &path)?;
-            self.sync("manager")
-        })?;
+        write_state(&self.root.join(STATE_FILE), &saved)?;
         self.saved = saved;
         Ok(())
     }
@@ -138,27 +120,33 @@ impl Volume {
     }
 
     pub(crate) fn data(&self) -> Data {
-        let data = self.pgdata();
-        if self.root.join(REWINDING).exists() {
-            Data::Broken
-        } else if !data.join("global/pg_control").exists() {
-            Data::Empty
-        } else if data.join(STANDBY).exists() {
-            Data::Standby
-        } else if self.saved.promoting {
-            Data::Promoting
-        } else {
-            Data::Primary
-        }
+        self.inspect().map_or(Data::Unreadable, |(data, _)| data)
     }
 
-    /// PostgreSQL's system identifier, the first field of its control file. 0 if there is no usable data.
-    pub(crate) fn system(&self) -> u64 {
-        if matches!(self.data(), Data::Empty | Data::Broken) {
-            return 0;
-        }
-        let control = fs::read(self.pgdata().join("global/pg_control")).unwrap_or_default();
-        control.first_chunk().map_or(0, |identifier| u64::from_ne_bytes(*identifier))
+    /// The state of the data and its system identifier, the first field of the control file. 0 without usable data.
+    pub(crate) fn inspect(&self) -> Result<(Data, u64), VolumeError> {
+        let data = self.pgdata();
+        let inspect = || {
+            if self.root.join(REWINDING).try_exists()? {
+                return Ok((Data::Broken, 0));
+            }
+            let control = match fs::read(data.join("global/pg_control")) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    // Only a copy of a primary may replace the tables, never an empty database.
+                    return Ok((if data.join("base").try_exists()? { Data::Broken } else { Data::Empty }, 0));
+                }
+                other => other?,
+            };
+            let state = if data.join(STANDBY).try_exists()? {
+                Data::Standby
+            } else if self.saved.promoting {
+                Data::Promoting
+            } else {
+                Data::Primary
+            };
+            Ok((state, control.first_chunk().map_or(0, |identifier| u64::from_ne_bytes(*identifier))))
+        };
+        inspect().map_err(|source| VolumeError::Read { path: self.pgdata(), source })
     }
 
     /// Creates an empty directory for new data, owned by PostgreSQL.
@@ -197,9 +185,9 @@ impl Volume {
     fn finish_replacement(&self) -> Result<(), VolumeError> {
         let (data, ready, old) = (self.pgdata(), self.root.join(READY), self.root.join(OLD));
         writing(&data, || {
-            if ready.exists() {
+            if ready.try_exists()? {
                 remove(&old)?;
-                if data.exists() {
+                if data.try_exists()? {
                     fs::rename(&data, &old)?;
                 }
                 fs::rename(&ready, &data)?;
@@ -215,7 +203,7 @@ impl Volume {
     pub(crate) fn delete_data(&self) -> Result<(), VolumeError> {
         let data = self.pgdata();
         writing(&data, || {
-            // First, so that partly deleted data counts as none.
+            // First, so that partly deleted data is never used.
             remove(&data.join("global/pg_control"))?;
             remove(&data)
         })
@@ -275,6 +263,28 @@ impl Volume {
     }
 }
 
+/// The default only if the file does not exist.
+pub(crate) fn read_state<T: Default + DeserializeOwned>(path: &Path) -> Result<T, VolumeError> {
+    let path = path.to_owned();
+    match fs::read(&path) {
+        Ok(text) => serde_json::from_slice(&text).map_err(|source| VolumeError::Unreadable { path, source }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        Err(source) => Err(VolumeError::Read { path, source }),
+    }
+}
+
+/// Atomic and durable.
+pub(crate) fn write_state(path: &Path, state: &impl Serialize) -> Result<(), VolumeError> {
+    writing(path, || {
+        let partial = path.with_extension("new");
+        let mut file = File::create(&partial)?;
+        file.write_all(&serde_json::to_vec(state)?)?;
+        file.sync_all()?;
+        fs::rename(&partial, path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    })
+}
+
 fn writing<T>(path: &Path, write: impl FnOnce() -> io::Result<T>) -> Result<T, VolumeError> {
     write().map_err(|source| VolumeError::Write { path: path.to_owned(), source })
 }
@@ -317,17 +327,34 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn data_that_cannot_be_read_is_not_empty() {
+        let folder = tempfile::tempdir().unwrap();
+        let volume = open(folder.path()).await;
+        fs::create_dir_all(volume.pgdata().join("base")).unwrap();
+        assert_eq!(volume.data(), Data::Broken);
+        for file in [STANDBY, "global/pg_control"] {
+            fill(&volume.pgdata(), 5);
+            let path = volume.pgdata().join(file);
+            remove(&path).unwrap();
+            // A loop is an error for root, too.
+            std::os::unix::fs::symlink(&path, &path).unwrap();
+            assert_eq!(volume.data(), Data::Unreadable, "{file}");
+            remove(&path).unwrap();
+        }
+    }
+
+    #[tokio::test]
     async fn only_complete_new_data_replaces_the_old_data() {
         let folder = tempfile::tempdir().unwrap();
         let volume = open(folder.path()).await;
-        assert_eq!((volume.data(), volume.system()), (Data::Empty, 0));
+        assert_eq!(volume.inspect().unwrap(), (Data::Empty, 0));
         fill(&volume.pgdata(), 5);
         fill(&volume.create_new().unwrap(), 6);
         drop(volume);
         let volume = open(folder.path()).await;
-        assert_eq!((volume.data(), volume.system()), (Data::Primary, 5), "the copy was interrupted");
+        assert_eq!(volume.inspect().unwrap(), (Data::Primary, 5), "the copy was interrupted");
         volume.begin_rewind().unwrap();
-        assert_eq!((volume.data(), volume.system()), (Data::Broken, 0));
+        assert_eq!(volume.inspect().unwrap(), (Data::Broken, 0));
         let new = volume.create_new().unwrap();
         fill(&new, 6);
         volume.make_standby(&new).unwrap();
@@ -335,7 +362,7 @@ mod tests {
         fs::rename(&new, volume.root.join(READY)).unwrap();
         drop(volume);
         let volume = open(folder.path()).await;
-        assert_eq!((volume.data(), volume.system()), (Data::Standby, 6));
+        assert_eq!(volume.inspect().unwrap(), (Data::Standby, 6));
         assert!(!volume.root.join(OLD).exists());
     }
 }

@@ -18,7 +18,7 @@ const HANDOVER_BYTES: u64 = 16 << 20;
 const WAITING_FOR_REPORTS: &str = "Waiting for the replicas to report their positions";
 const NO_CANDIDATE: &str = "Waiting for an instance that can become the primary";
 
-fn instance_list(ordinals: &[u32]) -> String {
+pub(crate) fn instance_list(ordinals: &[u32]) -> String {
     let listed: Vec<_> = ordinals.iter().map(ToString::to_string).collect();
     format!("instance{} {}", if ordinals.len() == 1 { "" } else { "s" }, listed.join(", "))
 }
@@ -33,6 +33,10 @@ fn waiting_for_writes(ordinals: &[u32]) -> String {
 
 /// Returns the next primary, or the reason why there is none yet.
 pub(crate) fn next_primary(shard: &Shard, now: u64) -> Result<Id, String> {
+    if shard.rebuilding {
+        let waiting = shard.last_primary(now).err().unwrap_or_else(|| "waiting for the next report".into());
+        return Err(format!("Rebuilding the topology: {waiting}"));
+    }
     if shard.system == 0 {
         return first_primary(shard, now);
     }
@@ -72,7 +76,7 @@ pub(crate) fn successor(shard: &Shard, now: u64) -> Option<Id> {
 }
 
 /// Chooses the first primary when no system identifier is recorded. An empty instance is chosen only if all instances
-/// are empty. If the topology has lost its state, the instance that was primary in the latest term is chosen.
+/// are empty. Data exists if its creation outlasted the lease, or in a log of version 0.1, which had no `rebuild`.
 fn first_primary(shard: &Shard, now: u64) -> Result<Id, String> {
     let all: Vec<Option<&Instance>> = (0..shard.expected)
         .map(|ordinal| {
@@ -146,7 +150,7 @@ fn candidates(shard: &Shard, now: u64) -> impl Iterator<Item = &Instance> {
     })
 }
 
-fn rank(instance: &Instance) -> (u32, u64, bool) {
+pub(crate) fn rank(instance: &Instance) -> (u32, u64, bool) {
     (instance.report.timeline, instance.report.received, !instance.report.leaving)
 }
 
@@ -155,7 +159,7 @@ pub(crate) fn is_reporting(instance: &Instance, now: u64) -> bool {
 }
 
 /// Whether it has reported in this term. Before that, a previous primary may have confirmed more writes.
-fn has_current_report(shard: &Shard, instance: &Instance, now: u64) -> bool {
+pub(crate) fn has_current_report(shard: &Shard, instance: &Instance, now: u64) -> bool {
     is_reporting(instance, now) && instance.report.term == shard.term
 }
 

@@ -8,6 +8,7 @@
 //! | [`message`] | reports, assignments, and the state in snapshots |
 //! | [`machine`] | the replicated state machine |
 //! | `elect` | chooses the next primary |
+//! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
 //! | [`service`] | a member of the topology, and its HTTP |
 //! | [`client`] | the client for managers and routers |
@@ -23,6 +24,7 @@ pub mod machine;
 pub mod message;
 mod metrics;
 mod probes;
+mod rebuild;
 pub mod service;
 mod standbys;
 #[cfg(test)]

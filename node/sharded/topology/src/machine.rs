@@ -1,7 +1,7 @@
 //! The replicated state machine.
 //!
 //! A log must give the same state in every version. So a new rule that changes the state applies only to reports with
-//! fields that older managers do not send.
+//! fields that older managers or routers do not send.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
 use crate::lag::WalHistory;
 use crate::message::{
-    AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Outcome, Overview,
-    Report, Role, Shard, ShardOverview, State, Upstream,
+    AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Leadership, Memory,
+    Outcome, Overview, Report, Role, Shard, ShardOverview, State, Upstream,
 };
 use crate::standbys::GRACE_MS;
 use crate::{LEASE_MS, elect};
@@ -96,7 +96,8 @@ impl Topology {
         if let Some(primary) = shard.serving_primary(now) {
             self.written.entry(number).or_default().record(now, primary.report.received);
         }
-        Outcome::Assignment(shard.assign(now, id))
+        let assignment = shard.assign(now, id);
+        Outcome::Assignment(Assignment { memory: Some(shard.memory()), ..assignment })
     }
 
     fn accept_loss(&mut self, now: u64, accept: AcceptLoss) -> Outcome {
@@ -108,7 +109,8 @@ impl Topology {
             return Outcome::Refused("the shard already has a primary".into());
         }
         let chosen = shard.instances.get(&accept.ordinal).map(|instance| &instance.report);
-        let Some(chosen) = chosen.filter(|report| report.system != 0 && report.system == shard.system) else {
+        let fits = |system| system == shard.system || shard.rebuilding && shard.system == 0;
+        let Some(chosen) = chosen.filter(|report| report.system != 0 && fits(report.system)) else {
             return Outcome::Refused(format!("instance {} has no data of this shard", accept.ordinal));
         };
         shard.forced = Some(chosen.id);
@@ -185,10 +187,11 @@ impl Shard {
         {
             return Ok(());
         }
-        let streamed = same.map_or(0, |known| known.streamed);
+        self.compare_with(now, &report);
+        let streamed = self.instance(id).map_or(0, |known| known.streamed);
         self.expected = report.instances;
         if self.system == 0 && report.led >= self.term {
-            // The topology has lost its state. Continue with a higher term.
+            // The topology has lost its state, in a log of version 0.1.
             self.term = report.led + 1;
         }
         if self.holder == Some(id) {
@@ -232,6 +235,9 @@ impl Shard {
             self.term += 1;
             (self.opened, self.assigned_at, self.timeline) = (now, 0, 0);
         }
+        if self.rebuilding {
+            self.finish_rebuild(now);
+        }
         if self.holder.is_none()
             && let Ok(next) = elect::next_primary(self, now)
         {
@@ -256,12 +262,13 @@ impl Shard {
             if duty == Duty::Lead && self.assigned_at == 0 {
                 self.start_leading(now, id);
             }
+            self.founding |= duty == Duty::Found;
             assignment.set_duty(duty);
             assignment.lease_ms = self.lease_until.saturating_sub(now);
             assignment.standbys = self.standbys.last().cloned();
-        } else if report.system != 0 && self.system != 0 && report.system != self.system {
+        } else if self.is_foreign(&report) {
             assignment.reason =
-                "The volume contains data of another database. Attach the right volume, or delete the data"
+                "The volume contains data of another database. Attach the right volume, or an empty one"
                     .into();
         } else if let Some(primary) =
             self.holder.filter(|_| self.assigned_at > 0).and_then(|id| self.instance(id))
@@ -272,6 +279,12 @@ impl Shard {
             assignment.reason = self.reason(now);
         }
         assignment
+    }
+
+    fn memory(&self) -> Memory {
+        let Self { epoch, term, system, .. } = *self;
+        let last = self.holder.filter(|_| self.assigned_at > 0).map(|id| Leadership { epoch, term, id });
+        Memory { epoch, system, last }
     }
 
     /// The primary, as the standby `id` needs to know it.

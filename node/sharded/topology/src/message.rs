@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use prost::{Enumeration, Message, Oneof};
+use serde::{Deserialize, Serialize};
 
 /// Identifies an instance by its ordinal and its volume. An instance with a wiped volume is a new one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Message)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Message, Serialize, Deserialize)]
 pub struct Id {
     #[prost(uint32, tag = "1")]
     pub ordinal: u32,
@@ -117,6 +118,34 @@ pub struct Report {
     /// Why the last attempt to restore the shard from a backup has failed.
     #[prost(string, tag = "25")]
     pub restore_error: String,
+    /// As saved on its volume. None from managers of version 0.1.
+    #[prost(message, optional, tag = "26")]
+    pub memory: Option<Memory>,
+    /// Random, added by the router that receives the report. 0 in logs of version 0.1.
+    #[prost(fixed32, tag = "27")]
+    pub nonce: u32,
+}
+
+/// The part of a shard's state that every instance saves, in case the routers lose theirs.
+#[derive(Clone, Copy, PartialEq, Eq, Message, Serialize, Deserialize)]
+pub struct Memory {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(fixed64, tag = "2")]
+    pub system: u64,
+    #[prost(message, optional, tag = "3")]
+    pub last: Option<Leadership>,
+}
+
+/// An instance was assigned to lead. Later ones compare as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message, Serialize, Deserialize)]
+pub struct Leadership {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(message, required, tag = "3")]
+    pub id: Id,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -155,6 +184,9 @@ pub struct Assignment {
     /// The end of the received WAL of each standby that streams, by ordinal. It needs no older WAL.
     #[prost(btree_map = "uint32, uint64", tag = "7")]
     pub positions: BTreeMap<u32, u64>,
+    /// None from routers of version 0.1.
+    #[prost(message, optional, tag = "8")]
+    pub memory: Option<Memory>,
 }
 
 /// Standbys of which one must acknowledge each write. Empty: none must.
@@ -341,6 +373,15 @@ pub struct Shard {
     /// The timeline of `stopped_at`; 0 if the primary did not report it.
     #[prost(uint32, tag = "18")]
     pub stopped_on: u32,
+    /// The upper half counts the rebuilds. The lower half is random, so that two topologies never share an epoch.
+    #[prost(uint64, tag = "19")]
+    pub epoch: u64,
+    /// The state was lost, and the last primary is not known yet.
+    #[prost(bool, tag = "20")]
+    pub rebuilding: bool,
+    /// This topology has assigned an instance to create the shard's data.
+    #[prost(bool, tag = "21")]
+    pub founding: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

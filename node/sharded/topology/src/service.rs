@@ -7,6 +7,7 @@
 //! | `POST /topology/accept-loss` | `{"shard", "ordinal"}` | administrators, with the token |
 //! | `GET /topology` | → `quartet_client::database::Topology` | everyone |
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -134,7 +135,8 @@ impl Role for Service {
 
 async fn report(State(service): State<Arc<Service>>, body: Body) -> Result<Vec<u8>, Refusal> {
     let invalid = |error| Refusal::bad_request(format!("invalid report: {error}"));
-    let report = Report::decode(body::received(body)?).map_err(invalid)?;
+    let mut report = Report::decode(body::received(body)?).map_err(invalid)?;
+    report.nonce = ((RandomState::new().hash_one(report.sequence) >> 32) as u32).max(1);
     Ok(service.execute(Kind::Report(report)).await?.encode_to_vec())
 }
 
@@ -153,7 +155,8 @@ async fn accept_loss(State(service): State<Arc<Service>>, body: Body) -> Result<
     let AcceptLossBody { shard, ordinal } = body::read(body)?;
     match service.execute(Kind::AcceptLoss(AcceptLoss { shard, ordinal })).await?.outcome {
         Some(Outcome::Refused(why)) => Err(Refusal::conflict("refused", why, false)),
-        _ => Ok(Json(json!({}))),
+        Some(Outcome::Done(true)) => Ok(Json(json!({}))),
+        _ => Err(invalid_response()),
     }
 }
 

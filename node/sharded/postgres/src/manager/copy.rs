@@ -9,6 +9,7 @@ use super::{Manager, StepError, upstream};
 use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
+use crate::space::Space;
 use crate::sql::connect_to;
 use crate::{config, reserve, wal};
 
@@ -149,8 +150,9 @@ impl Manager {
         self.running_step = Some(Step::Clone);
         self.publish(&self.parts.status.borrow());
         let new = self.parts.volume.create_new()?;
-        let free = self.parts.volume.space().free;
-        if size + SPARE_BYTES > free {
+        let Space { total, free, .. } = self.parts.volume.space();
+        // A volume that cannot be measured is not known to be full.
+        if total > 0 && size + SPARE_BYTES > free {
             tracing::warn!(size, free, "not enough space for two copies, deleting the old data first");
             self.parts.volume.delete_data()?;
             reserve::release(self.parts.volume.root());

@@ -11,6 +11,7 @@ impl Manager {
     pub(super) fn publish(&self, status: &Status) {
         let options = &self.parts.options;
         let reason = Some(status.assignment.reason.clone()).filter(|reason| !reason.is_empty());
+        let unreadable = self.parts.volume.inspect().err().map(|error| error.to_string());
         let refused = self.parameters.error.clone().or_else(|| self.jobs.schema_error.clone());
         let report = InstanceReport {
             shard: options.shard,
@@ -22,7 +23,7 @@ impl Manager {
             timeline: status.probe.timeline,
             received: Lsn(status.probe.received),
             replayed: Lsn(status.probe.replayed),
-            message: self.message.clone().or_else(|| status.error.clone()).or(reason),
+            message: self.message.clone().or(unreadable).or_else(|| status.error.clone()).or(reason),
             draining: self.parts.facts.borrow().leaving,
             schema_error: refused.or_else(|| self.jobs.problem.borrow().clone()),
             pending_restart: status.probe.pending_restart

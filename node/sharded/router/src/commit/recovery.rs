@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{await_replica, confirmed};
+use super::{await_replica, confirmed, outcome_unknown};
 use crate::instance::{Instance, QueryError};
 use crate::server::Router;
 use crate::shards::Shards;
@@ -79,8 +79,10 @@ pub(crate) async fn watch(router: Arc<Router>, shard: u16) {
 
 /// With their databases.
 async fn open(shards: &Shards, shard: u16) -> Result<BTreeSet<(String, Prepared)>, QueryError> {
-    let rows =
-        shards.admin("postgres", shard).await?.query("SELECT database, gid FROM pg_prepared_xacts").await?;
+    let mut primary = shards.admin("postgres", shard).await?;
+    let rows = primary.query("SELECT database, gid FROM pg_prepared_xacts").await;
+    // The list of a replaced primary may lack transactions whose decisions are still needed.
+    let rows = confirmed(&primary, rows).await?;
     Ok(rows.iter().filter_map(|row| Some((row.first()?.clone(), Prepared::parse(row.get(1)?)?))).collect())
 }
 
@@ -94,7 +96,11 @@ async fn recover(router: &Router, database: &str, shard: u16, prepared: Prepared
     );
     let mut decider = router.shards.admin(database, prepared.decider).await?;
     let decision = decider.value(&sql).await;
-    let committed = confirmed(&decider, decision).await? == "t";
+    let committed = match confirmed(&decider, decision).await?.as_str() {
+        "t" => true,
+        "f" => false,
+        _ => return Err(outcome_unknown(prepared.decider, "it has returned no decision").into()),
+    };
     await_replica(&mut decider).await?;
     drop(decider);
     finish(&mut *router.shards.admin(database, shard).await?, prepared, committed).await?;

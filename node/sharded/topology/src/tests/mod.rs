@@ -1,5 +1,6 @@
 //! Tests of the state machine with scripted instances.
 
+mod rebuild;
 mod safety;
 mod schedules;
 
@@ -83,6 +84,7 @@ impl Manager {
         self.0.sequence += 1;
         let assignment = fixture.report(&self.0);
         self.0.term = assignment.term;
+        self.0.memory = self.0.memory.map(|memory| memory.after(&assignment, self.0.system).unwrap());
         assignment
     }
 

@@ -1,9 +1,11 @@
 //! Simulates random writes, crashes, network failures and lost volumes.
 
+mod losses;
+
 use fastrand::Rng;
 
 use super::{Fixture, SYSTEM};
-use crate::message::{Assignment, Duty, Id, Kind, Outcome, Report, Role, StandbySet};
+use crate::message::{Assignment, Duty, Id, Memory, Outcome, Report, Role, StandbySet};
 
 #[derive(Clone, Default)]
 struct Instance {
@@ -33,6 +35,12 @@ struct Simulation {
     /// Real time. The clock of the topology stops now and then.
     now: u64,
     incarnations: u64,
+    /// The topology before the last loss.
+    former: Option<Fixture>,
+    /// A bit for each instance whose reports go there.
+    astray: u8,
+    /// The term of the last promotion, and the instance.
+    promoted: (u64, usize),
 }
 
 impl Simulation {
@@ -47,6 +55,9 @@ impl Simulation {
             promotions: 0,
             now: 1000,
             incarnations: 0,
+            former: None,
+            astray: 0,
+            promoted: (0, 0),
         };
         for ordinal in 0..count {
             let instance = simulation.empty(ordinal, count);
@@ -58,7 +69,14 @@ impl Simulation {
     fn empty(&mut self, ordinal: u32, instances: u32) -> Instance {
         self.incarnations += 1;
         let id = Id { ordinal, incarnation: self.incarnations };
-        let report = Report { id, instances, sync: self.sync, boot: 1, ..Report::default() };
+        let report = Report {
+            id,
+            instances,
+            sync: self.sync,
+            boot: 1,
+            memory: Some(Memory::default()),
+            ..Report::default()
+        };
         Instance { report, alive: true, ..Instance::default() }
     }
 
@@ -82,6 +100,20 @@ impl Simulation {
         }
         let leads = |instance: &&Instance| instance.alive && instance.report.role() == Role::Primary;
         assert!(self.instances.iter().filter(leads).count() <= 1, "two primaries at {}", self.now);
+    }
+
+    /// Ends all faults.
+    fn heal(&mut self, steps: usize) {
+        for instance in &mut self.instances {
+            (instance.alive, instance.cut) = (true, false);
+        }
+        (0..steps).for_each(|_| self.step(false));
+    }
+
+    fn accepts_writes(&mut self, seed: u64) {
+        let before = self.acknowledged.len();
+        self.heal(20);
+        assert!(self.acknowledged.len() > before, "seed {seed}: {:?}", self.fixture.overview());
     }
 
     fn fault(&mut self) {
@@ -142,7 +174,7 @@ impl Simulation {
             return;
         }
         // Rejected while a previous incarnation counts as running.
-        let Outcome::Assignment(assignment) = self.fixture.command(Kind::Report(report)) else { return };
+        let Outcome::Assignment(assignment) = self.deliver(report, faults) else { return };
         if !faults || self.random.u8(..10) != 0 {
             self.apply_assignment(n, sent, &assignment);
         }
@@ -150,7 +182,10 @@ impl Simulation {
 
     fn apply_assignment(&mut self, n: usize, sent: u64, assignment: &Assignment) {
         let instance = &mut self.instances[n];
-        instance.report.term = assignment.term;
+        let Some(memory) = instance.report.memory.unwrap().after(assignment, instance.report.system) else {
+            return;
+        };
+        (instance.report.memory, instance.report.term) = (Some(memory), assignment.term);
         instance.report.released = false;
         match assignment.duty() {
             Duty::Found => {
@@ -159,7 +194,7 @@ impl Simulation {
             }
             Duty::Lead => {
                 instance.lease_until = sent + assignment.lease_ms;
-                if instance.report.role() != Role::Primary {
+                if instance.report.role() != Role::Primary && self.now < instance.lease_until {
                     self.promote(n);
                 }
                 self.adopt(n, assignment.standbys.clone().unwrap_or_default());
@@ -188,6 +223,12 @@ impl Simulation {
         (instance.report.led, instance.report.checkpointed) = (instance.report.term, true);
         (instance.standbys, instance.report.synced) = (StandbySet::default(), 0);
         self.promotions += 1;
+        let before = std::mem::replace(&mut self.promoted, (instance.report.term, n));
+        assert!(
+            before.0 < self.promoted.0 || before == self.promoted,
+            "{before:?}, then {:?}",
+            self.promoted
+        );
         if self.sync {
             for write in &self.acknowledged {
                 assert!(instance.wal.binary_search(write).is_ok(), "{write} is lost at {}", self.now);
@@ -297,14 +338,8 @@ fn random_failures_never_cause_two_primaries_or_the_loss_of_synced_writes() {
         let sync = seed % 4 != 0;
         let mut simulation = Simulation::new(seed, 2 + u32::try_from(seed % 2).unwrap(), sync);
         (0..3000).for_each(|_| simulation.step(true));
-        // After the faults end, the shard must accept writes again.
-        for instance in &mut simulation.instances {
-            (instance.alive, instance.cut) = (true, false);
-        }
-        (0..400).for_each(|_| simulation.step(false));
-        let before = simulation.acknowledged.len();
-        (0..20).for_each(|_| simulation.step(false));
-        assert!(simulation.acknowledged.len() > before, "seed {seed}: {:?}", simulation.fixture.overview());
+        simulation.heal(400);
+        simulation.accepts_writes(seed);
         promotions += simulation.promotions;
         writes += simulation.acknowledged.len();
     }
