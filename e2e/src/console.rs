@@ -1,11 +1,13 @@
 //! Tests the web console of `quartet-node dev` in a real browser: every page and its buttons.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use quartet_client::lock::{Acquire, Mode};
 use quartet_client::queue::Publish;
+use quartet_client::storage::s3::S3Key;
 use quartet_client::{StorageClient, SyncClient};
 use serde_json::{Value, json};
 
@@ -18,8 +20,8 @@ use crate::wait::until;
 const CONSOLE: &str = "http://127.0.0.1:18080";
 const SYNC: &str = "http://127.0.0.1:18101";
 const STORAGE: &str = "http://127.0.0.1:18001";
-const ARGUMENTS: &str =
-    "--console 127.0.0.1:18080 --http-base 18101 --storage-base 18001 --database 127.0.0.1:15400";
+const S3: &str = "127.0.0.1:19001";
+const ARGUMENTS: &str = "--console 127.0.0.1:18080 --http-base 18101 --storage-base 18001 --s3-base 19001 --database 127.0.0.1:15400";
 const UP_WITHIN: Duration = Duration::from_mins(2);
 /// If a page does not escape this text, it shows an image and changes its title.
 pub const HOSTILE: &str = "<img src=x onerror=document.title='taken'>";
@@ -209,7 +211,30 @@ async fn storage(window: &Window, paths: &Paths) -> Result<()> {
     window.shows("#nodes output", recovered).await.context("after live updates")?;
     window.click("#files button[data-confirm*='report.txt']").await?;
     window.confirm().await?;
-    window.shows_no_more("#files", "report.txt").await
+    window.shows_no_more("#files", "report.txt").await?;
+    bucket(window, &file).await?;
+    ensure!(client.list("report", None, 1).await?.files.is_empty(), "an upload to a bucket is in /files");
+    Ok(())
+}
+
+/// An upload goes into the open bucket, and asks before it replaces an object.
+async fn bucket(window: &Window, file: &Path) -> Result<()> {
+    let key: S3Key =
+        serde_json::from_value(json!({"accessKeyId": "quartet", "secretAccessKey": "quartet-dev"}))?;
+    let mut create =
+        quartet_client::http().build()?.put(format!("http://{S3}/reports")).header("content-length", 0);
+    for (name, value) in key.sign("PUT", S3, "/reports", "UNSIGNED-PAYLOAD", jiff::Timestamp::now()) {
+        create = create.header(name, value);
+    }
+    create.send().await?.error_for_status()?;
+    window.open(&format!("{CONSOLE}/storage/default/files?bucket=reports")).await?;
+    window.choose_file("#upload input", file).await?;
+    window.shows("#objects", "report.txt").await?;
+    std::fs::write(file, "abc")?;
+    window.choose_file("#upload input", file).await?;
+    window.confirm().await?;
+    // The MD5 of the new content.
+    window.shows("#objects", "900150983cd24fb0").await
 }
 
 /// A focused button keeps its file while other rows come and go, and no other button takes its place.
@@ -232,6 +257,10 @@ async fn focus_stays(window: &Window, client: &StorageClient) -> Result<()> {
 
 async fn sharded(window: &Window) -> Result<()> {
     window.open(&format!("{CONSOLE}/sharded/default/store")).await?;
+    window.fill("form.write [name=table]", "other").await?;
+    window.click("#write-data").await?;
+    window.shows("form.write output.bad", "table: must be").await?;
+    window.fill("form.write [name=table]", "data").await?;
     for (value, shard) in [
         (HOSTILE, "store-shard-0"),
         ("2", "store-shard-0"),

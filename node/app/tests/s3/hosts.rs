@@ -34,7 +34,7 @@ async fn dev_serves_buckets_under_localhost_and_its_console_uploads_into_them() 
     let first = std::iter::repeat_with(|| free_ports(8)).find(|ports| ports[7] == ports[0] + 7).unwrap()[0];
     let (console, log) = (format!("127.0.0.1:{}", first + 7), folder.path().join("log"));
     let mut dev = Command::new(env!("CARGO_BIN_EXE_quartet-node"));
-    dev.args(["dev", "--members", "1", "--partitions", "1", "--console", &console, "--data"])
+    dev.args(["dev", "--members", "1", "--partitions=1", "--redis-base=0", "--console", &console, "--data"])
         .arg(folder.path());
     dev.args(
         [("s3", 0), ("storage", 3), ("http", 6)].map(|(name, at)| format!("--{name}-base={}", first + at)),
