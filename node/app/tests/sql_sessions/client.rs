@@ -168,6 +168,14 @@ impl Client {
                     self.status = body.get_u8().into();
                     return Ok(());
                 }
+                (b'G', _) => {
+                    out.clear();
+                    frontend::CopyData::new(&request.statements()[0].data[..])?.write(&mut out);
+                    frontend::copy_done(&mut out);
+                    self.stream.write_all(&out)?;
+                }
+                // `transfer` compares the start and the end of COPY TO.
+                (b'H' | b'c', _) => {}
                 (tag, body) => replies.push(reply(tag, body)),
             }
         }
@@ -277,6 +285,7 @@ fn reply(tag: u8, mut body: Bytes) -> Reply {
         b'T' => Reply::Columns((0..body.get_u16()).map(|_| column(&mut body)).collect()),
         b'n' => Reply::NoData,
         b'D' => Reply::Row((0..body.get_u16()).map(|_| cell(&mut body)).collect()),
+        b'd' => Reply::Row(vec![Cell(Some(body))]),
         b'C' => Reply::Complete(text(&mut body)),
         b's' => Reply::Suspended,
         b'I' => Reply::Empty,

@@ -3,9 +3,12 @@
 //! | variable | default | |
 //! |---|---|---|
 //! | `QUARTET_SQL_SEED` | 0 | another number gives other sessions |
-//! | `QUARTET_SQL_SECONDS` | | runs this long, instead of a fixed number of sessions |
+//! | `QUARTET_SQL_SECONDS` | | runs each topic this long, instead of a fixed number of sessions |
+//! | `QUARTET_SQL_TOPICS` | all | some of `grammar,examples,code,types,names,clients`. All but the first are in `crossed` |
+//! | `QUARTET_SQL_CROSS` | | if set, runs the whole cross products instead of samples. `code` takes hours |
+//! | `QUARTET_SQL_CHOICES` | | narrows the cross products, such as `way=cast;way=operator;t=range1` |
 //! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `QUARTET_ALL` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
-//! | `QUARTET_SQL_KEEP_GOING` | | if set, prints one example of each kind of difference instead of ending at the first |
+//! | `QUARTET_SQL_KEEP_GOING` | | if set, does not end at the first difference. `grammar` prints one example of each kind |
 //! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
 //! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
 //! | `QUARTET_POSTGRES_BIN` | | the folder with the programs of another version of PostgreSQL |
@@ -19,6 +22,7 @@
 mod case;
 mod client;
 mod compare;
+mod crossed;
 mod grammar;
 #[path = "../launch.rs"]
 mod launch;
@@ -41,6 +45,7 @@ use case::{Case, Shrinking};
 use servers::{Oracle, Product};
 use session::{Bench, Difference, Run};
 
+const GRAMMAR: &str = "grammar";
 /// For each number of shards.
 const SESSIONS: usize = 25;
 /// A router that refuses everything never gives a wrong answer.
@@ -50,16 +55,16 @@ const FAILED_PERCENT_MAX: usize = 30;
 
 #[test]
 fn generated_sessions_get_the_answers_of_one_postgresql() {
-    let (options, oracle, totals) = (Options::read(), Oracle::start(), Mutex::default());
+    let (options, totals) = (Options::read(), Mutex::default());
     std::thread::scope(|scope| {
         for shards in &options.shards {
-            scope.spawn(|| explore(*shards, &options, &oracle, &totals));
+            scope.spawn(|| explore(*shards, &options, &totals));
         }
     });
     let totals: Totals = totals.into_inner().unwrap();
     totals.print();
     assert!(totals.kinds.is_empty(), "{} kinds of difference with seed {}", totals.kinds.len(), options.seed);
-    for (shards, count) in &totals.counts {
+    for ((_, shards), count) in totals.counts.iter().filter(|((topic, _), _)| *topic == GRAMMAR) {
         let is_below = |part: usize, percent: usize| part * 100 <= count.statements * percent;
         assert!(is_below(count.refused, REFUSED_PERCENT_MAX), "too many refusals with {shards} shards");
         assert!(is_below(count.failed, FAILED_PERCENT_MAX), "too many errors with {shards} shards");
@@ -70,6 +75,9 @@ struct Options {
     seed: u64,
     duration: Option<Duration>,
     shards: Vec<usize>,
+    topics: Vec<&'static str>,
+    crosses_all: bool,
+    choices: Vec<String>,
     keep_going: bool,
     shrink_time: Duration,
     only: String,
@@ -84,6 +92,11 @@ impl Options {
         };
         let shards = if std::env::var_os("QUARTET_ALL").is_some() { "1,2,3" } else { "2" };
         let shards = text("SHARDS").unwrap_or(shards.into());
+        let topics = [&[GRAMMAR][..], &crossed::TOPICS].concat();
+        let topic = |name: &str| {
+            let found = topics.iter().find(|topic| **topic == name);
+            *found.unwrap_or_else(|| panic!("QUARTET_SQL_TOPICS must have some of {topics:?}"))
+        };
         Self {
             seed: number("SEED").unwrap_or(0),
             duration: number("SECONDS").map(Duration::from_secs),
@@ -91,20 +104,39 @@ impl Options {
                 .split(',')
                 .map(|one| one.parse().expect("QUARTET_SQL_SHARDS must be like 2,3"))
                 .collect(),
+            topics: text("TOPICS").unwrap_or(topics.join(",")).split(',').map(topic).collect(),
+            crosses_all: text("CROSS").is_some(),
+            choices: text("CHOICES").unwrap_or_default().split(';').map(String::from).collect(),
             keep_going: text("KEEP_GOING").is_some(),
             shrink_time: Duration::from_secs(number("SHRINK_SECONDS").unwrap_or(20)),
             only: text("ONLY").unwrap_or_default(),
         }
     }
+
+    fn seed_for(&self, shards: usize) -> u64 {
+        self.seed.wrapping_mul(100).wrapping_add(shards as u64)
+    }
 }
 
-fn explore(shards: usize, options: &Options, oracle: &Oracle, totals: &Mutex<Totals>) {
-    let product = (shards > 0).then(|| Product::start(shards));
-    if let Some(product) = product.as_ref().filter(|_| shards > 1) {
-        transfer::check(product, oracle, options.seed);
+fn explore(shards: usize, options: &Options, totals: &Mutex<Totals>) {
+    // Each product has its own oracle, because sessions change their role.
+    let (product, oracle) = ((shards > 0).then(|| Product::start(shards)), Oracle::start());
+    if let Some(product) = product.as_ref().filter(|_| shards > 1 && options.topics.contains(&GRAMMAR)) {
+        transfer::check(product, &oracle, options.seed);
     }
-    let mut bench = Bench::new(product.as_ref(), oracle);
-    let rng_seed = RngSeed::Fixed(options.seed.wrapping_mul(100).wrapping_add(shards as u64));
+    let (mut bench, mut source) =
+        (Bench::new(product.as_ref(), &oracle), oracle.database("source").0.connect());
+    for topic in &options.topics {
+        if *topic == GRAMMAR {
+            explore_grammar(shards, options, &mut bench, totals);
+        } else {
+            crossed::explore(topic, shards, options, &mut bench, &mut source, totals);
+        }
+    }
+}
+
+fn explore_grammar(shards: usize, options: &Options, bench: &mut Bench, totals: &Mutex<Totals>) {
+    let rng_seed = RngSeed::Fixed(options.seed_for(shards));
     let mut runner = TestRunner::new(Config { rng_seed, failure_persistence: None, ..Config::default() });
     let (cases, mut spent) = (case::cases(), Duration::ZERO);
     for number in 0.. {
@@ -116,19 +148,15 @@ fn explore(shards: usize, options: &Options, oracle: &Oracle, totals: &Mutex<Tot
         let (case, began) = (cases.new_tree(&mut runner).unwrap().current(), Instant::now());
         let run = bench.run(&case.session(), true);
         spent += began.elapsed();
-        totals.lock().unwrap().count(shards, &run);
+        totals.lock().unwrap().count(GRAMMAR, shards, &run);
         for found in run.differences {
             if found.kind == compare::NOT_FLUSHED {
                 // It is proven now. Waiting as long again would only cost time.
                 bench.flush_patience = Duration::from_millis(300);
             }
             if found.kind.contains(&options.only) && totals.lock().unwrap().is_new(&found.kind, shards) {
-                let Difference { kind, script, answers, .. } =
-                    shrink(&mut bench, &case, found, options.shrink_time);
-                println!(
-                    "### {kind}\n\nSeed {}, session {number}.\n\n```sql\n{script}{answers}```\n",
-                    options.seed
-                );
+                shrink(bench, &case, found, options.shrink_time)
+                    .print(&format!("Seed {}, session {number}.", options.seed));
                 if !options.keep_going {
                     return;
                 }
@@ -162,8 +190,8 @@ fn shrink(bench: &mut Bench, case: &Case, found: Difference, time: Duration) -> 
 
 #[derive(Default)]
 struct Totals {
-    /// By number of shards.
-    counts: BTreeMap<usize, Count>,
+    /// By topic and number of shards.
+    counts: BTreeMap<(&'static str, usize), Count>,
     refusals: BTreeMap<String, usize>,
     /// How often each kind of difference was seen, by number of shards.
     kinds: BTreeMap<String, BTreeMap<usize, usize>>,
@@ -178,14 +206,14 @@ struct Count {
 }
 
 impl Totals {
-    fn count(&mut self, shards: usize, run: &Run) {
-        let count = self.counts.entry(shards).or_default();
+    fn count(&mut self, topic: &'static str, shards: usize, run: &Run) {
+        let count = self.counts.entry((topic, shards)).or_default();
         count.sessions += 1;
         count.statements += run.statements;
         count.refused += run.refusals.len();
-        count.failed += run.failed;
+        count.failed += run.failures.len();
         for refusal in &run.refusals {
-            *self.refusals.entry(refusal.clone()).or_default() += 1;
+            *self.refusals.entry(format!("{topic}: {refusal}")).or_default() += 1;
         }
     }
 
@@ -206,9 +234,11 @@ impl Totals {
         for (kind, times) in &self.kinds {
             println!("| {kind} | {times:?} |");
         }
-        println!("\n| shards | sessions | statements | refused | failed |\n|---|---|---|---|---|");
-        for (shards, Count { sessions, statements, refused, failed }) in &self.counts {
-            println!("| {shards} | {sessions} | {statements} | {refused} | {failed} |");
+        println!(
+            "\n| topic | shards | sessions | statements | refused | failed |\n|---|---|---|---|---|---|"
+        );
+        for ((topic, shards), Count { sessions, statements, refused, failed }) in &self.counts {
+            println!("| {topic} | {shards} | {sessions} | {statements} | {refused} | {failed} |");
         }
     }
 }

@@ -18,6 +18,10 @@ const RULES: [(Place, &str); 4] =
     [(Place::Range, "range"), (Place::Hash, "hash"), (Place::NumberList, "nums"), (Place::TextList, "words")];
 const NAMES_PER_RULE: usize = 4;
 pub(crate) const REFERENCE: &str = "ref";
+const REFERENCES: [&str; 2] = [REFERENCE, "ref2"];
+const MAX_CONNECTIONS: usize = 50;
+/// Of the router's pool of connections.
+pub(crate) const PLACES: usize = ((MAX_CONNECTIONS - 20) * 7).div_ceil(8);
 
 /// The lists give their values to the shards in turn.
 pub(crate) const NUMBERS: [i64; 12] = [1, 2, 11, 12, 0, -1, 9, 10, 19, 20, 21, 3];
@@ -28,7 +32,7 @@ const BOUNDS: [i64; 3] = [10, 20, 1000];
 impl Place {
     pub(crate) fn of(table: &str) -> Self {
         let prefix = table.strip_suffix(|last: char| last.is_ascii_digit());
-        let other = if table == REFERENCE { Self::Reference } else { Self::FirstShard };
+        let other = if REFERENCES.contains(&table) { Self::Reference } else { Self::FirstShard };
         RULES.iter().find(|(_, name)| Some(*name) == prefix).map_or(other, |(place, _)| *place)
     }
 
@@ -81,7 +85,8 @@ pub(crate) fn manifest(shards: usize) -> String {
         "databases": [{"name": "app"}],
         "users": [{"name": "app", "database": "app"}],
         "sharding": tables.collect::<Vec<_>>(),
-        "referenceTables": [REFERENCE],
+        "referenceTables": REFERENCES,
+        "parameters": {"max_connections": MAX_CONNECTIONS},
     });
     let version = "quartet.dev/v1alpha1";
     json!({"apiVersion": version, "kind": "ShardedDatabase", "metadata": {"name": "store"}, "spec": spec})

@@ -16,6 +16,8 @@ pub(crate) struct Statement {
     /// The rule of the grammar. Differences are grouped by it.
     pub(crate) label: &'static str,
     pub(crate) parameters: Vec<Parameter>,
+    /// For `COPY … FROM STDIN`, if it is the only statement of its request.
+    pub(crate) data: Vec<u8>,
     pub(crate) order: Order,
     pub(crate) effect: Effect,
     /// Several rows can fail for different reasons. SQL does not define which is first.
@@ -117,6 +119,9 @@ fn closed(text: &str) -> String {
 impl Display for Request {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
         let calls = match self {
+            Self::Simple(all) if !all[0].data.is_empty() => {
+                return writeln!(out, "{};\n-- data: {}", all[0].text, all[0].data.escape_ascii());
+            }
             Self::Simple(statements) => return writeln!(out, "{};", closed(&joined(statements, " \\; "))),
             Self::Extended(calls) => calls,
         };

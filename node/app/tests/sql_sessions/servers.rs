@@ -24,7 +24,13 @@ impl Product {
             database: "app".into(),
         };
         // The topology has two ports. Then each instance has one for PostgreSQL and one for its manager.
-        let shards = read("peers").lines().skip(2).step_by(2).map(shard).collect();
+        let shards: Vec<Login> = read("peers").lines().skip(2).step_by(2).map(shard).collect();
+        // Uses up OIDs, so that an object has another one on each shard.
+        for (number, shard) in shards.iter().enumerate().skip(1) {
+            shard
+                .connect()
+                .rows(&format!("SELECT lo_unlink(lo_create(0)) FROM generate_series(1, {number} * 101)"));
+        }
         let router = Login { port, user: "app", password: "app".into(), database: "app".into() };
         Self { router, shards, _server: server }
     }

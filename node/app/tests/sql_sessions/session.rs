@@ -43,10 +43,10 @@ pub(crate) struct Difference {
 pub(crate) struct Run {
     pub(crate) differences: Vec<Difference>,
     pub(crate) statements: usize,
-    /// Statements that failed on both servers.
-    pub(crate) failed: usize,
+    /// The router's errors other than refusals.
+    pub(crate) failures: Vec<String>,
     pub(crate) refusals: Vec<String>,
-    script: String,
+    pub(crate) script: String,
 }
 
 /// The product or the oracle.
@@ -100,10 +100,10 @@ impl Bench {
         let (options, mut router, mut oracle) = self.connections(session.options, &mut run);
         router.flush_patience = self.flush_patience;
         run.script = format!("-- shards: {}, PGOPTIONS='{options}'\n", self.router.servers.len());
-        let is_complete = session.requests.iter().all(|(step, request)| {
-            let _ = write!(run.script, "{request}");
-            self.exchange(&mut run, *step, request, &mut router, &mut oracle)
-        });
+        let is_complete = session
+            .requests
+            .iter()
+            .all(|(step, request)| self.exchange(&mut run, *step, request, &mut router, &mut oracle));
         let discard = |client: &mut Client| {
             client.try_rows("ROLLBACK").and_then(|_| client.try_rows("DISCARD ALL")).is_ok()
         };
@@ -118,6 +118,11 @@ impl Bench {
             run.add(kind, None, answers);
         }
         run
+    }
+
+    /// New connections to the router and the oracle.
+    pub(crate) fn connect(&self) -> (Client, Client) {
+        (self.router.login.connect(), self.oracle.login.connect())
     }
 
     /// Uses the connections of the last session if it can, as a pool does. A login costs as much as half a session.
@@ -139,7 +144,7 @@ impl Bench {
     }
 
     /// Returns whether the session can go on.
-    fn exchange(
+    pub(crate) fn exchange(
         &mut self,
         run: &mut Run,
         step: usize,
@@ -147,6 +152,7 @@ impl Bench {
         router: &mut Client,
         oracle: &mut Client,
     ) -> bool {
+        let _ = write!(run.script, "{request}");
         let statements = request.statements();
         let replies = self.router.named(router.send(request));
         let ours = compare::outcomes(request, &replies);
@@ -168,8 +174,9 @@ impl Bench {
             if last_statement.effect == Effect::EndsTransaction && router.status == 'I' {
                 oracle.rows("ROLLBACK");
             }
-        } else if has_failed {
-            run.failed += 1;
+        } else if let Some(error) = ours[last].error() {
+            run.failures.push(compare::general(error));
+            let _ = writeln!(run.script, "-- failed: {}", error.message);
         }
         let compared = if refusal.is_some() { last } else { ours.len() };
         for (at, (ours, theirs)) in ours.iter().zip(&theirs).take(compared).enumerate() {
@@ -194,8 +201,14 @@ impl Bench {
     }
 }
 
+impl Difference {
+    pub(crate) fn print(&self, origin: &str) {
+        println!("### {}\n\n{origin}\n\n```sql\n{}{}```\n", self.kind, self.script, self.answers);
+    }
+}
+
 impl Run {
-    fn add(&mut self, kind: String, step: Option<usize>, answers: String) {
+    pub(crate) fn add(&mut self, kind: String, step: Option<usize>, answers: String) {
         self.differences.push(Difference { kind, step, answers, script: self.script.clone() });
     }
 }
