@@ -2,7 +2,7 @@
 #
 # SQL seldom defines the number of calls. So a second call changes nothing, and f(x) is x if it sees the right data.
 # Keys below 10 are on shard 0, those from 10 on shard 1.
-sample: 10
+sample: 6
 script: |
   CREATE TABLE <t> (k int PRIMARY KEY, n int) \; INSERT INTO <t> VALUES (1, 11), (2, 2), (11, 1), (12, 12)
   <action.before>

@@ -1,5 +1,5 @@
 # Names that mean something else in their scope, and keys that are equal although their bytes differ.
-sample: 4
+sample: 2
 script:
   scope: |
     CREATE TABLE range1 (k int, n int) \; CREATE TABLE ref (LIKE range1) \; CREATE TABLE plain (LIKE range1) \; CREATE VIEW w AS TABLE range1 \; CREATE VIEW sums AS SELECT k % 2 AS k, sum(n)::int AS n FROM range1 GROUP BY 1

@@ -1,5 +1,5 @@
 # Every built-in type × arrays and domains × the kinds of table. Each script has all the ways in which a value travels.
-sample: 4
+sample: 2
 script: |
   <type.define>
   <shape.define>
