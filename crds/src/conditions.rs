@@ -96,6 +96,8 @@ words! {
         ReplacingMember: "A member that lost its data is rejoining the cluster. It cannot vote yet.",
         ResettingMember: "A member with damaged or outdated data is deleting it, and then rejoins.",
         RollingOut: "Members are restarting one at a time with a new pod template or new parameters.",
+        RebuildingTopology: "ShardedDatabase: a majority of the routers lost their volumes. The operator rebuilds their state from the instances."
+            => "If this lasts, see [The routers' volumes are lost](operations.md#the-routers-volumes-are-lost).",
         SwitchingOver: "ShardedDatabase: a replica becomes the primary, as an annotation of its pod asks."
             => "If this lasts, the message says what it is waiting for.",
         RolloutWaiting: "The rolling update is waiting for members to become healthy."
@@ -167,6 +169,10 @@ words! {
             => "If this lasts, check that the resource is Ready, and that its image supports `backup`.",
         BackupFailed: "The last backup failed, the bucket cannot be read, or WAL is not archived. The operator tries again."
             => "See [When a backup fails](backups.md#when-a-backup-fails).",
+        BackupDamaged: "The newest backup is damaged, and is not offered. Older ones are kept."
+            => "See [Verification](backups.md#verification).",
+        RetentionFailed: "Backups succeed, but old ones cannot be removed, so the bucket grows."
+            => "The message has the cause. Check that the key may delete objects.",
         BackupTooOld: "A scheduled backup is overdue."
             => "Check that the resource is Ready, and neither paused nor hibernated.",
         Restoring: "The cluster is being created from a backup.",

@@ -32,7 +32,7 @@ impl<'a> CommonConditions<'a> {
     }
 
     pub fn message(&self) -> String {
-        self.message.to_owned()
+        with_warning(self.message)
     }
 
     pub fn accepted(&self) -> Observation {
@@ -45,7 +45,7 @@ impl<'a> CommonConditions<'a> {
     }
 
     pub fn progressing(&self) -> Observation {
-        Observation::new(Type::Progressing, is_progressing(self.reason), self.reason, self.message)
+        Observation::new(Type::Progressing, is_progressing(self.reason), self.reason, self.message())
     }
 
     /// `blocked`: the plan reports a problem that is worse than a failed step. `members`: problems of the members.
@@ -54,8 +54,9 @@ impl<'a> CommonConditions<'a> {
             return taken;
         }
         if blocked {
-            return Observation::new(Type::Degraded, true, self.reason, self.message);
+            return Observation::new(Type::Degraded, true, self.reason, self.message());
         }
+        let members = || members().map(|it| Observation { message: with_warning(&it.message), ..it });
         failed(self.outcome).or_else(members).unwrap_or_else(|| {
             Observation::new(Type::Degraded, false, Reason::Healthy, "No problems detected.")
         })
@@ -67,7 +68,7 @@ impl<'a> CommonConditions<'a> {
             return Observation { r#type: Type::Ready, ..accepted.clone() };
         }
         if self.reason == Reason::Paused {
-            return Observation::new(Type::Ready, Status::Unknown, Reason::Paused, self.message);
+            return Observation::new(Type::Ready, Status::Unknown, Reason::Paused, self.message());
         }
         // These problems are caused by how the cluster is used. It still matches the spec, so it stays Ready.
         let by_usage = matches!(degraded.reason, Reason::ReplicationHeldUp | Reason::TablesNotReplicated);
@@ -77,10 +78,27 @@ impl<'a> CommonConditions<'a> {
             return Observation { r#type: Type::Ready, status: Status::False, ..degraded.clone() };
         }
         if self.reason != Reason::Settled {
-            return Observation::new(Type::Ready, false, self.reason, self.message);
+            return Observation::new(Type::Ready, false, self.reason, self.message());
         }
         Observation::new(Type::Ready, true, Reason::AllMembersReady, settled)
     }
+}
+
+/// A volume that a plan or a member advises to delete may have the last copy of some data.
+fn with_warning(message: &str) -> String {
+    let text = message.to_lowercase();
+    let deletes_volumes = text.split(". ").any(|sentence| {
+        let objects = sentence.split_once("delete ").map_or("", |(_, rest)| rest);
+        ["claim", "volume", "resource", "the others"].iter().any(|object| objects.contains(object))
+    });
+    if !deletes_volumes {
+        return message.to_owned();
+    }
+    format!(
+        "{} Before you delete a claim or the resource, keep the data: set persistentVolumeReclaimPolicy of the \
+         PersistentVolumes to Retain.",
+        message.trim_end()
+    )
 }
 
 /// The operator is changing something, or waiting for a change to complete.
@@ -94,6 +112,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::Joining
             | Reason::MembershipChanging
             | Reason::ProxyUnready
+            | Reason::RebuildingTopology
             | Reason::Recovering
             | Reason::ReplacingMember
             | Reason::ResettingMember
@@ -173,4 +192,19 @@ pub fn oldest(versions: impl Iterator<Item = String>) -> Option<String> {
         version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
     };
     versions.min_by(|left, right| (numbers(left), left).cmp(&(numbers(right), right)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn advice_to_delete_a_volume_says_how_to_keep_its_data() {
+        for (message, warns) in [
+            ("Delete their PersistentVolumeClaims and pods.", true),
+            ("Bring them back, or delete the resource and create it again.", true),
+            ("Mount the right volume and delete the pod. The volume stays.", false),
+            ("Waiting for the volumes to be deleted.", false),
+        ] {
+            assert_eq!(super::with_warning(message).ends_with("to Retain."), warns, "{message}");
+        }
+    }
 }

@@ -56,6 +56,9 @@ pub struct ShardedDatabaseStatus {
     /// ID of the group that elects the primaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// IDs of groups that were replaced after routers lost their volumes, the latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_cluster_ids: Vec<String>,
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,

@@ -35,8 +35,8 @@ pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
         (Some(_), None) if view.has_volumes => invalid(
             "spec.restore",
             &format!(
-                "volumes of an earlier resource with this name exist. To restore, use another name, or delete the \
-                 PersistentVolumeClaims with the labels {}. To use their data instead, remove spec.restore",
+                "volumes of an earlier resource with this name exist. To restore, use another name. Or set their \
+                 reclaim policy to Retain, and delete the PersistentVolumeClaims with the labels {}. To use their data instead, remove spec.restore",
                 view.parent.query(None)
             ),
         ),

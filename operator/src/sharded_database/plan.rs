@@ -3,6 +3,8 @@
 //! Routers come first, because no instance can be a primary without the topology. An instance hands over its role when
 //! its pod is deleted, so a restart needs no command.
 
+mod rebuild;
+
 use k8s_openapi::api::core::v1::Pod;
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
@@ -30,7 +32,7 @@ use crate::{
 pub fn next(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
     let desired = desired_routers(valid, seen);
     let view = ClusterView::new(&desired, recorded(obj), &seen.routers, inputs);
-    let mut plan = step(valid, seen, &view).backing_off(&view.recorded.conditions, inputs.now, IDLE);
+    let mut plan = step(obj, valid, seen, &view).backing_off(&view.recorded.conditions, inputs.now, IDLE);
     children(valid, seen, &view, &mut plan);
     plan
 }
@@ -46,7 +48,7 @@ fn numbered(seen: &Observed) -> impl Iterator<Item = (u16, &Shard)> {
     (0..).zip(&seen.shards)
 }
 
-fn step(valid: &Valid, seen: &Observed, view: &ClusterView<'_>) -> Plan {
+fn step(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, view: &ClusterView<'_>) -> Plan {
     let of_shards = |step: fn(&Valid, &Observed, u16, &Shard) -> Option<Plan>| {
         numbered(seen).find_map(|(number, shard)| step(valid, seen, number, shard))
     };
@@ -60,7 +62,8 @@ fn step(valid: &Valid, seen: &Observed, view: &ClusterView<'_>) -> Plan {
     {
         return hibernate::step(&shard.members);
     }
-    let routers = raft::step(view).map_calls(Call::Router);
+    let routers =
+        rebuild::step(&obj.status.clone().unwrap_or_default(), valid, seen, view).map_calls(Call::Router);
     if routers.reason != Reason::Settled {
         return routers;
     }
@@ -91,8 +94,10 @@ fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan>
     if let Some(step) = rollout::wait_for_pods(&shard.members, wanted, old.len()) {
         return Some(step);
     }
-    let unready = unready(shard, wanted);
     let primary = shard.primary().and_then(|report| u16::try_from(report.ordinal).ok());
+    // The readiness of a pod outlives its node for a while, so the others must also answer.
+    let silent = |ordinal: &u16| shard.report(*ordinal).is_none();
+    let unready: Vec<u16> = (0..wanted).filter(|k| !shard.is_ready(*k) || silent(k)).collect();
     let may_go = |ordinal: u16| unready.iter().all(|other| *other == ordinal);
     let next: Option<&(u16, &Pod)> = old
         .iter()
@@ -159,9 +164,15 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
     if valid.spec.common.hibernated {
         return hibernate::replicas(members);
     }
-    let live = members.live_replicas().unwrap_or(0);
+    // The pods may have outlived their StatefulSet.
+    let pods = members.pods.last_key_value().map_or(0, |(ordinal, _)| ordinal + 1);
+    let live = members.live_replicas().unwrap_or(pods);
     let shrinks = live > valid.instances;
-    if shrinks && !unready(shard, live).is_empty() { live } else { valid.instances }
+    if shrinks && (shard.primary().is_none() || !unready(shard, live).is_empty()) {
+        live
+    } else {
+        valid.instances
+    }
 }
 
 /// Adds all children, and the deletion of those that the spec no longer needs.

@@ -47,6 +47,7 @@ pub fn status(
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
         replicas: i32::try_from(seen.routers.members.pods.len() + instances).unwrap_or(i32::MAX),
         cluster_id: before.cluster_id.clone(),
+        former_cluster_ids: before.former_cluster_ids.clone(),
         operation: before.operation.clone(),
         topology_members: before.topology_members,
         version: before.version.clone(),
@@ -130,13 +131,16 @@ fn observations(
     let shared = CommonConditions::new(verdict);
     let of = |r#type: Type| topology.iter().find(|condition| condition.r#type == r#type).cloned();
     let hibernated = valid.spec.common.hibernated;
+    let is_rebuilding = shared.reason == Reason::RebuildingTopology;
     let without: Vec<String> = (0..)
         .zip(&seen.shards)
         .filter(|(_, shard)| shard.primary().is_none())
         .map(|(number, _)| shard(&valid.parent, number).name)
         .collect();
     let available = of(Type::Available).map(|available| {
-        if available.status != conditions::Status::True || hibernated {
+        if is_rebuilding {
+            Observation::new(Type::Available, false, shared.reason, shared.message())
+        } else if available.status != conditions::Status::True || hibernated {
             available
         } else if without.is_empty() {
             Observation::new(Type::Available, true, Reason::Serving, "Every shard has a primary.")
@@ -146,6 +150,9 @@ fn observations(
         }
     });
     let degraded = of(Type::Degraded).map(|degraded| {
+        if is_rebuilding && degraded.reason != Reason::StepFailed {
+            return shared.degraded(true, || None);
+        }
         if degraded.status == conditions::Status::True || hibernated || view.recorded.cluster.is_none() {
             return degraded;
         }

@@ -1,5 +1,7 @@
 //! Tests of plans and statuses for different observations.
 
+mod rebuild;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
@@ -278,6 +280,8 @@ fn a_new_template_restarts_one_instance_at_a_time_and_the_primary_last() {
     assert!(deleted(&seen).is_empty(), "the replica is not ready yet");
     seen.shards[1] = shard("store-shard-1", ["new", "old"], true);
     assert_eq!(deleted(&seen), ["store-shard-1-1"]);
+    seen.shards[1].reports.remove(&0);
+    assert!(deleted(&seen).is_empty(), "the replica does not answer");
 }
 
 #[test]
