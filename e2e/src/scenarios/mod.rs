@@ -27,6 +27,7 @@ pub(crate) mod limits;
 mod managed;
 mod monitoring;
 mod operator;
+mod remedies;
 mod sharded_database;
 mod storage_cluster;
 mod sync_cluster;
@@ -90,6 +91,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         backup::SCENARIOS,
         limits::SCENARIOS,
         managed::SCENARIOS,
+        remedies::SCENARIOS,
     ]
     .into_iter()
     .flatten()

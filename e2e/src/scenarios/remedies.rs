@@ -1,0 +1,276 @@
+//! Follows the remedies of docs/operations.md. Their commands are read from the page.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use super::Scenario;
+use crate::command::Command;
+use crate::faults::hosts;
+use crate::kubectl::Kubectl;
+use crate::paths::Paths;
+use crate::stage::Stage;
+use crate::storage_cluster::Uploaded;
+use crate::wait::until;
+use crate::{sharded_database, storage_cluster, sync_cluster};
+
+pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    "remedies-routers" = routers, on_kind:
+        "the routers' volumes deleted: the same primary continues; with its volume, too: the user chooses the replica";
+    "remedies-lost-shard" = lost_shard, on_kind:
+        "the volumes of the router and of a whole shard lost: it starts empty only on request, the other keeps its rows";
+    "remedies-lost-files" = lost_files, on_kind:
+        "a volume with the only copies of files is replaced and attached again: all files return";
+    "remedies-foreign-volumes" = foreign_volumes, on_kind:
+        "starting again, a wrong volume and a wrong number of partitions delete no data; a restored claim is used";
+    "remedies-lost-host" = lost_host, on_kind, exclusive:
+        "a host that is off gets the taint: its pod is replaced, and its volume is kept";
+};
+
+const OPERATIONS: &str = "docs/operations.md";
+const DEADLINE: Duration = Duration::from_mins(3);
+
+/// A person with the manual and a shell.
+struct Admin {
+    stage: Stage,
+    paths: Paths,
+    kubectl: Kubectl,
+}
+
+impl Admin {
+    async fn new(stage: &Stage) -> Result<Self> {
+        let paths = Paths::find()?;
+        Ok(Self { stage: stage.clone(), kubectl: Kubectl::for_stage(&paths, stage).await?, paths })
+    }
+
+    /// The first code after these words of the page, in a block or inline.
+    fn read(&self, page: &str, words: &str, fence: &str) -> Result<String> {
+        let text = std::fs::read_to_string(self.paths.checkout().join(page))?;
+        let code = text.split_once(words).and_then(|(_, rest)| rest.split(fence).nth(1));
+        let code = code.with_context(|| format!("{page} has no commands after {words:?}"))?;
+        Ok(code.split_once('\n').map_or(code, |(_language, commands)| commands).to_owned())
+    }
+
+    async fn run(&self, commands: &str) -> Result<()> {
+        let script = format!("trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
+        let path = format!("{}:{}", self.paths.bin().display(), std::env::var("PATH")?);
+        let bash = Command::new("bash").args(["-euo", "pipefail", "-c", &script]).env("PATH", path);
+        let ended = bash.env("KUBECONFIG", self.kubectl.config()).deadline(DEADLINE).text().await;
+        ended.map(drop).with_context(|| commands.to_owned())
+    }
+
+    async fn follow(&self, heading: &str, variables: &str) -> Result<()> {
+        println!("    {heading}: {variables}");
+        let commands = self.read(OPERATIONS, &format!("# {heading}\n"), "```")?;
+        let commands = commands.replace("/default/", &format!("/{}/", self.stage.namespace));
+        self.run(&format!("{variables}\n{commands}")).await
+    }
+
+    async fn volume_of(&self, pod: &str) -> Result<String> {
+        let claim = self.stage.api::<PersistentVolumeClaim>().get(&format!("data-{pod}")).await?;
+        claim.spec.and_then(|spec| spec.volume_name).context("the claim is not bound")
+    }
+
+    /// Returns the old volume.
+    async fn replace(&self, pod: &str) -> Result<String> {
+        let old = self.volume_of(pod).await?;
+        let uid = self.stage.api::<Pod>().get(pod).await?.uid().context("no UID")?;
+        self.follow("Replace a volume", &format!("POD={pod}")).await?;
+        self.stage.wait_replaced(pod, &uid, DEADLINE).await?;
+        ensure!(self.volume_of(pod).await? != old, "{pod} still has the volume {old}");
+        Ok(old)
+    }
+
+    /// Returns the volume that the pod had before.
+    async fn attach(&self, pod: &str, volume: &str) -> Result<String> {
+        self.follow("Attach a volume again", &format!("PV={volume}")).await?;
+        let (before, now) = (self.replace(pod).await?, self.volume_of(pod).await?);
+        ensure!(now == volume, "{pod} has the volume {now}, not {volume}");
+        Ok(before)
+    }
+
+    /// Also those of earlier runs. Volumes in use are deleted with the namespace.
+    async fn delete_kept_volumes(&self) -> Result<()> {
+        let all =
+            Api::<PersistentVolume>::all(self.stage.client.clone()).list(&ListParams::default()).await?;
+        for volume in all {
+            let spec = json!(volume.spec);
+            if spec["claimRef"]["namespace"] == self.stage.namespace
+                && spec["persistentVolumeReclaimPolicy"] == "Retain"
+            {
+                self.follow("Delete a kept volume", &format!("PV={}", volume.name_any())).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// First all routers lose their volumes. Then two of them do, together with the primary.
+async fn routers(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let spec = json!({
+        "shards": 1, "replicasPerShard": 1, "replication": {"mode": "sync"}, "storage": {"size": "512Mi"},
+        "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigint PRIMARY KEY, value text)"}],
+        "sharding": [{"table": "data", "column": "id", "hash": {}}],
+        "users": [{"name": "app", "database": "app"}],
+    });
+    let cluster = sharded_database::Cluster::create(&stage, "store", spec).await?;
+    let (mut client, mut confirmed, mut next) = (cluster.client("store").await?, Vec::new(), 1);
+    client.write_on(&mut confirmed, &mut next, Instant::now(), DEADLINE).await?;
+    let before = cluster.status().await?.shards.remove(0);
+
+    let (selector, began) = ("-l app.kubernetes.io/component=router", Instant::now());
+    admin
+        .run(&format!(
+            "kubectl delete pvc data-store-router-{{0,1,2}} --wait=false; kubectl delete pod {selector}"
+        ))
+        .await?;
+    let rebuilt = cluster.wait_status("the same primary in a higher term", DEADLINE, |status| {
+        let shard = status.shards.first().context("no shard")?;
+        ensure!(status.former_cluster_ids.len() == 1, "former groups: {:?}", status.former_cluster_ids);
+        ensure!(shard.term > before.term && shard.primary == before.primary, "{shard:?}");
+        Ok(())
+    });
+    rebuilt.await?;
+    cluster.ready(DEADLINE).await?;
+    let took = client.write_on(&mut confirmed, &mut next, began, DEADLINE).await?;
+    println!("    all volumes of the routers deleted: Ready and writable after {took:.1?}");
+
+    // The operator must not repair one loss before the next.
+    cluster.change(json!({"paused": true})).await?;
+    cluster.condition("Ready", "Unknown", "Paused", DEADLINE).await?;
+    let primary = cluster.primary(0).await?.pod;
+    tokio::try_join!(admin.replace("store-router-0"), admin.replace("store-router-1"))?;
+    admin.replace(&primary).await?;
+    cluster.change(json!({"paused": false})).await?;
+    let replica = u8::from(primary.ends_with("-0"));
+    let hint = format!("Instance {replica} is the most advanced replica");
+    let asked = cluster.wait_status("the request to choose a primary", DEADLINE, |status| {
+        ensure!(status.conditions.iter().any(|it| it.message.contains(&hint)), "no message says {hint:?}");
+        Ok(())
+    });
+    asked.await?;
+    let choose = admin.read("docs/sharded-database.md", "choose another primary", "```")?;
+    admin.run(&choose.replace("\"ordinal\": 1", &format!("\"ordinal\": {replica}"))).await?;
+    cluster.ready(DEADLINE).await?;
+    let rows = until("the rows", DEADLINE, async || client.rows("SELECT id FROM data").await).await?;
+    ensure!(
+        confirmed.iter().all(|id| rows.contains(&id.to_string())),
+        "{rows:?} lacks some of {confirmed:?}"
+    );
+    admin.delete_kept_volumes().await
+}
+
+async fn lost_shard(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let range = json!([{"shard": 0, "from": 1, "to": 6}, {"shard": 1, "from": 6}]);
+    let spec = json!({
+        "shards": 2, "replicasPerShard": 0, "router": {"replicas": 1}, "storage": {"size": "512Mi"},
+        "databases": [{"name": "app", "initSql": "CREATE TABLE data (id bigint PRIMARY KEY)"}],
+        "sharding": [{"table": "data", "column": "id", "range": range}],
+        "users": [{"name": "app", "database": "app"}],
+    });
+    let cluster = sharded_database::Cluster::create(&stage, "store", spec.clone()).await?;
+    let rows = async |service, sql| {
+        until(sql, DEADLINE, async || cluster.client(service).await?.rows(sql).await).await
+    };
+    rows("store", "INSERT INTO data VALUES (1) ON CONFLICT DO NOTHING").await?;
+    admin.replace("store-shard-1-0").await?;
+    admin.replace("store-router-0").await?;
+    cluster.condition_message("Ready", "False", "DataLost", &["store-shard-1"], DEADLINE).await?;
+    cluster.delete_with_pods(DEADLINE).await?;
+    sharded_database::Cluster::create(&stage, "store", spec).await?;
+    let left = rows("store-shard-0", "SELECT id FROM data").await?;
+    ensure!(left == ["1"], "the other shard has {left:?}");
+    admin.delete_kept_volumes().await
+}
+
+/// The replaced volume has the only copy of some files.
+async fn lost_files(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let spec =
+        json!({"replicas": 3, "copies": 1, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"}});
+    let cluster = storage_cluster::Cluster::create(&stage, "files", spec).await?;
+    let (client, mut files) = (cluster.client().await?, Vec::new());
+    for number in 0..40 {
+        files.push(Uploaded::upload(&client, &format!("file-{number}"), 1000).await?);
+    }
+    let kept = admin.replace("files-2").await?;
+    until("files to be lost", DEADLINE, async || {
+        ensure!(client.lost_files().await?.total > 0, "none is listed");
+        Ok(())
+    })
+    .await?;
+    cluster.ready(DEADLINE).await?;
+    admin.attach("files-2", &kept).await?;
+    for file in &files {
+        until("the file to return", DEADLINE, async || file.reads_back(&client).await).await?;
+    }
+    cluster.condition("FullyReplicated", "True", "AllCopiesStored", DEADLINE).await?;
+    admin.delete_kept_volumes().await
+}
+
+/// A resource starts again, and the volume of the first one is attached to it by mistake.
+async fn foreign_volumes(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let spec = |partitions: u16, policy: &str| json!({"replicas": 1, "partitions": partitions, "deletionPolicy": policy});
+    let cluster = sync_cluster::Cluster::create(&stage, "demo", spec(2, "Delete")).await?;
+    let first = admin.volume_of("demo-0").await?;
+    until("the member to be inspected", DEADLINE, async || admin.follow("Inspect a resource", "").await)
+        .await?;
+    admin.follow("Start again", "KIND=synccluster NAME=demo").await?;
+    sync_cluster::Cluster::create_within(&stage, "demo", spec(2, "Retain"), DEADLINE).await?;
+
+    let second = admin.attach("demo-0", &first).await?;
+    cluster.condition("Ready", "False", "ForeignMember", DEADLINE).await?;
+    admin.attach("demo-0", &second).await?;
+    let id = cluster.ready(DEADLINE).await?.cluster_id;
+
+    // Even this policy must not delete a volume that the resource has refused.
+    cluster.delete_with_pods(DEADLINE).await?;
+    sync_cluster::Cluster::apply(&stage, "demo", spec(3, "Delete")).await?;
+    cluster.condition_message("Ready", "False", "ForeignMember", &["with 2 partitions"], DEADLINE).await?;
+    cluster.delete_with_pods(DEADLINE).await?;
+    sync_cluster::Cluster::create_within(&stage, "demo", spec(2, "Retain"), DEADLINE).await?;
+    ensure!(cluster.status().await?.cluster_id == id, "the data was not used again");
+
+    // kind has no snapshots. The kept volume stands for one.
+    cluster.change(json!({"hibernated": true})).await?;
+    cluster.condition("Ready", "False", "Hibernated", DEADLINE).await?;
+    let old = stage.api::<PersistentVolumeClaim>().get("data-demo-0").await?;
+    admin.follow("Start again", "KIND=synccluster NAME=demo").await?;
+    admin.follow("Attach a volume again", &format!("PV={second}")).await?;
+    let labels = json!({"app.kubernetes.io/name": "synccluster", "app.kubernetes.io/instance": "demo"});
+    let metadata = json!({"name": "data-demo-0", "labels": labels});
+    let claim =
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": old.spec});
+    stage.apply(&claim.to_string()).await?;
+    sync_cluster::Cluster::create_within(&stage, "demo", spec(2, "Retain"), DEADLINE).await?;
+    ensure!(cluster.status().await?.cluster_id == id, "the restored claim was not used");
+    admin.delete_kept_volumes().await
+}
+
+async fn lost_host(stage: Stage) -> Result<()> {
+    let admin = Admin::new(&stage).await?;
+    let cluster = sync_cluster::Cluster::create(&stage, "demo", json!({"replicas": 3})).await?;
+    let (host, claims, pods) = (cluster.target(0).await?.host, cluster.claims().await?, stage.api::<Pod>());
+    let taint = format!("NODE={host}\n{}", admin.read(OPERATIONS, "If you are certain that it is off", "`")?);
+    let (old, off) = (pods.get("demo-0").await?.uid(), hosts::power_off(&host).await?);
+    admin.run(&taint).await?;
+    let replaced = until("the pod to be replaced", DEADLINE, async || {
+        ensure!(pods.get("demo-0").await?.uid() != old, "the old pod still exists");
+        Ok(())
+    })
+    .await;
+    admin.run(&format!("{taint}-")).await?;
+    hosts::start_again(&stage.client, &host, off, DEADLINE).await?;
+    replaced?;
+    stage.wait_pod("demo-0", None, DEADLINE).await?;
+    cluster.ready(DEADLINE).await?;
+    ensure!(cluster.claims().await? == claims, "a volume was replaced");
+    Ok(())
+}
