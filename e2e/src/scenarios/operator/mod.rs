@@ -5,6 +5,7 @@ mod deletion;
 mod drift;
 mod hibernation;
 mod invalid_specs;
+mod lost_quorum;
 mod name_taken;
 mod network_policies;
 mod steady_state;
@@ -30,6 +31,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a user's claim with the name of a member's claim is never mounted";
     "deletion" = deletion::retained_and_deleted:
         "deletion keeps only the volumes, and with the policy Delete nothing";
+    "quorum-recovered" = lost_quorum::recovered, on_kind:
+        "a SyncCluster and a StorageCluster lose two of three volumes, and continue from the third as the docs say";
     "storage-growth" = volume_growth::of_sync_cluster:
         "volumes grow if their StorageClass allows it; otherwise a condition gives the reason";
     "hibernation" = hibernation::hibernated:

@@ -119,7 +119,7 @@ async fn two_wiped(cluster: &Cluster) -> Result<()> {
     try_join_all(volumes.iter().map(|(volume, target)| volume.wipe_in_use(target))).await?;
     // The message names the missing members and what to do.
     let [one, other] = [victims[0], victims[1]].map(|member| member.to_string());
-    let parts = [&*one, &*other, "Bring", "delete"];
+    let parts = [&*one, &*other, "Bring", "bootstrapFrom"];
     cluster.condition_message("Ready", "False", "QuorumLost", &parts, RECOVERY_DEADLINE).await?;
     throughout("no member serves, and no new cluster is created", OBSERVED, async || {
         for (ordinal, url) in cluster.member_urls().await? {

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use quartet_client::StorageClient;
-use quartet_client::admin::{AdminClient, MemberClient, MemberReport};
+use quartet_client::admin::{Address, AdminClient, MemberClient, MemberReport, Peer};
+use quartet_client::recovery::{Recover, successor};
 use quartet_client::storage::admin::StorageReport;
 use quartet_client::storage::{QueueStatus, StoredFile};
 use quartet_storage::Settings;
@@ -120,6 +121,19 @@ impl Cluster {
         let member = self.members[usize::from(node)].take().unwrap();
         member.stops.send_replace(1);
         member.serving.await.unwrap();
+    }
+
+    /// Continues the cluster from this member alone.
+    pub(crate) async fn recover(&self, ordinal: u16) {
+        let admin = AdminClient::new(TIMEOUT).unwrap().member(self.admin[usize::from(ordinal)], TOKEN);
+        until("the recovery is accepted", async || {
+            let MemberReport { cluster, incarnation, groups, .. } = admin.report().await.unwrap();
+            let member =
+                Address { peer: Peer { ordinal, incarnation }, address: self.peers[&ordinal].clone() };
+            let (cluster, last_indexes) = (successor(cluster.unwrap(), 1), vec![(0, groups[0].last_index)]);
+            admin.recover(&Recover { operation: cluster, cluster, member, last_indexes }).await.is_ok()
+        })
+        .await;
     }
 
     pub(crate) fn url(&self, node: u16) -> String {

@@ -146,3 +146,33 @@ async fn blocks_without_a_file_are_deleted_after_a_while() {
     until("the stray is gone", async || !cluster.block(1, stray).exists()).await;
     assert!(cluster.block(1, file.file_key).exists());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_keeps_blocks_whose_files_the_survivor_never_heard_of() {
+    let mut cluster = Cluster::start().await;
+    cluster.stop_node(2).await;
+    let key = cluster.put(0, "late.txt", b"acknowledged").await.file_key;
+    fs::copy(cluster.block(0, key), cluster.block(2, key)).unwrap();
+    cluster.stop_node(0).await;
+    cluster.stop_node(1).await;
+    cluster.sweep_after = Duration::from_millis(300);
+    cluster.start_node(2).await;
+    cluster.recover(2).await;
+    until("the block is swept", async || !cluster.block(2, key).exists()).await;
+    let kept = fs::read(cluster.folder(2).join(format!("blocks/unlisted/{key}"))).unwrap();
+    assert!(kept.starts_with(b"acknowledged"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_copy_is_found_on_a_member_that_is_not_listed_for_it() {
+    let mut cluster = Cluster::stopped(2).started().await;
+    cluster.settled(2).await;
+    let key = cluster.put(0, "moved.txt", b"only copy").await.file_key;
+    let owner = u16::from(cluster.block(1, key).exists());
+    cluster.stop_node(owner).await;
+    fs::rename(cluster.block(owner, key), cluster.block(1 - owner, key)).unwrap();
+    // With the journal, which would write the block again.
+    fs::remove_dir_all(cluster.folder(owner).join("blocks")).unwrap();
+    cluster.start_node(owner).await;
+    until("the copy is back", async || cluster.block(owner, key).exists()).await;
+}

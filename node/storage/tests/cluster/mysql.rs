@@ -96,6 +96,11 @@ async fn the_tables_follow_the_cluster_and_catch_up_after_faults() {
         })
         .await;
 
+    // After a recovery, the tables may have files that the cluster has lost.
+    rows(&url, "UPDATE files SET original_filename = 'lost' LIMIT 1").await.unwrap();
+    cluster.recover(0).await;
+    equal(&cluster, &url).await;
+
     // Somebody else's table is never touched.
     rows(&url, "CREATE DATABASE taken; CREATE TABLE taken.files AS SELECT 'theirs' AS name").await.unwrap();
     std::fs::write(&url_file, url.replace("/meta", "/taken")).unwrap();
