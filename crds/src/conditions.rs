@@ -122,7 +122,7 @@ words! {
             => "GaleraCluster: see the condition `Recovering`. ShardedDatabase: check the pods of that shard.",
         Recovering: "GaleraCluster: the operator is checking what data the members have."
             => "If this lasts, check the logs of the members that the message names.",
-        Bootstrapping: "GaleraCluster: a member is bootstrapping a new Primary component."
+        Bootstrapping: "The cluster continues from one member. GaleraCluster: as a new Primary component."
             => "If this lasts, check the log of that member.",
         WaitingForMembers: "GaleraCluster: members that may hold newer data do not answer. No member is bootstrapped without them."
             => "Bring these members back. If they are lost, follow the message; first make sure that their nodes are off.",
@@ -186,7 +186,7 @@ words! {
             => "See [Lost data or lost quorum](operations.md#lost-data-or-lost-quorum).",
         QuorumLost: "A majority of the voting members lost their data."
             => "See [Lost data or lost quorum](operations.md#lost-data-or-lost-quorum).",
-        ForeignMember: "A volume contains data of another cluster, or of one with another number of partitions."
+        ForeignMember: "A volume contains data of another cluster, from before a recovery, or with another number of partitions."
             => "See [A volume belongs to another cluster](operations.md#a-volume-belongs-to-another-cluster).",
         NameTaken: "An object that Quartet does not manage already has a name that this resource needs. It is not changed."
             => "Rename or delete that object, or create the resource under another name. For a volume of this resource, the \

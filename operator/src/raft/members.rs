@@ -98,7 +98,7 @@ pub(super) fn reset(view: &ClusterView<'_>) -> Option<Plan> {
 fn reset_blocked(view: &ClusterView<'_>, peer: Peer) -> Plan {
     let ordinal = peer.ordinal;
     let detail = view.seen.report(ordinal).and_then(|report| report.message.clone()).unwrap_or_default();
-    if view.desired.members > 1 && can_lose(view, peer) {
+    if can_lose(view, peer) {
         return command(
             view,
             peer,
@@ -109,7 +109,7 @@ fn reset_blocked(view: &ClusterView<'_>, peer: Peer) -> Plan {
         );
     }
     // Do not suggest restoring a backup of one member's volume: the member would forget votes that it has cast.
-    let message = if view.desired.members > 1 {
+    let message = if view.members_wanted() > 1 {
         format!(
             "The data of member {ordinal} is damaged ({detail}), and the other members have no quorum. \
              Bring them back first."
