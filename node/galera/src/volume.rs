@@ -121,7 +121,7 @@ impl Volume {
     /// The volume's identity. A new one is created on first use, and if the data is gone.
     pub fn identity(&self) -> Result<Identity, VolumeError> {
         // If the creation of a cluster is interrupted, it starts again with the same incarnation.
-        let holds_data = !self.is_empty()? && !self.is_founding();
+        let holds_data = !self.is_empty()? && !self.founding()?;
         let known: Option<Identity> = self.read(IDENTITY)?;
         let identity = match known {
             Some(known) if known.held_data == holds_data => return Ok(known),
@@ -133,8 +133,13 @@ impl Volume {
     }
 
     /// This member is creating the cluster, and its server has not been part of a Primary component yet.
+    pub fn founding(&self) -> Result<bool, VolumeError> {
+        exists(self.manager.join(FOUNDING))
+    }
+
+    /// False after an error, so decisions use [`Self::founding`].
     pub fn is_founding(&self) -> bool {
-        self.manager.join(FOUNDING).exists()
+        matches!(self.founding(), Ok(true))
     }
 
     pub fn begin_founding(&self) -> Result<(), VolumeError> {
@@ -168,12 +173,17 @@ impl Volume {
     }
 
     /// The last server exited by itself or lost its provider. If Galera has marked the data, it is then inconsistent.
+    pub fn expelled(&self) -> Result<bool, VolumeError> {
+        exists(self.manager.join(EXPELLED))
+    }
+
+    /// False after an error, so decisions use [`Self::expelled`].
     pub fn is_expelled(&self) -> bool {
-        self.manager.join(EXPELLED).exists()
+        matches!(self.expelled(), Ok(true))
     }
 
     pub fn note_expelled(&self) -> Result<(), VolumeError> {
-        if self.is_expelled() { Ok(()) } else { self.write(EXPELLED, &()) }
+        if self.expelled()? { Ok(()) } else { self.write(EXPELLED, &()) }
     }
 
     pub fn forget_expelled(&self) -> Result<(), VolumeError> {
@@ -212,8 +222,8 @@ impl Volume {
     }
 
     /// Whether the marker directory still exists.
-    pub fn has_witness(&self, joining: &Joining) -> bool {
-        joining.witness.is_some_and(|witness| self.witness(witness).is_dir())
+    pub fn has_witness(&self, joining: &Joining) -> Result<bool, VolumeError> {
+        joining.witness.map_or(Ok(false), |witness| exists(self.witness(witness)))
     }
 
     fn witness(&self, witness: Uuid) -> PathBuf {
@@ -292,6 +302,10 @@ impl Volume {
     fn remove(&self, name: &str) -> Result<(), VolumeError> {
         remove(&self.manager, name)
     }
+}
+
+pub(crate) fn exists(path: PathBuf) -> Result<bool, VolumeError> {
+    path.try_exists().map_err(|source| VolumeError::Read { path, source })
 }
 
 fn write_atomically(directory: &Path, name: &str, content: &[u8]) -> Result<(), VolumeError> {
@@ -377,7 +391,7 @@ mod tests {
         assert!(volume.is_founding());
         let joining = volume.joining().unwrap().unwrap();
         assert_eq!((joining.sst, joining.from), (Sst::Rsync, position));
-        assert!(joining.is_of_this_boot() && volume.has_witness(&joining));
+        assert!(joining.is_of_this_boot() && volume.has_witness(&joining).unwrap());
         assert!(!Joining { boot: None, ..joining }.is_of_this_boot());
         volume.end_founding().unwrap();
         volume.end_joining().unwrap();
@@ -401,7 +415,7 @@ mod tests {
         fs::write(volume.witness(Uuid::from_u128(5)).join("db.opt"), "").unwrap();
         volume.begin_joining(Sst::Mariabackup, from).unwrap();
         let second = volume.joining().unwrap().unwrap();
-        assert!(!volume.has_witness(&first) && volume.has_witness(&second));
+        assert!(!volume.has_witness(&first).unwrap() && volume.has_witness(&second).unwrap());
         assert_eq!(witnesses(), 1);
         volume.end_joining().unwrap();
         assert_eq!(witnesses(), 0);

@@ -10,7 +10,7 @@ use quartet_client::galera::{Position, Sst};
 
 use crate::server::installed::VersionError;
 use crate::server::{Recovery, RecoveryError};
-use crate::volume::{Joining, Restored, TRANSFER_MARKER, Volume, VolumeError};
+use crate::volume::{Joining, Restored, TRANSFER_MARKER, Volume, VolumeError, exists};
 use recovered::NoHistory;
 use saved::Saved;
 
@@ -218,16 +218,16 @@ fn evaluate(volume: &Volume, signs: &Signs, recovered: Recovered) -> Result<Foun
 fn signs(volume: &Volume) -> Result<Signs, VolumeError> {
     let (data, joining) = (volume.data(), volume.joining()?);
     Ok(Signs {
-        founding: volume.is_founding(),
+        founding: volume.founding()?,
         joining,
         bootstrapping: volume.bootstrap_position()?,
-        witness: joining.is_some_and(|joining| volume.has_witness(&joining)),
+        witness: joining.map_or(Ok(false), |joining| volume.has_witness(&joining))?,
         same_boot: joining.is_some_and(|joining| joining.is_of_this_boot()),
-        transfer_marker: data.join(TRANSFER_MARKER).exists(),
-        transfer_folder: data.join(TRANSFER_FOLDER).exists(),
-        system_tablespace: data.join("ibdata1").exists(),
+        transfer_marker: exists(data.join(TRANSFER_MARKER))?,
+        transfer_folder: exists(data.join(TRANSFER_FOLDER))?,
+        system_tablespace: exists(data.join("ibdata1"))?,
         saved: read_saved(&data.join("grastate.dat"))?,
-        expelled: volume.is_expelled(),
+        expelled: volume.expelled()?,
     })
 }
 
@@ -260,6 +260,18 @@ mod tests {
     fn joining(sst: Sst, from: Option<Position>) -> Signs {
         let joining = Some(Joining { sst, from, witness: None, boot: None });
         Signs { joining, witness: true, same_boot: true, ..clean() }
+    }
+
+    #[test]
+    fn a_marker_that_cannot_be_read_does_not_count_as_absent() {
+        for name in
+            ["manager/founding", "manager/expelled", "mysql/sst_in_progress", "mysql/.sst", "mysql/ibdata1"]
+        {
+            let root = tempfile::tempdir().unwrap();
+            let (volume, path) = (Volume::open(root.path()).unwrap(), root.path().join(name));
+            std::os::unix::fs::symlink(&path, &path).unwrap();
+            assert!(signs(&volume).is_err(), "{name}");
+        }
     }
 
     #[test]

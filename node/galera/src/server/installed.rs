@@ -30,6 +30,8 @@ const fn version(major: u16, minor: u16, patch: u16) -> Version {
 pub enum VersionError {
     #[error("cannot read the version of {PROGRAM} from {0:?}")]
     Unknown(String),
+    #[error("cannot read the version of the data: {0}")]
+    Unreadable(String),
     #[error("MariaDB {0} is not supported: use an image of MariaDB 10.11, 11.4 or 11.8")]
     Unsupported(Version),
     #[error(

@@ -41,13 +41,18 @@ const ATTEMPTS_MAX: u32 = 10;
 const DEADLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The version of the system tables in this data directory, if known.
-fn version_of(data: &Path) -> Option<Version> {
-    std::fs::read_to_string(data.join(NOTE)).ok()?.parse().ok()
+fn version_of(data: &Path) -> Result<Option<Version>, VersionError> {
+    match std::fs::read(data.join(NOTE)) {
+        // A crash can leave it empty.
+        Ok(text) => Ok(String::from_utf8_lossy(&text).parse().ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(VersionError::Unreadable(format!("{NOTE}: {error}"))),
+    }
 }
 
 /// Whether this server can use the data.
 pub fn check(data: &Path, server: Version) -> Result<(), VersionError> {
-    match version_of(data) {
+    match version_of(data)? {
         Some(data) if data.series() > server.series() => Err(VersionError::Downgrade { data, server }),
         _ => Ok(()),
     }
@@ -62,11 +67,12 @@ pub async fn upgrade(
     version: Version,
     founded: bool,
 ) -> Result<(), UpgradeError> {
-    if version_of(data).is_some_and(|tables| tables.series() == version.series()) {
+    let tables = version_of(data).map_err(|error| UpgradeError::Failed(error.to_string()))?;
+    if tables.is_some_and(|tables| tables.series() == version.series()) {
         return Ok(());
     }
     // Tables that have a version come from a backup.
-    let founded = founded && version_of(data).is_none();
+    let founded = founded && tables.is_none();
     tracing::info!(%version, founded, "upgrading the system tables");
     let mut command = Command::new("bash");
     command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());

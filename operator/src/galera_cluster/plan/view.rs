@@ -36,7 +36,9 @@ pub struct ClusterView<'a> {
 impl<'a> ClusterView<'a> {
     pub fn new(obj: &GaleraCluster, valid: &'a Valid, seen: &'a LiveCluster, inputs: &'a Inputs) -> Self {
         let status = obj.status.clone().unwrap_or_default();
-        let cluster = status.cluster.as_deref().and_then(|cluster| cluster.parse().ok());
+        // An invalid record still shows that a cluster has existed, so no empty one is created.
+        let recorded = status.cluster.as_deref().map(str::trim).filter(|cluster| !cluster.is_empty());
+        let cluster = recorded.map(|cluster| cluster.parse().unwrap_or(Uuid::max()));
         Self { valid, seen, inputs, status, created: obj.metadata.creation_timestamp.clone(), cluster }
     }
 
