@@ -1332,6 +1332,11 @@ spec:
                       description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
                       format: date-time
                       type: string
+                    verified:
+                      description: When its data was read back and checked. Absent until then.
+                      format: date-time
+                      nullable: true
+                      type: string
                   required:
                   - bytes
                   - completedAt

@@ -95,6 +95,9 @@ pub struct StoredBackup {
     pub completed_at: Time,
     /// What this backup added to the bucket.
     pub bytes: i64,
+    /// When its data was read back and checked. Absent until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Time>,
 }
 
 /// The backup that was started last.

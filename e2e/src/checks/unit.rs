@@ -20,6 +20,7 @@ const WAITING: &str = "node/app";
 pub(super) const LONG: &[&str] = &[
     // node/app
     "dev::a_wrong_spec_is_named",
+    "galera::listed::every_listed_backup",
     "galera::upgrade::system_tables_are_upgraded",
     "released::clients::",
     "shard::elections::a_replica_that_received_more",

@@ -5,7 +5,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use quartet_backup::{Bucket, Chosen, Folder, Restore, Target};
 use quartet_client::admin::MemberClient;
-use quartet_client::backup::{self, BACKUP_FILE, RESTORE_FILE, Start};
+use quartet_client::backup::{self, BACKUP_FILE, CheckedReport, RESTORE_FILE, Start};
 use serde_json::json;
 
 use crate::processes::{Cluster, until};
@@ -79,7 +79,16 @@ pub(crate) async fn start_backup(member: &MemberClient, target: &Target) -> Stri
 pub(crate) async fn back_up(member: &MemberClient, target: &Target) -> Result<String, String> {
     let name = start_backup(member, target).await;
     let ended = async || member.backups().await.ok()?.ended.filter(|ended| ended.name == name);
-    until("the backup ends", ended).await.error.map_or(Ok(name), Err)
+    let name = until("the backup ends", ended).await.error.map_or(Ok(name), Err)?;
+    checked(member).await;
+    Ok(name)
+}
+
+/// The member's report after verification and retention.
+pub(crate) async fn checked(member: &MemberClient) -> CheckedReport {
+    let is_done =
+        |it: &CheckedReport| !it.checks.is_busy && (it.report.catalog.is_some() || it.report.error.is_some());
+    until("the backups are checked", async || member.checked_backups(None).await.ok().filter(is_done)).await
 }
 
 /// Lets the member find the backup, and tells all members in `folder` to restore it.

@@ -15,7 +15,8 @@ use k8s_openapi::{
     api::core::v1::Secret,
     apimachinery::pkg::apis::meta::v1::{Condition, Time},
 };
-use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE, Report, Start};
+use quartet_client::admin::MemberClient;
+use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
     conditions::{self, Observation, Reason, Type},
@@ -28,7 +29,8 @@ use crate::{
     kube::Context,
     members::{
         Members,
-        observe::{TOKEN, ask_all, member_client, secrets},
+        observe::{TOKEN, ask_each, member_client, secrets},
+        pods::is_ready,
     },
     plan::{Plan, WAITING},
     reconcile::Fault,
@@ -46,8 +48,8 @@ pub struct View<'a> {
     /// The value of [`ANNOTATION`].
     pub request: Option<&'a String>,
     pub status: BackupStatus,
-    /// The message of the condition BackedUp, if its reason is BackupFailed.
-    pub problem: Option<String>,
+    /// The reason and the message of the condition BackedUp, if they are from a member's report.
+    pub problem: Option<(Reason, String)>,
     /// They serve `/v1/backups`.
     pub members: &'a Members,
     /// The member that can take a backup now.
@@ -60,6 +62,8 @@ pub struct Seen {
     secrets: BTreeMap<String, Secret>,
     /// None if the members were not asked.
     reports: Option<BTreeMap<u16, Report>>,
+    /// From [`View::checker`].
+    checks: Checks,
 }
 
 /// What follows from a [`View`], beside the changes to the plan.
@@ -81,15 +85,34 @@ pub struct Decision {
 pub async fn observe(ctx: &Context, view: &View<'_>) -> Result<Seen, Failure> {
     let buckets = view.spec.backup.iter().map(|it| &it.s3).chain(view.restore().map(|it| &it.s3));
     let wanted = buckets.map(|s3| s3.secret_ref.name.clone()).collect();
-    Ok(Seen { secrets: secrets(ctx, &view.parent.namespace, wanted, None).await?, reports: None })
+    Ok(Seen { secrets: secrets(ctx, &view.parent.namespace, wanted, None).await?, ..Seen::default() })
+}
+
+impl View<'_> {
+    /// The one member that lists, verifies and removes backups. It changes seldom, because a verification can take hours.
+    fn checker(&self) -> Option<u16> {
+        let pods = &self.members.pods;
+        let last = self.status.last_backup_attempt.as_ref().and_then(|it| u16::try_from(it.member).ok());
+        let mut all = last.into_iter().chain(pods.keys().copied());
+        all.clone()
+            .find(|it| pods.get(it).is_some_and(is_ready))
+            .or(self.taker)
+            .or_else(|| all.find(|it| pods.contains_key(it)))
+    }
 }
 
 impl Seen {
     /// A member that does not answer must not delay the steps of a plan.
     pub async fn ask<Call>(&mut self, ctx: &Context, view: &View<'_>, plan: &Plan<Call>) {
         if view.restore().is_some() || (view.spec.backup.is_some() && !plan.has_steps()) {
-            self.reports =
-                Some(ask_all(ctx, view.members, |member| async move { member.backups().await }).await);
+            let checker = view.checker();
+            let ask = |ordinal, member: MemberClient| async move {
+                member.checked_backups(Some(Some(ordinal) == checker)).await
+            };
+            let answers = ask_each(ctx, view.members, ask).await;
+            self.checks =
+                checker.and_then(|it| answers.get(&it)).map(|it| it.checks.clone()).unwrap_or_default();
+            self.reports = Some(answers.into_iter().map(|(ordinal, it)| (ordinal, it.report)).collect());
         }
     }
 

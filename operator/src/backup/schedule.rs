@@ -2,7 +2,7 @@
 
 use cronexpr::{FallbackTimezoneOption, ParseOptions};
 use jiff::{SignedDuration, Timestamp};
-use quartet_client::backup::{self, Report, Start, Summary, Target};
+use quartet_client::backup::{self, Checks, Start, Summary, Target};
 use quartet_crds::{
     common::{BackupAttempt, BackupStatus, StoredBackup},
     conditions::{MESSAGE_LENGTH, Observation, Reason, Type},
@@ -47,11 +47,13 @@ pub(super) fn next(
         }
     };
     let current = || seen.reports().filter(|(_, it)| it.revision.as_ref() == Some(&target.revision));
-    decision.is_listing = seen.reports().next().is_some()
-        && current().all(|(_, it)| it.catalog.is_none() && it.error.is_none());
+    let checker = current().find(|(ordinal, _)| Some(*ordinal) == view.checker()).map(|(_, it)| it);
+    let catalog = checker.and_then(|it| it.catalog.as_ref());
+    let (checks, error) = (catalog.map(|_| &seen.checks), checker.and_then(|it| it.error.clone()));
+    decision.is_listing = seen.reports().next().is_some() && catalog.is_none() && error.is_none();
     let status = &mut decision.status;
-    if let Some(catalog) = current().filter_map(|(_, it)| it.catalog.as_ref()).max_by_key(|it| it.listed_at) {
-        status.backups = catalog.backups.iter().map(stored).collect();
+    if let Some(catalog) = catalog {
+        status.backups = catalog.backups.iter().map(|backup| stored(backup, &seen.checks)).collect();
     }
     let until = current().filter_map(|(_, it)| it.archive.until).max();
     status.restorable_until = until.map(time).or(status.restorable_until.take());
@@ -63,8 +65,9 @@ pub(super) fn next(
         && !view.spec.paused
         && !view.spec.hibernated
         && seen.reports().all(|(_, it)| it.running.is_none());
-    let taker = current().find(|(ordinal, it)| Some(*ordinal) == view.taker && it.catalog.is_some());
-    if let Some((ordinal, _)) = taker.filter(|_| can_start && is_due(view, status, target, needed_after, now))
+    let taker = current().find(|(ordinal, _)| Some(*ordinal) == view.taker && catalog.is_some());
+    if let Some((ordinal, _)) =
+        taker.filter(|_| can_start && is_due(view, status, &seen.checks, target, needed_after, now))
     {
         let (name, last) =
             (backup::name(&target.cluster, now), status.last_backup_attempt.take().unwrap_or_default());
@@ -73,15 +76,46 @@ pub(super) fn next(
         status.last_backup_attempt =
             Some(BackupAttempt { name, member, request, revision, ended_at: None, ..last });
     }
-    let problem = |(_, it): (u16, &Report)| it.error.clone().or_else(|| it.archive.problem.clone());
-    // A failure stays until a member reports otherwise.
-    let unreadable = current().next().map_or_else(|| view.problem.clone(), |_| current().find_map(problem));
-    let failure = status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(unreadable);
-    let condition = condition(&spec.schedule, status, failure, now);
-    if matches!(condition.reason, Reason::BackupFailed | Reason::BackupTooOld) {
+    let archive = current().find_map(|(_, it)| it.archive.problem.clone());
+    let failure = status.last_backup_attempt.as_ref().and_then(|it| it.error.clone()).or(error).or(archive);
+    let problem = failure.map(|why| (Reason::BackupFailed, why)).or_else(|| problem(view, status, checks));
+    let mut condition = condition(&spec.schedule, status, problem, now);
+    if let Some(older) = checks.and_then(damage).filter(|_| condition.reason == Reason::BackupCurrent) {
+        condition = Observation::new(
+            Type::BackedUp,
+            true,
+            condition.reason,
+            format!("{} {older}", condition.message),
+        );
+        decision.events.push((true, Reason::BackupDamaged.as_str(), older));
+    }
+    if !matches!(condition.reason, Reason::BackupCurrent | Reason::BackupPending) {
         decision.events.push((true, condition.reason.as_str(), condition.message.clone()));
     }
     decision.backed_up = Some(condition);
+}
+
+/// A problem stays until the checker reports otherwise.
+fn problem(view: &View<'_>, status: &BackupStatus, checks: Option<&Checks>) -> Option<(Reason, String)> {
+    let Some(checks) = checks else { return view.problem.clone() };
+    if let Some(message) = damage(checks).filter(|_| newly_damaged(status, checks) > 0) {
+        return Some((Reason::BackupDamaged, message));
+    }
+    match &checks.retention_error {
+        Some(why) => Some((Reason::RetentionFailed, format!("Old backups cannot be removed: {why}"))),
+        None => {
+            view.problem.clone().filter(|(reason, _)| *reason == Reason::RetentionFailed && checks.is_busy)
+        }
+    }
+}
+
+fn damage(checks: &Checks) -> Option<String> {
+    checks.damaged.last_key_value().map(|(name, why)| format!("The backup {name} is damaged: {why}"))
+}
+
+/// The number of damaged backups after the newest good one.
+fn newly_damaged(status: &BackupStatus, checks: &Checks) -> usize {
+    checks.damaged.keys().filter(|name| status.backups.first().is_none_or(|good| good.name < **name)).count()
 }
 
 /// Updates the last attempt. Returns an event if it has succeeded.
@@ -130,12 +164,14 @@ fn follow(
 fn is_due(
     view: &View<'_>,
     status: &BackupStatus,
+    checks: &Checks,
     target: &Target,
     needed_after: Option<Timestamp>,
     now: Timestamp,
 ) -> bool {
     let newest = status.backups.first().map(|it| it.started_at.0);
-    let is_needed = newest.is_none() || needed_after > newest;
+    let damaged = newly_damaged(status, checks);
+    let is_needed = damaged > 0 || newest.is_none() || needed_after > newest;
     let is_scheduled = |since: Option<Timestamp>| {
         let schedule = view.spec.backup.as_ref().zip(since);
         schedule.and_then(|(spec, since)| after(&spec.schedule, since)).is_some_and(|due| due <= now)
@@ -146,16 +182,23 @@ fn is_due(
     let started = backup::parse_name(&last.name).map(|(_, started)| started);
     let Some(ended) = last.ended_at.as_ref().filter(|_| started < Some(time(now).0)) else { return false };
     let pause = LONGEST_PAUSE.min(FIRST_PAUSE * 2_i32.pow(last.failures.clamp(1, 10).unsigned_abs() - 1));
+    // The damage is probably in the cluster's own data.
+    let pause = if damaged > 1 { LONGEST_PAUSE } else { pause };
     let may_repeat = last.revision != target.revision || now.duration_since(ended.0) >= pause;
     (view.request.is_some() && view.request != last.request.as_ref())
         || is_scheduled(started.max(newest))
         || ((is_needed || last.failures > 0) && may_repeat)
 }
 
-fn condition(schedule: &str, status: &BackupStatus, failure: Option<String>, now: Timestamp) -> Observation {
+fn condition(
+    schedule: &str,
+    status: &BackupStatus,
+    problem: Option<(Reason, String)>,
+    now: Timestamp,
+) -> Observation {
     let is = |holds: bool, reason, message: String| Observation::new(Type::BackedUp, holds, reason, message);
-    if let Some(failure) = failure {
-        return is(false, Reason::BackupFailed, failure);
+    if let Some((reason, message)) = problem {
+        return is(false, reason, message);
     }
     let Some(StoredBackup { name, started_at, completed_at, .. }) = status.backups.first() else {
         return is(false, Reason::BackupPending, "There is no backup yet.".into());
@@ -169,12 +212,13 @@ fn condition(schedule: &str, status: &BackupStatus, failure: Option<String>, now
     }
 }
 
-fn stored(backup: &Summary) -> StoredBackup {
+fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
     StoredBackup {
         name: backup.name.clone(),
         started_at: time(backup.started_at),
         completed_at: time(backup.completed_at),
         bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX),
+        verified: checks.verified.get(&backup.name).copied().map(time),
     }
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use quartet_client::backup::{
-    self, BACKUP_FILE, Catalog, Chosen, Ended, RESTORE_FILE, Report, Restore, RestoreReport, Summary, Target,
+    self, BACKUP_FILE, Catalog, Checks, Chosen, Ended, RESTORE_FILE, Report, Restore, RestoreReport, Summary,
+    Target,
 };
 use quartet_crds::{
     common::{BackupStatus, CommonSpec},
@@ -32,6 +33,8 @@ struct World {
     members: Members,
     has_volumes: bool,
     report: Report,
+    checks: Checks,
+    problem: Option<(Reason, String)>,
     now: Timestamp,
 }
 
@@ -54,6 +57,8 @@ impl World {
             members: Members::default(),
             has_volumes: false,
             report: Report::default(),
+            checks: Checks::default(),
+            problem: None,
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
         }
     }
@@ -66,7 +71,7 @@ impl World {
             spec: &self.spec,
             request: self.request.as_ref(),
             status: self.status.clone(),
-            problem: None,
+            problem: self.problem.clone(),
             members: &self.members,
             taker: Some(0),
             has_volumes: self.has_volumes,
@@ -76,7 +81,11 @@ impl World {
     fn seen(&self) -> Seen {
         let data = self.keys.iter().map(|(key, value)| ((*key).to_owned(), text(value))).collect();
         let secrets: [(String, Secret); 1] = [("s3".into(), secret(&parent(), "s3".into(), data, None))];
-        Seen { secrets: secrets.into(), reports: Some([(0, self.report.clone())].into()) }
+        Seen {
+            secrets: secrets.into(),
+            reports: Some([(0, self.report.clone())].into()),
+            checks: self.checks.clone(),
+        }
     }
 
     fn faults(&self) -> String {
@@ -153,6 +162,41 @@ fn a_backup_that_is_overdue_is_reported() {
         let (_, decision) = world.reconcile(Plan::settled());
         assert_eq!((decision.backed_up.unwrap().reason, decision.start), (reason, None));
     }
+}
+
+#[test]
+fn the_status_shows_verification_damage_and_refused_deletions() {
+    let mut world = World::new("backup", json!({}));
+    world.reconcile(Plan::settled());
+    world.report.revision = world.view().live::<Target>(BACKUP_FILE).map(|it| it.revision);
+    let backups =
+        vec![Summary { name: "b".into(), started_at: world.now, completed_at: world.now, bytes: 1 }];
+    world.report.catalog = Some(Catalog { listed_at: world.now, backups });
+    let shows = |world: &mut World, reason, text: &str| {
+        world.now += SignedDuration::from_mins(1);
+        let (_, Decision { backed_up, start, .. }) = world.reconcile(Plan::settled());
+        assert!(
+            backed_up.as_ref().is_some_and(|it| it.reason == reason && it.message.contains(text)),
+            "{backed_up:?}"
+        );
+        start.map(|(_, start)| start.name)
+    };
+    world.checks.verified.insert("b".into(), world.now);
+    world.checks.damaged.insert("a".into(), "a piece".into());
+    assert_eq!(shows(&mut world, Reason::BackupCurrent, "a is damaged: a piece"), None);
+    assert_eq!(json!(world.status)["backups"][0]["verified"], "2026-01-01T00:00:00Z");
+    world.checks.retention_error = Some("AccessDenied".into());
+    assert_eq!(shows(&mut world, Reason::RetentionFailed, "AccessDenied"), None);
+    world.checks.damaged.insert("c".into(), "a page".into());
+    let name = shows(&mut world, Reason::BackupDamaged, "c is damaged: a page").unwrap();
+    world.checks.damaged.insert(name.clone(), "a page".into());
+    world.report.ended = Some(Ended { name, error: None });
+    assert!((0..50).all(|_| shows(&mut world, Reason::BackupDamaged, "a page").is_none()));
+    // The member has restarted.
+    (world.report.catalog, world.checks) = (None, Checks::default());
+    world.problem = Some((Reason::BackupDamaged, "as before".into()));
+    shows(&mut world, Reason::BackupDamaged, "as before");
+    assert!(world.status.backups[0].verified.is_some());
 }
 
 #[test]

@@ -201,6 +201,18 @@ pub async fn ask_all<R, F>(
 where
     F: Future<Output = Result<R, AdminError>>,
 {
+    ask_each(ctx, members, |_, member| report(member)).await
+}
+
+/// Like [`ask_all`], with a question that depends on the ordinal.
+pub async fn ask_each<R, F>(
+    ctx: &Context,
+    members: &Members,
+    report: impl Fn(u16, MemberClient) -> F,
+) -> BTreeMap<u16, R>
+where
+    F: Future<Output = Result<R, AdminError>>,
+{
     let Ok((client, token)) = access(ctx, members) else { return BTreeMap::new() };
     let asked: Vec<_> = members
         .pods
@@ -212,7 +224,7 @@ where
     stream::iter(asked)
         .map(|(ordinal, address, again)| {
             let member = client.member(address, token.clone()).telling(addresses);
-            async move { Some((ordinal, ask(|| report(member.clone()), again).await?)) }
+            async move { Some((ordinal, ask(|| report(ordinal, member.clone()), again).await?)) }
         })
         .buffer_unordered(usize::from(MAX_MEMBERS))
         .filter_map(future::ready)

@@ -13,15 +13,18 @@ use crate::{
 pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<View<'a>> {
     let ((members, taker), status) = (K::backup_members(obj, seen)?, status_of::<K>(obj));
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    let failed = conditions
-        .find(|it| it["type"] == Type::BackedUp.as_str() && it["reason"] == Reason::BackupFailed.as_str());
+    let problem = conditions.find(|it| it["type"] == Type::BackedUp.as_str()).and_then(|condition| {
+        let reported = [Reason::BackupFailed, Reason::BackupDamaged, Reason::RetentionFailed];
+        let reason = reported.into_iter().find(|it| condition["reason"] == it.as_str())?;
+        Some((reason, condition["message"].as_str()?.to_owned()))
+    });
     Some(View {
         parent: Parent::of(obj, K::LABEL),
         kind: K::LABEL,
         restores_to_time: K::RESTORES_TO_TIME,
         spec: common::<K>(obj),
         request: obj.annotations().get(ANNOTATION),
-        problem: failed.and_then(|it| it["message"].as_str()).map(str::to_owned),
+        problem,
         status: serde_json::from_value(status).unwrap_or_default(),
         members,
         taker,

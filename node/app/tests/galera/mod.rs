@@ -2,7 +2,7 @@
 //! faults and state transfers.
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
-mod gate;
+mod listed;
 mod member;
 mod upgrade;
 
@@ -17,8 +17,8 @@ use quartet_security::Mode;
 use serde_json::json;
 
 use crate::bucket::{self, Server};
+use crate::faulty_bucket::FaultyBucket;
 use crate::processes::{PATIENCE, until};
-use gate::Gate;
 use member::{Cluster, Shape, Spec};
 
 const KIND: &str = "galeracluster";
@@ -43,11 +43,11 @@ async fn a_restored_cluster_has_the_tables_of_the_position_of_its_backup() {
     let faults = std::env::var_os("QUARTET_ALL").is_some();
     for shape in shapes.into_iter().take(if faults { shapes.len() } else { 1 }) {
         let server = Server::start().await;
-        let gate = Gate::before(&server.s3.endpoint).await;
+        let proxy = FaultyBucket::before(&server.s3).await;
         let (mut target, mut restore) = (server.target(KIND, "shop-1"), server.restore(KIND, LATEST));
-        target.s3.endpoint.clone_from(&gate.endpoint);
-        restore.s3.endpoint.clone_from(&gate.endpoint);
-        let life = Life { shape, faults, server, gate, target, restore };
+        target.s3.endpoint.clone_from(&proxy.s3.endpoint);
+        restore.s3.endpoint.clone_from(&proxy.s3.endpoint);
+        let life = Life { shape, faults, server, proxy, target, restore };
         let (backup, tables) = Box::pin(life.back_up()).await;
         Box::pin(life.restore(&backup, &tables)).await;
     }
@@ -57,7 +57,7 @@ struct Life {
     shape: Shape,
     faults: bool,
     server: Server,
-    gate: Gate,
+    proxy: FaultyBucket,
     target: Target,
     restore: Restore,
 }
@@ -121,26 +121,26 @@ impl Life {
         // The definitions of tables are copied while the member is paused. This stands for very many of them.
         let definitions = cluster.data(last).join("shop/many.opt");
         std::fs::File::create(&definitions).unwrap().set_len(200 * MIB).unwrap();
-        self.gate.allow(bytes + 32 * MIB);
+        self.proxy.hold_after(bytes + 32 * MIB);
         bucket::start_backup(&admin, &self.target).await;
-        self.gate.stalls().await;
+        self.proxy.holds().await;
         let mut paused = cluster.connect(last, "app", OLD.password).await.unwrap();
         let write = paused.query_drop("INSERT INTO items VALUES (-1, 0)");
         tokio::time::timeout(PATIENCE, write).await.expect("the backup still blocks writes").unwrap();
-        self.gate.allow(u64::MAX);
+        self.proxy.release();
         let ended = async || admin.backups().await.ok().filter(|it| it.running.is_none())?.ended;
         let error = until("the backup ends", ended).await.error.unwrap();
         assert!(error.contains("waited for the bucket"), "{error}");
         std::fs::remove_file(definitions).unwrap();
 
-        self.gate.allow(MIB);
+        self.proxy.hold_after(MIB);
         bucket::start_backup(&admin, &self.target).await;
-        self.gate.stalls().await;
+        self.proxy.holds().await;
         for _ in 0..100 {
             tokio::time::timeout(PATIENCE, load.step()).await.expect("the backup blocks writes");
         }
         cluster.kill(last);
-        self.gate.allow(u64::MAX);
+        self.proxy.release();
     }
 
     async fn restore(&self, backup: &Reader, tables: &Tables) {
@@ -198,7 +198,7 @@ impl Life {
             cluster.grant(MemberState::Empty).await;
             let file = cluster.data(0).join(file);
             let has_come = async || {
-                self.gate.allow(pace);
+                self.proxy.hold_after(pace);
                 file.exists().then_some(())
             };
             until("the restore has come so far", has_come).await;

@@ -4,31 +4,31 @@ mod members;
 mod model;
 mod storage;
 mod sync;
-mod valve;
 
 use quartet_backup::{Bucket, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
 
 use crate::bucket::{Server, back_up, start_backup};
+use crate::faulty_bucket::FaultyBucket;
+use crate::listed_backups::Run;
 use crate::processes::until;
-use members::Members;
-use valve::Valve;
+use members::{Founder, Members};
 
-/// The bucket. Members reach it through the valve.
+/// The bucket. Members reach it through the proxy.
 struct Remote {
     server: Server,
-    valve: Valve,
+    proxy: FaultyBucket,
     kind: &'static str,
 }
 
 impl Remote {
     async fn start(kind: &'static str) -> Self {
         let server = Server::start().await;
-        Self { valve: Valve::start(server.cluster.s3[0]).await, server, kind }
+        Self { proxy: FaultyBucket::before(&server.s3).await, server, kind }
     }
 
     fn s3(&self) -> Bucket {
-        Bucket { endpoint: format!("http://127.0.0.1:{}", self.valve.port), ..self.server.s3.clone() }
+        self.proxy.s3.clone()
     }
 
     fn target(&self, cluster: &str) -> Target {
@@ -43,17 +43,37 @@ impl Remote {
         self.server.prefix().child(path)
     }
 
+    fn run<'a>(&'a self, old: &'a Members) -> Run<'a> {
+        let Self { server, proxy, .. } = self;
+        Run {
+            server,
+            proxy,
+            member: old.admin(0),
+            folder: old.folder(),
+            target: self.target("old"),
+            random: random(),
+        }
+    }
+
     /// Restarts the member that takes the first backup of the cluster `old`, after it has sent this much.
-    async fn interrupt_backup(&self, old: &mut Members, bytes: usize) {
-        self.valve.close_after(bytes);
+    async fn interrupt_backup(&self, old: &mut Members, bytes: u64) {
+        self.proxy.hold_after(bytes);
         start_backup(&old.admin(2), &self.target("old")).await;
-        self.valve.closed().await;
+        self.proxy.holds().await;
         old.restart(2);
-        self.valve.open();
+        self.proxy.release();
         old.all_ready().await;
         let offered = catalog::list(&self.folder("old")).await.unwrap();
         assert!(offered.is_empty(), "an incomplete backup is offered");
     }
+}
+
+async fn restored(run: &mut Run<'_>, role: &'static [&'static str], restore: &Restore) -> Members {
+    run.disturb_restore();
+    let new = Members::start(role, 1, Founder::Peers, Some(restore));
+    run.proxy.has_recovered().await;
+    new.all_ready().await;
+    new
 }
 
 fn with_wrong_key(s3: &Bucket) -> Bucket {
@@ -71,12 +91,12 @@ async fn restore_error(member: &MemberClient, words: &[&str]) -> Option<String> 
     member.backups().await.ok()?.restore?.error.filter(|error| words.iter().all(|word| error.contains(word)))
 }
 
-fn is_long_run() -> bool {
+pub(crate) fn is_long_run() -> bool {
     std::env::var_os("QUARTET_ALL").is_some()
 }
 
 /// Prints its seed.
-fn random() -> fastrand::Rng {
+pub(crate) fn random() -> fastrand::Rng {
     let seed = std::env::var("QUARTET_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
     println!("QUARTET_SEED={seed}");
     fastrand::Rng::with_seed(seed)

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 
 use super::members::{Founder, Members};
 use super::model::{Model, Values};
-use super::{Remote, back_up_again, is_long_run, random, restore_error, with_wrong_key};
-use crate::bucket::{back_up, set_restore, set_target};
+use super::{Remote, back_up_again, is_long_run, random, restore_error, restored, with_wrong_key};
+use crate::bucket::{back_up, checked, set_restore, set_target};
 use crate::processes::until;
 
 const ROLE: &[&str] = &["storage"];
@@ -131,7 +131,7 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
     }
     model.changes(100).await;
 
-    remote.interrupt_backup(&mut old, random.usize(100_000..4_000_000)).await;
+    remote.interrupt_backup(&mut old, random.u64(100_000..4_000_000)).await;
 
     let admin = old.admin(random.usize(..3));
     let (name, allowed) = model.during(back_up_again(&admin, &target)).await;
@@ -141,15 +141,15 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
 
     let restore = remote.restore(&name);
     let mut new = Members::start(ROLE, if is_long_run() { 5 } else { 4 }, Founder::Operator, Some(&restore));
-    remote.valve.close_after(random.usize(1_000_000..8_000_000));
+    remote.proxy.hold_after(random.u64(1_000_000..8_000_000));
     let chosen = new.choose(&restore).await;
     tokio::select! {
-        () = remote.valve.closed() => {}
+        () = remote.proxy.holds() => {}
         () = new.all_ready() => panic!("it is ready without its blocks"),
     }
     assert_eq!(new.ready_members().await, 0);
     new.restart(random.usize(..new.count()));
-    remote.valve.open();
+    remote.proxy.release();
     new.all_ready().await;
     assert!(files(&new).await.iter().all(|file| file.replicas == 3));
     let restored = read_all(&new).await;
@@ -179,15 +179,15 @@ async fn deleted_blocks_wait_for_the_backup_and_the_bucket_gets_each_block_once(
     let pool_bytes = async || listed(&pool).await.values().sum::<u64>();
 
     let first = write(100..140).await;
-    remote.valve.close_after(30_000);
+    remote.proxy.hold_after(30_000);
     let overwrite = async {
-        remote.valve.closed().await;
+        remote.proxy.holds().await;
         let second = write(200..240).await;
         // Each member works through its deletions.
         for node in ["node-1", "node-2", "node-3"] {
             client(&old, 0).recover(node).await.unwrap();
         }
-        remote.valve.open();
+        remote.proxy.release();
         second
     };
     let (name, mut second) = tokio::join!(back_up(&admin, &target), overwrite);
@@ -265,4 +265,39 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
         .await;
     new.all_ready().await;
     assert_eq!(read_all(&new).await, [("report".to_owned(), 5), ("other".to_owned(), 6)].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
+    let remote = Remote::start("storagecluster").await;
+    let old = start(1, &remote.target("old")).await;
+    let (mut run, objects, mut value) = (remote.run(&old), objects(&old, 0), 100);
+    let change = async || {
+        for name in ["overwritten".to_owned(), format!("object-{value}")] {
+            value += 1;
+            objects.put(&name, content(value)).await.unwrap();
+        }
+        read_all(&old).await
+    };
+    for (restore, data) in run.back_up(change).await {
+        assert_eq!(read_all(&restored(&mut run, ROLE, &restore).await).await, data);
+    }
+
+    // The next backup replaces damaged blocks that it shares, and those that lack a block are not offered.
+    let (pool, shared) = (remote.folder("old/blocks"), content(102));
+    let mut victim = String::new();
+    for name in listed(&pool).await.into_keys() {
+        let found = pool.get(&name).await.unwrap();
+        if found == shared {
+            pool.put(&name, vec![0; shared.len()]).await.unwrap();
+            victim = name;
+        } else if found == content(105) {
+            pool.delete(vec![name]).await.unwrap();
+        }
+    }
+    let name = back_up(&run.member, &run.target).await.unwrap();
+    let checks = checked(&run.member).await.checks;
+    assert!(checks.verified.contains_key(&name) && checks.verified.len() == 2, "{checks:?}");
+    assert!(checks.damaged.values().any(|why| why.starts_with("1 of its objects")), "{checks:?}");
+    assert_eq!(pool.get(&victim).await.unwrap(), shared);
 }

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 
 use super::members::{Founder, Members};
 use super::model::{Model, Values};
-use super::{Remote, back_up_again, is_long_run, random, restore_error, with_wrong_key};
-use crate::bucket::{back_up, choose, set_restore, set_target};
+use super::{Remote, back_up_again, is_long_run, random, restore_error, restored, with_wrong_key};
+use crate::bucket::{back_up, checked, choose, set_restore, set_target};
 use crate::processes::until;
 
 const ROLE: &[&str] = &["sync", "--partitions", "3"];
@@ -137,7 +137,7 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     }
     model.changes(200).await;
 
-    remote.interrupt_backup(&mut old, random.usize(10_000..100_000)).await;
+    remote.interrupt_backup(&mut old, random.u64(10_000..100_000)).await;
 
     let first = client(&old, 0);
     let held = once(&first, async |client| client.acquire(&acquire("held", "a", 0)).await).await;
@@ -157,12 +157,12 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     new.found().await;
     let chosen = new.choose(&restore).await;
     assert_eq!(chosen.chosen.as_ref().unwrap().backup, name);
-    remote.valve.close_after(random.usize(10_000..100_000));
+    remote.proxy.hold_after(random.u64(10_000..100_000));
     new.restart(0);
-    remote.valve.closed().await;
+    remote.proxy.holds().await;
     assert!(!new.found().await && new.ready_members().await == 0);
     new.restart(0);
-    remote.valve.open();
+    remote.proxy.release();
     until("the cluster is created", async || new.found().await.then_some(())).await;
     new.restart(random.usize(..3));
     new.all_ready().await;
@@ -245,4 +245,30 @@ async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
     set_restore(new.folder(), &chosen);
     new.all_ready().await;
     assert_eq!(drain(&new).await, [("q0-0".to_owned(), 0)].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
+    let old = Members::start(ROLE, 1, Founder::Peers, None);
+    let remote = Remote::start("synccluster").await;
+    old.all_ready().await;
+    let (mut run, mut written) = (remote.run(&old), Values::new());
+    let change = async || {
+        let name = format!("q{0}-{0}", written.len());
+        let publish = Publish::one(&format!("q{}", written.len()), name.clone() + &" ".repeat(5000));
+        once(&client(&old, 0), async |client| client.publish(&publish).await).await;
+        written.insert(name, 5000);
+        written.clone()
+    };
+    for (restore, data) in run.back_up(change).await {
+        assert_eq!(drain(&restored(&mut run, ROLE, &restore).await).await, data);
+    }
+
+    // A member that does not check makes no request, and a new checker reads no data again.
+    remote.proxy.rules().requests.clear();
+    assert_eq!(run.member.checked_backups(Some(false)).await.unwrap().report.catalog, None);
+    run.member.checked_backups(Some(true)).await.unwrap();
+    let checks = checked(&run.member).await.checks;
+    assert_eq!((checks.verified.len(), checks.damaged.len()), (2, 1));
+    assert_eq!((remote.proxy.count(&[]), remote.proxy.count(&["group-"])), (9, 0));
 }

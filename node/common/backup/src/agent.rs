@@ -3,43 +3,65 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
-use quartet_client::backup::{Catalog, Ended, PATH, Report, RestoreReport, Start, parse_name};
+use quartet_client::backup::{CheckedReport, Checks, Ended, PATH, Report, RestoreReport, Start, parse_name};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
-use tokio::time::Instant;
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
-use crate::{Backups, Chosen, Error, Folder, Reader, Restore, Source, Target, Writer, catalog};
+use crate::checker::{Board, Checker, LIST_INTERVAL, RETRY_INTERVAL};
+use crate::connection::is_same_place;
+use crate::{Backups, Chosen, Error, Folder, Restore, Source, Target, Writer, catalog};
 
-/// Requests to a bucket cost money.
-const LIST_INTERVAL: Duration = Duration::from_mins(5);
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Longer than the repetitions of one request.
+const STALL_TIMEOUT: Duration = Duration::from_mins(10);
+/// How long the end of a backup waits for its verification or its removal.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 struct Agent {
     backups: Backups,
     source: Arc<dyn Source>,
     known: Arc<Mutex<Known>>,
+    /// See [`Checker::turn`].
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
 struct Known {
     running: Option<String>,
     ended: Option<Ended>,
-    catalog: Lookup<Target, Catalog>,
-    choice: Lookup<Restore, Chosen>,
+    checking: Option<Checking>,
+    choice: Choice,
 }
 
-/// What was read from the bucket with these settings.
-struct Lookup<Settings, T> {
-    settings: Option<Settings>,
-    value: Option<T>,
+/// Dropping it stops the checker.
+struct Checking {
+    target: Target,
+    board: watch::Sender<Board>,
+    task: JoinSet<()>,
+}
+
+/// What was found in the bucket with these settings.
+#[derive(Default)]
+struct Choice {
+    settings: Option<Restore>,
+    value: Option<Chosen>,
     error: Option<String>,
     /// None while it is being read.
     again: Option<Instant>,
+}
+
+/// See [`quartet_client::admin::MemberClient::checked_backups`].
+#[derive(Deserialize)]
+struct Role {
+    checks: Option<bool>,
 }
 
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
@@ -50,21 +72,28 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
         backups,
         source,
         known: Arc::default(),
+        turn: Arc::default(),
     })
 }
 
-async fn report(State(agent): State<Agent>) -> Json<Report> {
+async fn report(State(agent): State<Agent>, Query(role): Query<Role>) -> Json<CheckedReport> {
     let archive = agent.source.archive();
     let mut known = agent.known();
     let mut report =
         Report { running: known.running.clone(), ended: known.ended.clone(), archive, ..Report::default() };
-    if let Some(target) = agent.backups.target() {
-        report.revision = Some(target.revision.clone());
-        if known.catalog.begin(&target) {
-            let agent = agent.clone();
-            tokio::spawn(async move { agent.list(&target).await });
-        }
-        (report.catalog, report.error) = (known.catalog.value.clone(), known.catalog.error.clone());
+    let (target, mut checks) = (agent.backups.target(), Checks::default());
+    report.revision = target.as_ref().map(|target| target.revision.clone());
+    let target = target.filter(|_| role.checks != Some(false) || known.running.is_some());
+    match target.map(|target| agent.checker(&mut known, target)) {
+        None => known.checking = None,
+        Some(Err(error)) => report.error = Some(error.to_string()),
+        Some(Ok(board)) => board.send_modify(|board| {
+            if role.checks == Some(true) && !std::mem::replace(&mut board.is_chosen, true) {
+                board.ask();
+            }
+            (report.catalog, checks) = (board.catalog.clone(), board.checks.clone());
+            report.error = board.error.clone().or_else(|| agent.backups.retry());
+        }),
     }
     if let Some(restore) = agent.backups.restore() {
         let mut answer = RestoreReport { revision: restore.revision.clone(), ..RestoreReport::default() };
@@ -76,9 +105,10 @@ async fn report(State(agent): State<Agent>) -> Json<Report> {
             }
             (answer.found, answer.error) = (known.choice.value.clone(), known.choice.error.clone());
         }
+        answer.error = answer.error.or_else(|| agent.backups.retry());
         report.restore = Some(answer);
     }
-    Json(report)
+    Json(CheckedReport { report, checks })
 }
 
 async fn start(State(agent): State<Agent>, body: Body) -> Result<(), Refusal> {
@@ -128,47 +158,57 @@ impl Agent {
     }
 
     async fn back_up(&self, target: &Target, name: &str) -> Result<(), Error> {
-        let cluster = Folder::open(&target.s3)?.child(&target.cluster);
-        let mut writer = Writer::begin(cluster.clone(), &target.kind, name).await?;
-        let details = match self.source.back_up(&mut writer).await {
-            Ok(details) => details,
-            Err(error) => {
-                // What remains is removed after the next complete backup.
-                let _ = cluster.child(name).clear().await;
-                return Err(error);
-            }
+        let turn = self.turn.lock().await;
+        write(&*self.source, &self.cluster(target)?, &target.kind, name).await?;
+        drop(turn);
+        let Some(target) = self.backups.target() else { return Ok(()) };
+        let mut board = {
+            let board = self.checker(&mut self.known(), target)?;
+            board.send_modify(Board::ask);
+            board.subscribe()
         };
-        writer.complete(details).await?;
-        let pruned = async {
-            let (kept, is_overtaken) = catalog::prune(&cluster, target.keep).await?;
-            let kept: Vec<_> = kept.iter().map(|backup| backup.manifest().clone()).collect();
-            if is_overtaken { Ok(()) } else { self.source.prune(&cluster, &kept).await }
-        };
-        // A key without the right to delete is a way to protect backups.
-        if let Err(error) = pruned.await {
-            tracing::warn!(%error, "cannot remove old backups");
-        }
-        self.known().catalog.begin(target);
-        self.list(target).await;
+        // The report of its end lists it, and a small backup as verified. An error means that the settings have changed.
+        let _ = board.wait_for(|board| board.answered == board.asked).await;
+        let _ = timeout(END_TIMEOUT, board.wait_for(|board| !board.checks.is_busy)).await;
         Ok(())
     }
 
-    async fn list(&self, target: &Target) {
-        let listed_at = Timestamp::now();
-        let listed = async { catalog::list(&Folder::open(&target.s3)?.child(&target.cluster)).await }.await;
-        let summary = |backup: &Reader| backup.manifest().summary.clone();
-        let listed = listed.map(|all| Catalog { listed_at, backups: all.iter().map(summary).collect() });
-        let catalog = &mut self.known().catalog;
-        // The listing after a backup can overtake a slow one.
-        if catalog.value.as_ref().is_none_or(|known| known.listed_at <= listed_at || catalog.again.is_none())
+    fn cluster(&self, target: &Target) -> Result<Folder, Error> {
+        Ok(self.backups.open(&target.s3)?.child(&target.cluster))
+    }
+
+    /// Starts one unless it runs. It goes on with a new key, and ends when the settings name another folder.
+    fn checker(&self, known: &mut Known, target: Target) -> Result<watch::Sender<Board>, Error> {
+        if let Some(running) = known.checking.as_mut().filter(|it| is_same_folder(&it.target, &target))
+            && running.task.try_join_next().is_none()
         {
-            catalog.end(target, listed);
+            return Ok(running.board.clone());
         }
+        known.checking = None;
+        let Self { backups, source, turn, .. } = self.clone();
+        let (cluster, paced) = (self.cluster(&target)?, self.cluster(&target)?.paced());
+        let (board, mut task) = (watch::Sender::new(Board::default()), JoinSet::new());
+        let (mut settings, own) = (backups.clone(), target.clone());
+        let checker = Checker { backups, source, cluster, paced, board: board.clone(), turn };
+        task.spawn(async move {
+            let moved = async {
+                while settings.target().is_some_and(|now| is_same_folder(&now, &own)) {
+                    settings.changed().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = moved => {}
+                () = checker.run() => {}
+            }
+        });
+        known.checking = Some(Checking { target, board: board.clone(), task });
+        Ok(board)
     }
 
     async fn choose(self, wanted: Restore) {
         let chosen = async {
-            let backup = catalog::find(&Folder::open(&wanted.s3)?, &wanted).await?;
+            let backup = catalog::find(&self.backups.open_restore(&wanted.s3)?, &wanted).await?;
             let point = self.source.choose(&backup, &wanted).await?;
             Ok(Chosen { backup: backup.manifest().summary.name.clone(), point, at: Timestamp::now() })
         };
@@ -177,9 +217,33 @@ impl Agent {
     }
 }
 
-impl<Settings: Clone + PartialEq, T> Lookup<Settings, T> {
+pub(crate) async fn write(
+    source: &dyn Source,
+    cluster: &Folder,
+    kind: &str,
+    name: &str,
+) -> Result<(), Error> {
+    let mut writer = Writer::begin(cluster.clone(), kind, name).await?;
+    let written = tokio::select! {
+        written = source.back_up(&mut writer) => written,
+        () = cluster.stalled(STALL_TIMEOUT), if !source.watches_progress() => {
+            Err(Error::new(format!("it has made no progress for {} minutes", STALL_TIMEOUT.as_secs() / 60)))
+        }
+    };
+    if written.is_err() {
+        // What remains is removed after the next complete backup.
+        let _ = timeout(END_TIMEOUT, cluster.child(name).clear()).await;
+    }
+    writer.complete(written?).await.map(drop)
+}
+
+fn is_same_folder(one: &Target, other: &Target) -> bool {
+    is_same_place(&one.s3, &other.s3) && one.cluster == other.cluster
+}
+
+impl Choice {
     /// Whether the caller has to read it now.
-    fn begin(&mut self, settings: &Settings) -> bool {
+    fn begin(&mut self, settings: &Restore) -> bool {
         if self.settings.as_ref() != Some(settings) {
             *self = Self { settings: Some(settings.clone()), ..Self::default() };
             return true;
@@ -187,17 +251,11 @@ impl<Settings: Clone + PartialEq, T> Lookup<Settings, T> {
         self.again.take_if(|again| *again <= Instant::now()).is_some()
     }
 
-    fn end(&mut self, settings: &Settings, result: Result<T, Error>) {
+    fn end(&mut self, settings: &Restore, result: Result<Chosen, Error>) {
         if self.settings.as_ref() == Some(settings) {
             self.again = Some(Instant::now() + if result.is_ok() { LIST_INTERVAL } else { RETRY_INTERVAL });
             self.error = result.as_ref().err().map(ToString::to_string);
             self.value = result.ok().or(self.value.take());
         }
-    }
-}
-
-impl<Settings, T> Default for Lookup<Settings, T> {
-    fn default() -> Self {
-        Self { settings: None, value: None, error: None, again: None }
     }
 }

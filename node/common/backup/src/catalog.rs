@@ -5,24 +5,16 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use quartet_client::backup::{LATEST, parse_name};
 
-use crate::parts::{MANIFEST, STARTED};
-use crate::{Error, Folder, Reader, Restore};
+use crate::inventory::{self, Entry, State};
+use crate::{Error, Folder, Manifest, Reader, Restore};
 
-/// The complete backups in a cluster's folder, newest first.
+/// The backups in a cluster's folder that are complete and not marked as damaged, newest first.
 pub async fn list(cluster: &Folder) -> Result<Vec<Reader>, Error> {
-    Ok(all(cluster).await?.into_iter().filter_map(|(_, backup)| backup.ok()).collect())
+    Ok(all(cluster).await?.iter().filter_map(Entry::good).cloned().collect())
 }
 
-/// Also those that are not complete, with the cause.
-async fn all(cluster: &Folder) -> Result<Vec<(String, Result<Reader, Error>)>, Error> {
-    let mut all = Vec::new();
-    for name in names(cluster).await? {
-        match Reader::open(cluster.clone(), &name).await {
-            Err(error @ Error::Failed(_)) => return Err(error),
-            backup => all.push((name, backup)),
-        }
-    }
-    Ok(all)
+async fn all(cluster: &Folder) -> Result<Vec<Entry>, Error> {
+    inventory::take(cluster, &names(cluster).await?).await
 }
 
 /// The backup of this name below the prefix.
@@ -41,16 +33,19 @@ pub async fn find(prefix: &Folder, wanted: &Restore) -> Result<Reader, Error> {
         folders = vec![asked.to_owned()];
     }
     for folder in folders {
-        let backups = all(&prefix.child(&folder)).await?;
-        if let Some((_, backup)) = backups.iter().find(|(found, _)| found == name) {
-            return fitting(backup.clone()?, wanted);
+        let cluster = prefix.child(&folder);
+        if folder == asked && names(&cluster).await?.iter().any(|found| found == name) {
+            // Also one that is marked as damaged: it may be all that is left, and a restore checks what it reads.
+            return fitting(Reader::open(cluster, name).await?, wanted);
         }
+        let backups = all(&cluster).await?;
         // A cluster without a complete backup may be of this kind.
-        let is_other = backups.iter().flat_map(|(_, it)| it).any(|it| it.manifest().kind != *kind);
+        let is_other = backups.iter().filter_map(Entry::backup).any(|it| it.manifest().kind != *kind);
         clusters.extend((!backups.is_empty() && !is_other).then_some((folder, backups)));
     }
-    let newest = clusters.values().flat_map(|backups| backups.iter().filter(|(_, it)| it.is_ok()).take(3));
-    let choices = newest.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+    let newest =
+        clusters.values().flat_map(|backups| backups.iter().filter(|it| it.good().is_some()).take(3));
+    let choices = newest.map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
     let refused = |why: String| {
         let choices = if choices.is_empty() { String::new() } else { format!(". Choose one of: {choices}") };
         Err(Error::new(format!("spec.restore.backup: {why}{choices}")))
@@ -70,14 +65,13 @@ pub async fn find(prefix: &Folder, wanted: &Restore) -> Result<Reader, Error> {
     };
     let is_late = |time: Timestamp| wanted.time.is_some_and(|wanted| time > wanted);
     let mut oldest = None;
-    for (name, backup) in backups {
-        match backup {
-            Ok(backup) if is_late(backup.manifest().summary.completed_at) => oldest = Some(backup),
-            Ok(backup) => return fitting(backup.clone(), wanted),
-            // It was never complete.
-            Err(Error::Missing(object)) if object.ends_with(MANIFEST) => {}
-            Err(_) if parse_name(name).is_some_and(|(_, started)| is_late(started)) => {}
-            Err(error) => return refused(error.to_string()),
+    for Entry { name, state } in backups {
+        match state {
+            State::Good(backup) if is_late(backup.manifest().summary.completed_at) => oldest = Some(backup),
+            State::Good(backup) => return fitting(backup.clone(), wanted),
+            State::Incomplete => {}
+            State::Damaged(..) if parse_name(name).is_some_and(|(_, started)| is_late(started)) => {}
+            State::Damaged(why, _) => return refused(format!("{name} is damaged: {why}")),
         }
     }
     oldest.map_or_else(|| refused(none), |backup| fitting(backup.clone(), wanted))
@@ -97,26 +91,13 @@ fn fitting(backup: Reader, wanted: &Restore) -> Result<Reader, Error> {
     Ok(backup)
 }
 
-/// Keeps the newest `keep` complete backups, and those that started after the newest. Returns the kept ones, and
-/// whether there is such a newer one.
-pub async fn prune(cluster: &Folder, keep: u16) -> Result<(Vec<Reader>, bool), Error> {
-    let mut kept = list(cluster).await?;
-    kept.truncate(keep.max(1).into());
-    let Some(newest) = kept.first().map(|it| it.manifest().summary.name.clone()) else {
-        return Ok((kept, true));
-    };
-    let all = names(cluster).await?;
-    let is_kept = |name: &String| *name > newest || kept.iter().any(|it| it.manifest().summary.name == *name);
-    for name in all.iter().filter(|name| !is_kept(name)) {
-        // From here on the backup is incomplete, even if a member is still writing it.
-        cluster.child(name).delete(vec![STARTED.into()]).await?;
-        cluster.child(name).clear().await?;
-    }
-    Ok((kept, all.first() > Some(&newest)))
+/// Whether the folder has no backup beside these, newest first. Nobody knows which shared objects another one needs.
+pub async fn are_all(cluster: &Folder, kept: &[Manifest]) -> Result<bool, Error> {
+    Ok(names(cluster).await?.iter().eq(kept.iter().map(|it| &it.summary.name)))
 }
 
 /// Of complete and incomplete backups, newest first.
-async fn names(cluster: &Folder) -> Result<Vec<String>, Error> {
+pub async fn names(cluster: &Folder) -> Result<Vec<String>, Error> {
     let own = cluster.path().rsplit('/').next();
     let mut names = cluster.folders().await?;
     names.retain(|name| parse_name(name).is_some_and(|(cluster, _)| Some(cluster) == own));

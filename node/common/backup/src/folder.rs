@@ -1,88 +1,92 @@
 //! Objects below a prefix of a bucket.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::{Response, request::Builder};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use jiff::Timestamp;
 use object_store::aws::AmazonS3Builder;
-use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
-use reqwest::Certificate;
+use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
+use crate::connection::{Connection, Followed, root_cause};
 use crate::{Bucket, Error};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Also limits the upload of one object, because the answer follows it.
-const READ_TIMEOUT: Duration = Duration::from_mins(2);
-/// Long enough for the bucket's own failover.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const PACED_BYTES_PER_SECOND: u32 = 32 << 20;
+const PACED_REQUEST: Duration = Duration::from_millis(10);
 
 /// Cheap to clone. Names may contain slashes.
 #[derive(Clone)]
 pub struct Folder {
     store: Arc<dyn ObjectStore>,
+    /// None in memory.
+    connection: Option<Connection>,
     bucket: String,
     path: Path,
+    /// Counts the successful requests of all clones.
+    answers: watch::Sender<u32>,
+    /// When the last paced read has ended.
+    pace: Option<Arc<Mutex<Instant>>>,
 }
 
-/// In DER. Trusted if [`Bucket::ca`] is None.
-pub fn public_cas() -> impl Iterator<Item = &'static [u8]> {
-    webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(AsRef::as_ref)
-}
-
-#[derive(Debug)]
-struct Connector(reqwest::Client);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
-    }
+#[derive(Clone, Debug)]
+pub struct Object {
+    pub name: String,
+    pub bytes: u64,
+    /// By the bucket's clock.
+    pub modified: Timestamp,
 }
 
 impl Folder {
-    /// The folder of the bucket's prefix. Makes no request.
+    /// The folder of the bucket's prefix. Makes no request. Later ones are repeated for 15 s; see [`crate::Backups::open`].
     pub fn open(s3: &Bucket) -> Result<Self, Error> {
+        Self::connect(s3, None)
+    }
+
+    pub(crate) fn connect(s3: &Bucket, followed: Option<Followed>) -> Result<Self, Error> {
         let unusable =
             |error: &(dyn std::error::Error + 'static)| Error::caused(format!("cannot use {s3:?}"), error);
-        let cas = match &s3.ca {
-            Some(ca) => Certificate::from_pem_bundle(ca.as_bytes()),
-            None => public_cas().map(Certificate::from_der).collect(),
-        };
-        let http = quartet_client::http()
-            .tls_certs_only(cas.map_err(|error| unusable(&error))?)
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT);
-        // object_store panics on values that are not valid in a URL or a header.
         let endpoint = reqwest::Url::parse(&s3.endpoint).map_err(|error| unusable(&error))?;
-        let words = [&s3.bucket, &s3.region, &s3.access_key_id].into_iter().chain(&s3.session_token);
-        if !words.flat_map(|word| word.bytes()).all(|byte| byte.is_ascii_graphic()) {
-            return Err(Error::new(
-                "bucket, region, key ID and token may contain only visible ASCII characters",
-            ));
-        }
-        let mut builder = AmazonS3Builder::new()
-            .with_http_connector(Connector(http.build().map_err(|error| unusable(&error))?))
+        let connection = Connection::new(s3, followed)?;
+        let answers = connection.answers.clone();
+        // The connection signs and repeats. With a key, object_store sets up no other source of credentials.
+        let builder = AmazonS3Builder::new()
+            .with_http_connector(connection.clone())
             .with_endpoint(endpoint.as_str().trim_end_matches('/'))
             .with_region(&s3.region)
             .with_bucket_name(&s3.bucket)
             .with_access_key_id(&s3.access_key_id)
             .with_secret_access_key(&s3.secret_access_key)
-            .with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() });
-        if let Some(token) = &s3.session_token {
-            builder = builder.with_token(token);
-        }
+            .with_skip_signature(true)
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let store = Arc::new(builder.build().map_err(|error| unusable(&error))?);
-        Ok(Self { store, bucket: s3.bucket.clone(), path: Path::default() }.child(&s3.prefix))
+        let (connection, bucket) = (Some(connection), s3.bucket.clone());
+        Ok(Self { store, connection, bucket, path: Path::default(), answers, pace: None }.child(&s3.prefix))
     }
 
     /// For tests.
     pub fn in_memory() -> Self {
         let store = Arc::new(object_store::memory::InMemory::new());
-        Self { store, bucket: "memory".into(), path: Path::default() }
+        Self {
+            store,
+            connection: None,
+            bucket: "memory".into(),
+            path: Path::default(),
+            answers: watch::Sender::new(0),
+            pace: None,
+        }
+    }
+
+    /// Limits [`Self::get`] of the result and its clones to 32 MiB and 100 objects a second.
+    #[must_use]
+    pub fn paced(&self) -> Self {
+        Self { pace: Some(Arc::new(Mutex::new(Instant::now()))), ..self.clone() }
     }
 
     #[must_use]
@@ -101,17 +105,52 @@ impl Folder {
     }
 
     pub async fn get(&self, name: &str) -> Result<Bytes, Error> {
-        match async { self.store.get(&self.key(name)).await?.bytes().await }.await {
-            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing(self.child(name).to_string())),
-            got => got.map_err(|error| self.failed("read", name, &error)),
-        }
+        self.received(name, async { self.store.get(&self.key(name)).await?.bytes().await }.await).await
     }
 
-    /// Names and sizes of the objects at any depth.
+    /// For objects that do not fit into memory.
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
+        self.received(name, self.store.get_range(&self.key(name), range).await).await
+    }
+
+    /// Signs and repeats another program's request, whose path begins with the bucket. The status 404 proves that the object
+    /// is missing. The text of an error from S3 begins with its code.
+    pub async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
+        let connection = self.connection.as_ref().ok_or_else(|| Error::new("this folder is in memory"))?;
+        connection.relay(request, body).await
+    }
+
+    async fn received(&self, name: &str, got: object_store::Result<Bytes>) -> Result<Bytes, Error> {
+        let content = match got {
+            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing(self.child(name).to_string())),
+            got => got.map_err(|error| self.failed("read", name, &error)),
+        }?;
+        if let Some(pace) = &self.pace {
+            let cost = PACED_REQUEST.max(Duration::from_secs(content.len() as u64) / PACED_BYTES_PER_SECOND);
+            let mut last = pace.lock().await;
+            let end = Instant::now().max(*last + cost);
+            *last = end;
+            drop(last);
+            tokio::time::sleep_until(end).await;
+        }
+        Ok(content)
+    }
+
+    /// Names and sizes of [`Self::objects`].
     pub fn list(&self) -> BoxStream<'static, Result<(String, u64), Error>> {
+        self.objects().map_ok(|object| (object.name, object.bytes)).boxed()
+    }
+
+    /// At any depth, sorted by name.
+    pub fn objects(&self) -> BoxStream<'static, Result<Object, Error>> {
         let folder = self.clone();
         let entry = move |found: object_store::Result<object_store::ObjectMeta>| match found {
-            Ok(found) => Ok((folder.name(&found.location), found.size)),
+            Ok(found) => Ok(Object {
+                name: folder.name(&found.location)?,
+                bytes: found.size,
+                modified: Timestamp::from_millisecond(found.last_modified.timestamp_millis())
+                    .map_err(|error| Error::caused(format!("cannot list {folder}"), &error))?,
+            }),
             Err(error) => Err(folder.failed("list", "", &error)),
         };
         self.store.list(Some(&self.path)).map(entry).boxed()
@@ -121,7 +160,7 @@ impl Folder {
     pub async fn folders(&self) -> Result<Vec<String>, Error> {
         let listed = self.store.list_with_delimiter(Some(&self.path)).await;
         let listed = listed.map_err(|error| self.failed("list", "", &error))?;
-        Ok(listed.common_prefixes.iter().map(|path| self.name(path)).collect())
+        listed.common_prefixes.iter().map(|path| self.name(path)).collect()
     }
 
     /// An object that does not exist is no error.
@@ -142,27 +181,27 @@ impl Folder {
         self.delete(self.list().map_ok(|(name, _)| name).try_collect().await?).await
     }
 
+    pub(crate) fn answers(&self) -> u32 {
+        *self.answers.borrow()
+    }
+
+    /// Ends when no request has succeeded for this time.
+    pub(crate) async fn stalled(&self, time: Duration) {
+        let mut answers = self.answers.subscribe();
+        while tokio::time::timeout(time, answers.changed()).await.is_ok() {}
+    }
+
     fn key(&self, name: &str) -> Path {
         self.path.parts().chain(Path::from(name).parts()).collect()
     }
 
-    fn name(&self, key: &Path) -> String {
-        key.prefix_match(&self.path).map(|parts| parts.collect::<Path>().into()).unwrap_or_default()
+    fn name(&self, key: &Path) -> Result<String, Error> {
+        let name = key.prefix_match(&self.path).map(|parts| parts.collect::<Path>().into());
+        name.ok_or_else(|| Error::new(format!("cannot list {self}: the answer contains {key}")))
     }
 
-    /// If the server has answered, its own words are enough.
     fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> Error {
-        let (what, text) = (format!("cannot {verb} {}", self.child(name)), error.to_string());
-        let tag = |tag: &str| Some(text.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
-        match (tag("Code"), tag("Message")) {
-            (Some(code), Some(message)) => Error::new(format!("{what}: {code}: {message}")),
-            (Some(code), None) => Error::new(format!("{what}: {code}")),
-            (None, _) => {
-                let first: &(dyn std::error::Error + 'static) = error;
-                let causes = std::iter::successors(Some(first), |error| error.source());
-                Error::caused(what, causes.last().unwrap_or(first))
-            }
-        }
+        Error::new(format!("cannot {verb} {}: {}", self.child(name), root_cause(error)))
     }
 }
 

@@ -4,6 +4,7 @@
 //! PREFIX/CLUSTER/BACKUP/started          written first, deleted first
 //! PREFIX/CLUSTER/BACKUP/PART/00000000…   each part in pieces of 8 MiB
 //! PREFIX/CLUSTER/BACKUP/manifest.json    written last
+//! PREFIX/CLUSTER/BACKUP/verified         or `damaged`: the result of reading it back
 //! PREFIX/CLUSTER/…                       what a kind shares between its backups
 //! ```
 //!
@@ -15,20 +16,26 @@
 //! | [`Source`] | what a kind contributes |
 //! | [`Writer`], [`Reader`] | one backup |
 //! | [`Folder`] | plain objects |
-//! | [`catalog`] | lists, chooses and removes backups |
+//! | [`catalog`] | lists and chooses backups |
 //!
 //! Knows no kind, and nothing about Kubernetes.
 
 mod agent;
 pub mod catalog;
+mod checker;
+mod connection;
 mod folder;
+mod inventory;
 mod parts;
 mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 pub use async_trait::async_trait;
-pub use folder::{Folder, public_cas};
+pub use connection::public_cas;
+pub use folder::{Folder, Object};
 pub use parts::{Manifest, Reader, Writer};
 pub use quartet_client::backup::{Archive, Bucket, Chosen, Restore, Target};
 use serde_json::Value;
@@ -43,8 +50,27 @@ pub trait Source: Send + Sync + 'static {
     /// Refuses a backup that does not fit this cluster. Returns [`Chosen::point`].
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error>;
 
-    /// Removes what the `kept` backups, newest first, do not need from the cluster's folder. Called after a complete
-    /// backup, unless a newer one has started.
+    /// Whether another program sends the data. The kind must then end a backup that makes no progress.
+    fn watches_progress(&self) -> bool {
+        false
+    }
+
+    /// The names of those `backups` that lack something beside their parts, each with the cause. They are not offered
+    /// while this lasts. Called with each listing, so it must not read the data. After an error nothing is removed.
+    async fn check(&self, _cluster: &Folder, _backups: &[Reader]) -> Result<BTreeMap<String, String>, Error> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Reads back what the backup needs beside its parts; [`Reader::cluster`] is [paced](Folder::paced). `verified` is
+    /// another backup that has passed. [`Error::Failed`] leads to another attempt, and any other error marks the backup
+    /// as damaged for good. May run during a backup, and may be dropped.
+    async fn verify(&self, _backup: &Reader, _verified: Option<&Reader>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Removes what the `kept` backups, newest first, do not need from the cluster's folder. They include damaged ones,
+    /// whose data may be gone. Called when they change, unless a newer backup has started, and never during a backup
+    /// of this member. The condition BackedUp shows an error, and the call is repeated.
     async fn prune(&self, _cluster: &Folder, _kept: &[Manifest]) -> Result<(), Error> {
         Ok(())
     }
@@ -62,6 +88,10 @@ pub enum Error {
     Missing(String),
     #[error("{0} is damaged: its checksum is wrong")]
     Damaged(String),
+    /// Other proven damage.
+    #[error("{0}")]
+    Unusable(String),
+    /// Says nothing about the data.
     #[error("{0}")]
     Failed(String),
 }

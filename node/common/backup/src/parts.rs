@@ -4,6 +4,7 @@
 //! piece is checked before it is used.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -15,10 +16,14 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::{JoinError, JoinSet};
 
-use crate::{Error, Folder};
+use crate::{Error, Folder, Object};
 
 pub(crate) const STARTED: &str = "started";
 pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const VERIFIED: &str = "verified";
+/// Contains the cause.
+const DAMAGED: &str = "damaged";
+const CAUSE_CHARS_MAX: usize = 500;
 const FORMAT: u32 = 1;
 const PIECE_BYTES: u64 = if cfg!(test) { 100 } else { 8 << 20 };
 const PIECES_AT_ONCE: usize = 3;
@@ -50,7 +55,10 @@ pub struct Writer {
 #[derive(Clone)]
 pub struct Reader {
     cluster: Folder,
-    manifest: Manifest,
+    manifest: Arc<Manifest>,
+    stored_at: Timestamp,
+    verified: Option<Timestamp>,
+    damage: Option<String>,
 }
 
 impl Writer {
@@ -113,6 +121,11 @@ impl Writer {
         Ok(())
     }
 
+    /// The backup is still completed. It is not offered, replaces no other, and is restored only by its name.
+    pub async fn mark_damaged(&self, why: impl AsRef<str>) -> Result<(), Error> {
+        self.cluster.child(self.name()).put(DAMAGED, why.as_ref().to_owned()).await
+    }
+
     /// Writes the manifest, and checks that the bucket has everything.
     pub async fn complete(mut self, details: Value) -> Result<Reader, Error> {
         let (manifest, now) = (&mut self.manifest, Timestamp::now());
@@ -136,17 +149,42 @@ impl Reader {
         let manifest = serde_json::from_str::<Manifest>(line).ok().filter(|it| it.format == FORMAT);
         let manifest =
             manifest.ok_or_else(|| Error::new(format!("{folder} needs a newer version of Quartet")))?;
-        let sizes: BTreeMap<String, u64> = folder.list().try_collect().await?;
+        if manifest.summary.name != name {
+            return Err(Error::Unusable(format!("{folder} has the manifest of {}", manifest.summary.name)));
+        }
+        let objects: BTreeMap<String, Object> =
+            folder.objects().map_ok(|it| (it.name.clone(), it)).try_collect().await?;
+        // An empty listing must not pass as proof that the pieces are gone.
+        let unlisted = || Error::new(format!("the listing of {folder} lacks {MANIFEST}, which exists"));
+        let stored_at = objects.get(MANIFEST).ok_or_else(unlisted)?.modified;
         let pieces = manifest.parts.iter().flat_map(|(part, pieces)| {
             pieces.iter().enumerate().map(|(number, piece)| (key(part, number), Some(piece.bytes)))
         });
         for (key, wanted) in pieces.chain([(STARTED.to_owned(), None)]) {
-            let size = *sizes.get(&key).ok_or_else(|| Error::Missing(folder.child(&key).to_string()))?;
-            if wanted.is_some_and(|wanted| wanted != size) {
+            let found = objects.get(&key).ok_or_else(|| Error::Missing(folder.child(&key).to_string()))?;
+            if wanted.is_some_and(|wanted| wanted != found.bytes) {
                 return Err(damaged(&key));
             }
         }
-        Ok(Self { cluster, manifest })
+        let verified = objects.get(VERIFIED).map(|it| it.modified.max(manifest.summary.completed_at));
+        let cause = if objects.contains_key(DAMAGED) { Some(folder.get(DAMAGED).await?) } else { None };
+        let damage = cause.map(|it| String::from_utf8_lossy(&it).chars().take(CAUSE_CHARS_MAX).collect());
+        Ok(Self { cluster, manifest: Arc::new(manifest), stored_at, verified, damage })
+    }
+
+    /// When the manifest was written, by the bucket's clock.
+    pub fn stored_at(&self) -> Timestamp {
+        self.stored_at
+    }
+
+    /// When its data was read back.
+    pub fn verified(&self) -> Option<Timestamp> {
+        self.verified
+    }
+
+    /// Why it is marked as damaged.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 
     pub fn manifest(&self) -> &Manifest {
@@ -160,17 +198,12 @@ impl Reader {
 
     /// Writes only pieces whose checksum is right, and flushes `into`.
     pub async fn part(&self, name: &str, mut into: impl AsyncWrite + Unpin + Send) -> Result<(), Error> {
-        let folder = self.cluster.child(&self.manifest.summary.name);
+        let folder = self.folder();
         let pieces =
             self.manifest.parts.get(name).ok_or_else(|| Error::Missing(folder.child(name).to_string()))?;
         let download = |(number, piece): (usize, Piece)| {
-            let (folder, key) = (folder.clone(), key(name, number));
             // A task, so that the connection is read while `into` is slow.
-            tokio::spawn(async move {
-                let content = folder.get(&key).await?;
-                let is_whole = checksum(content.clone()).await? == piece.sha256;
-                is_whole.then_some(content).ok_or_else(|| Error::Damaged(folder.child(&key).to_string()))
-            })
+            tokio::spawn(piece.read(folder.clone(), key(name, number)))
         };
         let unwritten = |error: std::io::Error| Error::caused(format!("cannot write {name}"), &error);
         let mut contents = stream::iter(pieces.clone()).enumerate().map(download).buffered(PIECES_AT_ONCE);
@@ -178,6 +211,46 @@ impl Reader {
             into.write_all(&content.map_err(interrupted)??).await.map_err(unwritten)?;
         }
         into.flush().await.map_err(unwritten)
+    }
+
+    /// Checks all pieces, one at a time.
+    pub(crate) async fn read_back(&self) -> Result<(), Error> {
+        for (part, pieces) in &self.manifest.parts {
+            for (number, piece) in pieces.iter().enumerate() {
+                piece.clone().read(self.folder(), key(part, number)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn mark_verified(&self) -> Result<(), Error> {
+        self.folder().put(VERIFIED, format!("{}\n", Timestamp::now())).await
+    }
+
+    pub(crate) async fn mark_damaged(&self, why: &str) -> Result<(), Error> {
+        self.folder().put(DAMAGED, why.to_owned()).await
+    }
+
+    /// `cluster`: the same folder, opened in another way.
+    pub(crate) fn through(&self, cluster: Folder) -> Self {
+        Self { cluster, ..self.clone() }
+    }
+
+    fn folder(&self) -> Folder {
+        self.cluster.child(&self.manifest.summary.name)
+    }
+}
+
+impl Piece {
+    /// One wrong answer does not prove that the object is damaged.
+    async fn read(self, folder: Folder, key: String) -> Result<Bytes, Error> {
+        for _ in 0..2 {
+            let content = folder.get(&key).await?;
+            if checksum(content.clone()).await? == self.sha256 {
+                return Ok(content);
+            }
+        }
+        Err(Error::Damaged(folder.child(&key).to_string()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
@@ -10,7 +10,7 @@ use quartet_supervise::files::{self, FileError};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::{Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
+use crate::{Bucket, Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
@@ -20,6 +20,8 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 pub struct Backups {
     files: watch::Receiver<(Option<Target>, Option<Restore>)>,
     restore_error: Arc<Mutex<Option<String>>>,
+    /// Why a request is being repeated.
+    retry: Arc<Mutex<Weak<String>>>,
 }
 
 impl Backups {
@@ -27,7 +29,7 @@ impl Backups {
     pub fn follow(folder: &Path) -> Result<Self, FileError> {
         let (target, restore) = (folder.join(BACKUP_FILE), folder.join(RESTORE_FILE));
         let files = files::follow(move || Ok((optional(&target)?, optional(&restore)?)))?;
-        Ok(Self { files, restore_error: Arc::default() })
+        Ok(Self { files, restore_error: Arc::default(), retry: Arc::default() })
     }
 
     pub fn target(&self) -> Option<Target> {
@@ -37,6 +39,17 @@ impl Backups {
     /// While there is one, the member must not create an empty cluster.
     pub fn restore(&self) -> Option<Restore> {
         self.files.borrow().1.clone()
+    }
+
+    /// The prefix of [`Self::target`]. While the settings name this place, each request is repeated for 5 minutes, with
+    /// their current key.
+    pub fn open(&self, s3: &Bucket) -> Result<Folder, Error> {
+        Folder::connect(s3, Some((self.clone(), |backups| backups.target().map(|it| it.s3))))
+    }
+
+    /// Like [`Self::open`], for [`Self::restore`].
+    pub fn open_restore(&self, s3: &Bucket) -> Result<Folder, Error> {
+        Folder::connect(s3, Some((self.clone(), |backups| backups.restore().map(|it| it.s3))))
     }
 
     /// Waits for a change since the last call.
@@ -62,7 +75,7 @@ impl Backups {
                 changes.changed().await;
                 continue;
             };
-            let backup = async { catalog::open(&Folder::open(&s3)?, &chosen.backup).await }.await;
+            let backup = async { catalog::open(&self.open_restore(&s3)?, &chosen.backup).await }.await;
             let restored = match backup {
                 Ok(backup) => restore(backup, chosen).await,
                 Err(error) => Err(error),
@@ -85,6 +98,17 @@ impl Backups {
     pub fn restore_error(&self) -> Option<String> {
         self.restore_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
+
+    /// [`Self::retry`] returns it until the result is dropped.
+    pub(crate) fn report_retry(&self, why: String) -> Arc<String> {
+        let why = Arc::new(why);
+        *self.retry.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&why);
+        why
+    }
+
+    pub(crate) fn retry(&self) -> Option<String> {
+        self.retry.lock().unwrap_or_else(PoisonError::into_inner).upgrade().as_deref().cloned()
+    }
 }
 
 fn optional<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
@@ -96,7 +120,7 @@ fn optional<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
 
 impl Default for Backups {
     fn default() -> Self {
-        Self { files: watch::channel((None, None)).1, restore_error: Arc::default() }
+        Self { files: watch::channel((None, None)).1, restore_error: Arc::default(), retry: Arc::default() }
     }
 }
 

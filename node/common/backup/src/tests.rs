@@ -5,7 +5,12 @@ use jiff::Timestamp;
 use quartet_client::backup::{self, LATEST};
 use serde_json::json;
 
-use crate::{Bucket, Error, Folder, Reader, Restore, Writer, catalog};
+use crate::{Bucket, Error, Folder, Reader, Restore, Source, Writer, agent, catalog, inventory};
+
+async fn prune(cluster: &Folder, keep: u16) {
+    let mut entries = inventory::take(cluster, &catalog::names(cluster).await.unwrap()).await.unwrap();
+    inventory::prune(cluster, &mut entries, keep).await.unwrap();
+}
 
 fn name(cluster: &str, second: i64) -> String {
     backup::name(cluster, Timestamp::from_second(second).unwrap())
@@ -65,11 +70,14 @@ async fn only_whole_backups_are_listed_and_the_newest_stay() {
         cluster.put("blocks/1", "shared").await.unwrap();
         for second in 0..30 {
             match random.u8(..4) {
-                0 => drop(catalog::prune(&cluster, keep).await.unwrap()),
+                0 => prune(&cluster, keep).await,
                 1 if !running.is_empty() => {
                     let (writer, data): (Writer, Vec<u8>) =
                         running.swap_remove(random.usize(..running.len()));
                     let done = writer.complete(json!({})).await;
+                    if let Ok(backup) = &done {
+                        backup.mark_verified().await.unwrap();
+                    }
                     complete.extend(done.map(|backup| (backup.manifest().summary.name.clone(), data)));
                 }
                 _ => {
@@ -84,11 +92,66 @@ async fn only_whole_backups_are_listed_and_the_newest_stay() {
             let newest = listed.iter().map(|backup| &backup.manifest().summary.name).take(keep.into());
             assert!(newest.eq(complete.keys().rev().take(keep.into())), "seed {seed}");
         }
-        begin(&prefix, "a", 99, b"").await.complete(json!({})).await.unwrap();
-        let (kept, is_overtaken) = catalog::prune(&cluster, keep).await.unwrap();
-        assert!(!is_overtaken && kept.len() <= keep.into());
-        assert_eq!(cluster.folders().await.unwrap().len(), kept.len() + 1, "seed {seed}");
+        let last = begin(&prefix, "a", 99, b"").await.complete(json!({})).await.unwrap();
+        last.mark_verified().await.unwrap();
+        prune(&cluster, keep).await;
+        assert!(catalog::list(&cluster).await.unwrap().len() <= keep.into(), "seed {seed}");
+        assert!(cluster.get("blocks/1").await.is_ok());
     }
+}
+
+#[tokio::test]
+async fn only_verified_backups_displace_others() {
+    for seed in 0..60 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        let (cluster, keep, mut verified) = (prefix.child("a"), random.u16(1..4), Vec::new());
+        for second in 0..20 {
+            let backup = begin(&prefix, "a", second, b"data").await.complete(json!({})).await.unwrap();
+            let (folder, fate) = (cluster.child(&name("a", second)), random.u8(..7));
+            if fate > 0 {
+                backup.mark_verified().await.unwrap();
+            }
+            match fate {
+                0 => {}
+                1 => backup.mark_damaged("a page").await.unwrap(),
+                2 => folder.put("manifest.json", "<html>").await.unwrap(),
+                3 => {
+                    let lost = random.choice(["manifest.json", "data/00000000", "started"]).unwrap();
+                    folder.delete(vec![lost.into()]).await.unwrap();
+                }
+                _ => verified.insert(0, name("a", second)),
+            }
+            prune(&cluster, keep).await;
+            verified.truncate(keep.into());
+            let listed = catalog::list(&cluster).await.unwrap();
+            let kept =
+                listed.iter().filter(|it| it.verified().is_some()).map(|it| &it.manifest().summary.name);
+            assert!(kept.eq(&verified), "seed {seed}");
+            let oldest = catalog::names(&cluster).await.unwrap().pop();
+            assert!(verified.len() < keep.into() || oldest.as_ref() == verified.last(), "seed {seed}");
+        }
+    }
+}
+
+struct Hanging;
+
+#[async_trait::async_trait]
+impl Source for Hanging {
+    async fn back_up(&self, _: &mut Writer) -> Result<serde_json::Value, Error> {
+        std::future::pending().await
+    }
+
+    async fn choose(&self, _: &Reader, _: &Restore) -> Result<Option<String>, Error> {
+        Ok(None)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_without_progress_fails_and_leaves_nothing() {
+    let cluster = Folder::in_memory().child("a");
+    let error = agent::write(&Hanging, &cluster, "synccluster", &name("a", 1)).await.unwrap_err();
+    assert!(error.to_string().contains("no progress"), "{error}");
+    assert!(cluster.folders().await.unwrap().is_empty());
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Backups of all kinds: the members' settings, and `/v1/backups` on the authenticated port.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::Timestamp;
@@ -105,6 +106,30 @@ pub struct Report {
     pub restore: Option<RestoreReport>,
 }
 
+/// The whole answer of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedReport {
+    #[serde(flatten)]
+    pub report: Report,
+    #[serde(default)]
+    pub checks: Checks,
+}
+
+/// Belongs to [`Report::catalog`]. Keys are names of backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Checks {
+    /// When the data was read back.
+    pub verified: BTreeMap<String, Timestamp>,
+    /// The cause. These backups are not in the catalog.
+    pub damaged: BTreeMap<String, String>,
+    /// Why old backups could not be removed.
+    pub retention_error: Option<String>,
+    /// The member is verifying or removing backups.
+    pub is_busy: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ended {
     pub name: String,
@@ -166,6 +191,17 @@ pub fn parse_name(name: &str) -> Option<(&str, Timestamp)> {
 impl MemberClient {
     pub async fn backups(&self) -> Result<Report, AdminError> {
         self.ask(PATH).await
+    }
+
+    /// `checks`: whether this is the one member that lists, verifies and removes backups from now on. With None it lists
+    /// them, and does the rest only after a backup of its own.
+    pub async fn checked_backups(&self, checks: Option<bool>) -> Result<CheckedReport, AdminError> {
+        let path = match checks {
+            None => PATH,
+            Some(true) => "/v1/backups?checks=true",
+            Some(false) => "/v1/backups?checks=false",
+        };
+        self.ask(path).await
     }
 
     pub async fn start_backup(&self, start: &Start) -> Result<(), AdminError> {

@@ -5,15 +5,16 @@
 
 mod pool;
 mod restore;
+mod verify;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use quartet_backup::{Error, Folder, Manifest, Reader, Restore, Source, Writer};
+use quartet_backup::{Error, Folder, Manifest, Reader, Restore, Source, Writer, catalog};
 use quartet_member::Snapshots;
 use quartet_replica::Pieces;
 use serde_json::Value;
@@ -81,7 +82,8 @@ pub(crate) async fn keeps_deleted(storage: &Storage) -> bool {
         && storage
             .disk_space()
             .await
-            .is_ok_and(|space| space.free_bytes > (space.total_bytes / 20).min(ENOUGH_FREE_BYTES))
+            .ok()
+            .is_none_or(|space| space.free_bytes > (space.total_bytes / 20).min(ENOUGH_FREE_BYTES))
 }
 
 pub(crate) struct Backup {
@@ -101,14 +103,14 @@ struct Pass {
 impl Source for Backup {
     async fn back_up(&self, backup: &mut Writer) -> Result<Value, Error> {
         self.check_target(backup).await?;
-        let pool = Pool::new(backup.cluster(), Arc::clone(&self.storage.backup.memory));
+        let pool = self.pool(backup.cluster());
         let _running = Running::begin(&self.storage.backup);
         let mut saved = self.snapshots.save().await?;
         if self.storage.view.layout().restoring {
             return Err(Error::new("the cluster is being restored"));
         }
         for _ in 0..PASSES_MAX {
-            let names = saved.first().map(|only| only.state.clone()).unwrap_or_default();
+            let names = saved.first().ok_or_else(|| Error::new("the snapshot has no names"))?.state.clone();
             let Pass { sent_bytes, is_outdated } = self.send(&pool, names.clone()).await?;
             let sent_bytes = sent_bytes.into_inner();
             backup.add_bytes(sent_bytes);
@@ -134,12 +136,23 @@ impl Source for Backup {
         self.snapshots.choose(backup, wanted).await
     }
 
+    async fn check(&self, cluster: &Folder, backups: &[Reader]) -> Result<BTreeMap<String, String>, Error> {
+        verify::lacking(&self.pool(cluster), backups).await
+    }
+
+    async fn verify(&self, backup: &Reader, verified: Option<&Reader>) -> Result<(), Error> {
+        verify::read_back(&self.storage, &self.pool(backup.cluster()), backup, verified).await
+    }
+
     async fn prune(&self, cluster: &Folder, kept: &[Manifest]) -> Result<(), Error> {
         let mut needed = BTreeSet::new();
         for manifest in kept {
-            let mut marks = Vec::new();
-            Reader::open(cluster.clone(), &manifest.summary.name).await?.part(MARKS, &mut marks).await?;
-            needed.extend(marks.as_chunks::<16>().0.iter().copied());
+            match verify::needed(&Reader::open(cluster.clone(), &manifest.summary.name).await?).await {
+                Ok(marks) => needed.extend(marks),
+                Err(error @ Error::Failed(_)) => return Err(error),
+                // This backup is reported as damaged. Until it expires, it may need any block.
+                Err(_) => return Ok(()),
+            }
         }
         let folder = pool::folder(cluster);
         let unneeded = folder.list().try_filter_map(|(name, bytes)| {
@@ -148,7 +161,7 @@ impl Source for Backup {
         let mut batches = unneeded.chunks(DELETED_AT_ONCE);
         while let Some(batch) = batches.next().await {
             // The blocks may be those of another member's backup. The next backup removes what is left.
-            if self.storage.peers.may_back_up().await {
+            if !catalog::are_all(cluster, kept).await? {
                 break;
             }
             folder.delete(batch.into_iter().collect::<Result<_, _>>()?).await?;
@@ -158,6 +171,10 @@ impl Source for Backup {
 }
 
 impl Backup {
+    fn pool(&self, cluster: &Folder) -> Pool {
+        Pool::new(cluster, Arc::clone(&self.storage.backup.memory))
+    }
+
     /// Refuses this cluster's own S3, where each backup would contain all earlier ones.
     async fn check_target(&self, backup: &Writer) -> Result<(), Error> {
         let started = backup.cluster().child(backup.name()).child("started").to_string();

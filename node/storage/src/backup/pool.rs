@@ -3,12 +3,14 @@
 //! The digest is part of the name because clients can use the key of a deleted file again. An object is a piece of the
 //! user's content, unchanged.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use quartet_backup::{Error, Folder};
+use quartet_backup::{Error, Folder, Object};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::blocks::{BlockError, CHUNK_BYTES, Digests, Incoming};
@@ -27,7 +29,7 @@ pub(super) type Mark = [u8; 16];
 
 #[derive(Clone)]
 pub(super) struct Pool {
-    folder: Folder,
+    pub(super) folder: Folder,
     memory: Arc<Semaphore>,
 }
 
@@ -60,6 +62,13 @@ pub(super) fn pieces(file: &File) -> impl Iterator<Item = Piece> + use<> {
     })
 }
 
+/// The key and digest of the block, and the number of the piece.
+pub(super) fn parse(name: &str) -> Option<((Uuid, u128), u64)> {
+    let (key, rest) = name.split_once('.')?;
+    let (digest, number) = rest.split_once('.')?;
+    Some(((key.parse().ok()?, u128::from_str_radix(digest, 16).ok()?), number.parse().ok()?))
+}
+
 impl Piece {
     pub(super) fn mark(&self) -> Mark {
         mark(&self.name, self.bytes)
@@ -85,7 +94,7 @@ impl Pool {
         let rest = pieces(file).skip(usize::try_from(first).unwrap_or(usize::MAX));
         let read = stream::try_unfold((reader, rest), |(mut reader, mut rest)| async move {
             let Some(piece) = rest.next() else { return Ok(None) };
-            let memory = self.reserve(&piece).await;
+            let memory = self.reserve(piece.bytes).await;
             let content = read(&mut reader, piece.bytes).await.map_err(Unsent::Unreadable)?;
             Ok(Some(((piece, content, memory), (reader, rest))))
         });
@@ -101,7 +110,7 @@ impl Pool {
     pub(super) async fn fetch(&self, storage: &Storage, file: &File) -> Result<(), Error> {
         let unwritten = |error: BlockError| Error::new(error.to_string());
         let get = |piece: Piece| async move {
-            let memory = self.reserve(&piece).await;
+            let memory = self.reserve(piece.bytes).await;
             let content = self.folder.get(&piece.name).await?;
             if content.len() as u64 != piece.bytes {
                 return Err(Error::Damaged(self.folder.child(&piece.name).to_string()));
@@ -124,9 +133,19 @@ impl Pool {
         incoming.finish().await.map(drop).map_err(unwritten)
     }
 
+    /// Of the block that consists of these objects.
+    pub(super) async fn digest(&self, pieces: &BTreeMap<u64, Object>) -> Result<u128, Error> {
+        let mut digests = Digests::default();
+        for piece in pieces.values() {
+            let _memory = self.reserve(piece.bytes).await;
+            self.folder.get(&piece.name).await?.chunks(CHUNK_BYTES).for_each(|chunk| digests.push(chunk));
+        }
+        Ok(digests.digest())
+    }
+
     /// The semaphore is never closed.
-    async fn reserve(&self, piece: &Piece) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.memory).acquire_many_owned(u32::try_from(piece.bytes).unwrap_or(0)).await.ok()
+    async fn reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.memory).acquire_many_owned(u32::try_from(bytes).unwrap_or(0)).await.ok()
     }
 }
 

@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
-use quartet_backup::{Backups, Error, Folder, Restore};
+use quartet_backup::{Backups, Error, Restore};
 use quartet_client::backup::{RESTORE_FILE, parse_name};
 use quartet_serve::Refusal;
 use tokio::sync::Semaphore;
@@ -57,7 +57,7 @@ impl Fetcher {
         }
         let (cluster, _) =
             restore.chosen.as_ref().and_then(|it| parse_name(&it.backup)).ok_or_else(missing)?;
-        let pool = Pool::new(&Folder::open(&restore.s3)?.child(cluster), Arc::clone(&self.memory));
+        let pool = Pool::new(&backups.open_restore(&restore.s3)?.child(cluster), Arc::clone(&self.memory));
         *known = Some((restore, pool.clone()));
         Ok(pool)
     }

@@ -1,0 +1,266 @@
+//! Sends one request to the bucket until it has a whole answer from S3.
+//!
+//! `object_store` builds requests and parses answers. Its own retries keep the first signature, and it takes any 404 for a
+//! missing object and any XML for an empty listing.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::http::{HeaderValue, Method, Response, StatusCode, Uri, request::Builder};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use md5::Digest as _;
+use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use reqwest::Certificate;
+use tokio::time::Instant;
+
+use crate::{Backups, Bucket, Error};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Also limits the upload of one object, because the answer follows it.
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
+const PATIENCE: Duration = Duration::from_mins(5);
+/// Long enough for the bucket's own failover. A request that fails for longer is reported.
+const SHORT_PATIENCE: Duration = Duration::from_secs(15);
+const ATTEMPTS_MIN: u32 = 3;
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// Errors that pass, whatever their status.
+const TRANSIENT: [&str; 10] = [
+    "BadDigest",
+    "ExpiredToken",
+    "IncompleteBody",
+    "InternalError",
+    "OperationAborted",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+    "TokenRefreshRequired",
+    "XAmzContentSHA256Mismatch",
+];
+/// If the key has worked before, its replacement may be on the way.
+const REVOKED: [&str; 4] = ["InvalidAccessKeyId", "InvalidToken", "InvalidTokenId", "SignatureDoesNotMatch"];
+
+/// A member's settings, and which of their buckets is meant.
+pub(crate) type Followed = (Backups, fn(&Backups) -> Option<Bucket>);
+
+#[derive(Clone)]
+pub(crate) struct Connection {
+    followed: Option<Followed>,
+    access: Arc<Mutex<Access>>,
+    pub(crate) answers: tokio::sync::watch::Sender<u32>,
+}
+
+#[derive(Clone)]
+struct Access {
+    s3: Bucket,
+    http: HttpClient,
+    has_worked: bool,
+}
+
+struct Failure {
+    why: String,
+    is_transient: bool,
+}
+
+/// In DER. Trusted if [`Bucket::ca`] is None.
+pub fn public_cas() -> impl Iterator<Item = &'static [u8]> {
+    webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(AsRef::as_ref)
+}
+
+pub(crate) fn is_same_place(one: &Bucket, other: &Bucket) -> bool {
+    (&one.endpoint, &one.bucket, &one.prefix) == (&other.endpoint, &other.bucket, &other.prefix)
+}
+
+impl Connection {
+    pub(crate) fn new(s3: &Bucket, followed: Option<Followed>) -> Result<Self, Error> {
+        let access = Arc::new(Mutex::new(Access::new(s3.clone())?));
+        Ok(Self { followed, access, answers: tokio::sync::watch::Sender::new(0) })
+    }
+
+    /// See [`crate::Folder::send`].
+    pub(crate) async fn relay(&self, request: Builder, body: Bytes) -> Result<Response<Bytes>, Error> {
+        let path = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |it| it.as_str());
+        let url = format!("{}{path}", self.access().s3.endpoint.trim_end_matches('/'));
+        let request = request.uri(url).header("content-length", body.len()).body(body.into());
+        let request = request.map_err(|error| Error::new(root_cause(&error)))?;
+        let (head, body) = self.send(request).await?.into_parts();
+        Ok(Response::from_parts(head, body.bytes().await.map_err(|error| Error::new(root_cause(&error)))?))
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+        let (request, sha256) =
+            with_checksum(request).await.map_err(|error| Error::new(error.to_string()))?;
+        let (began, mut attempts) = (Instant::now(), 0);
+        // Reported as long as this request holds it.
+        let mut _reported = None;
+        loop {
+            let access = self.current()?;
+            let Failure { why, is_transient } = match access.attempt(request.clone(), &sha256).await {
+                Ok(answer) => {
+                    let mut known = self.access();
+                    known.has_worked |= known.s3 == access.s3;
+                    self.answers.send_modify(|count| *count = count.wrapping_add(1));
+                    return Ok(answer);
+                }
+                Err(failure) => failure,
+            };
+            attempts += 1;
+            let settings = self.settings();
+            let patience = if settings.is_some() { PATIENCE } else { SHORT_PATIENCE };
+            let is_replaced = settings.is_some_and(|s3| s3 != access.s3);
+            if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > patience) {
+                return Err(Error::new(why));
+            }
+            if let Some((backups, _)) = self.followed.as_ref().filter(|_| began.elapsed() > SHORT_PATIENCE) {
+                _reported =
+                    Some(backups.report_retry(format!("cannot use {:?}: {why}; trying again", access.s3)));
+            }
+            let pause = LONGEST_PAUSE.min(FIRST_PAUSE * 2_u32.saturating_pow(attempts - 1));
+            tokio::time::sleep(pause.mul_f32(0.5 + fastrand::f32() / 2.0)).await;
+        }
+    }
+
+    /// None if they name another place now: its key must not be sent here.
+    fn settings(&self) -> Option<Bucket> {
+        let (backups, bucket) = self.followed.as_ref()?;
+        bucket(backups).filter(|s3| is_same_place(s3, &self.access().s3))
+    }
+
+    fn current(&self) -> Result<Access, Error> {
+        let settings = self.settings();
+        let mut access = self.access();
+        if let Some(s3) = settings.filter(|s3| *s3 != access.s3) {
+            *access = Access::new(s3)?;
+        }
+        Ok(access.clone())
+    }
+
+    fn access(&self) -> MutexGuard<'_, Access> {
+        self.access.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Access {
+    fn new(s3: Bucket) -> Result<Self, Error> {
+        // object_store panics on values that are not valid in a URL or a header.
+        let words = [&s3.bucket, &s3.region, &s3.access_key_id].into_iter().chain(&s3.session_token);
+        if !words.flat_map(|word| word.bytes()).all(|byte| byte.is_ascii_graphic()) {
+            return Err(Error::new(
+                "bucket, region, key ID and token may contain only visible ASCII characters",
+            ));
+        }
+        let cas = match &s3.ca {
+            Some(ca) => Certificate::from_pem_bundle(ca.as_bytes()),
+            None => public_cas().map(Certificate::from_der).collect(),
+        };
+        let http = quartet_client::http()
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
+            .timeout(PATIENCE);
+        let http = cas.and_then(|cas| http.tls_certs_only(cas).build());
+        let http = http.map_err(|error| Error::caused(format!("cannot use {s3:?}"), &error))?;
+        Ok(Self { s3, http: HttpClient::new(http), has_worked: false })
+    }
+
+    async fn attempt(&self, mut request: HttpRequest, sha256: &[u8]) -> Result<HttpResponse, Failure> {
+        let Bucket { access_key_id: key_id, secret_access_key: secret_key, session_token: token, .. } =
+            self.s3.clone();
+        AwsAuthorizer::new(&AwsCredential { key_id, secret_key, token }, "s3", &self.s3.region)
+            .try_authorize(&mut request, Some(sha256))
+            .map_err(|error| Failure { why: root_cause(&error), is_transient: false })?;
+        let root = match (request.method(), request.uri().query()) {
+            (&Method::POST, Some("uploads=")) => Some("InitiateMultipartUploadResult"),
+            (&Method::POST, Some(query)) if query.starts_with("uploadId") => {
+                Some("CompleteMultipartUploadResult")
+            }
+            (&Method::POST, _) => Some("DeleteResult"),
+            (_, Some(query)) if query.contains("list-type") => Some("ListBucketResult"),
+            _ => None,
+        };
+        let is_put = request.method() == Method::PUT;
+        let broken = |why| Failure { why, is_transient: true };
+        let answer = self.http.execute(request).await.map_err(|error| broken(root_cause(&error)))?;
+        let (head, body) = answer.into_parts();
+        let body = to_bytes(Body::from_stream(body.bytes_stream()), ANSWER_BYTES_MAX).await;
+        let body = body.map_err(|error| broken(root_cause(&error)))?;
+        if root.is_some() || !head.status.is_success() {
+            let text = String::from_utf8_lossy(&body);
+            // Only a GET may miss its object, and a deletion one of many.
+            let may_miss = !is_put && root.is_some() == head.status.is_success();
+            if !(may_miss && tag(&text, "Code") == Some("NoSuchKey")) {
+                self.judge(head.status, &text, root.unwrap_or_default())?;
+            }
+        } else if !head.headers.contains_key("etag") {
+            return Err(broken("the answer has no ETag, so it is not from S3".into()));
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+
+    /// `root`: the XML element of a successful answer.
+    fn judge(&self, status: StatusCode, text: &str, root: &str) -> Result<(), Failure> {
+        let is_busy = matches!(status.as_u16(), 408 | 429 | 500 | 502..);
+        let has_end =
+            text.contains(&format!("</{root}>")) || (text.contains(root) && text.trim_end().ends_with("/>"));
+        let is_cut = tag(text, "IsTruncated") == Some("true") && tag(text, "NextContinuationToken").is_none();
+        let (why, is_transient) = match tag(text, "Code") {
+            Some(code) => (
+                tag(text, "Message").map_or_else(|| code.to_owned(), |message| format!("{code}: {message}")),
+                is_busy || TRANSIENT.contains(&code) || (self.has_worked && REVOKED.contains(&code)),
+            ),
+            None if !status.is_success() => (status.to_string(), is_busy || status == StatusCode::NOT_FOUND),
+            None if has_end && !is_cut => return Ok(()),
+            None => (format!("the answer is no complete {root}"), true),
+        };
+        Err(Failure { why, is_transient })
+    }
+}
+
+/// Object Lock demands a checksum of each PUT, and every S3 knows `Content-MD5`. Also returns the SHA-256 of the body.
+async fn with_checksum(request: HttpRequest) -> Result<(HttpRequest, Vec<u8>), axum::BoxError> {
+    let (mut head, body) = request.into_parts();
+    let body = to_bytes(Body::new(body), usize::MAX).await?;
+    let hash = move || {
+        if head.method == Method::PUT {
+            let md5 = HeaderValue::try_from(BASE64_STANDARD.encode(md5::Md5::digest(&body)))?;
+            head.headers.insert("content-md5", md5);
+        }
+        let sha256 = <sha2::Sha256 as sha2::Digest>::digest(&body).to_vec();
+        Ok((HttpRequest::from_parts(head, body.into()), sha256))
+    };
+    tokio::task::spawn_blocking(hash).await?
+}
+
+fn tag<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
+
+pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connection {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.send(request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
+    }
+}
+
+impl HttpConnector for Connection {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.access().s3.fmt(f)
+    }
+}
