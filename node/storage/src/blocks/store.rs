@@ -106,7 +106,7 @@ impl BlockStore {
     /// `replace`: overwrite an existing block.
     pub fn create(&self, key: Uuid, replace: bool) -> Result<Writer, BlockError> {
         let path = self.path(key);
-        if !replace && path.exists() {
+        if !replace && path.try_exists().map_err(BlockError::io("find"))? {
             return Err(BlockError::Exists);
         }
         self.check_free_space(0)?;

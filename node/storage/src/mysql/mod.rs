@@ -34,6 +34,8 @@ const NODES_INTERVAL: Duration = Duration::from_secs(10);
 enum CopyError {
     #[error("cannot read the URL from {0}")]
     NoUrl(String),
+    #[error("cannot read the CA: {0}")]
+    Ca(std::io::Error),
     #[error("the URL must be mysql://USER:PASSWORD@HOST:PORT/DATABASE")]
     Url,
     #[error("the database already has a table `{0}` that Quartet did not create; use an empty database")]
@@ -106,12 +108,7 @@ pub(crate) async fn keep_copying(storage: &Storage) {
 
 /// Also ends when the URL changes.
 async fn copy_while_leading(storage: &Storage, url_file: &Path, cluster: Uuid) -> Result<(), CopyError> {
-    let read = async || {
-        Ok::<_, CopyError>((
-            read_url(url_file).await?,
-            tokio::fs::read(url_file.with_file_name(MYSQL_CA)).await.ok(),
-        ))
-    };
+    let read = async || Ok::<_, CopyError>((read_url(url_file).await?, read_ca(url_file).await?));
     let login = read().await?;
     let mut connection = timeout(TIMEOUT, connect(&login.0, login.1.clone(), cluster))
         .await
@@ -139,6 +136,14 @@ async fn read_url(file: &Path) -> Result<String, CopyError> {
     let url = tokio::fs::read_to_string(file).await.unwrap_or_default();
     let url = Some(quartet_input::text::unmarked(&url).trim()).filter(|url| !url.is_empty());
     url.map(str::to_owned).ok_or_else(|| CopyError::NoUrl(file.display().to_string()))
+}
+
+/// A CA that cannot be read must not turn TLS off.
+async fn read_ca(url_file: &Path) -> Result<Option<Vec<u8>>, CopyError> {
+    match tokio::fs::read(url_file.with_file_name(MYSQL_CA)).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(CopyError::Ca),
+    }
 }
 
 /// Uses TLS if there is a CA, or if the URL has `require_ssl=true`.
