@@ -136,7 +136,7 @@ async fn connect(sharded: &Sharded) -> Result<Client, Failure> {
     };
     let mut config = Config::new();
     config.user(user).password(password).dbname(name);
-    config.application_name("quartet-console").options("-c statement_timeout=10s");
+    config.application_name("quartet-console").options("-c statement_timeout=10s -c idle_session_timeout=0");
     let connecting = async {
         let stream = quartet_security::connect_to_postgres(host, *port, ca.as_deref()).await;
         let stream = stream
@@ -146,7 +146,12 @@ async fn connect(sharded: &Sharded) -> Result<Client, Failure> {
     let connected = tokio::time::timeout(2 * TIMEOUT, connecting).await;
     let (client, connection) =
         connected.map_err(|_| Failure::Unavailable("The routers do not respond.".into()))??;
+    // Older servers would refuse it as an option.
+    let has_timeout = connection.parameter("server_version").is_some_and(|version| version >= "17");
     tokio::spawn(connection);
+    if has_timeout {
+        client.batch_execute("SET transaction_timeout = 0").await.map_err(|error| failure(&error))?;
+    }
     Ok(client)
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use postgres_protocol::authentication::sasl;
 use postgres_protocol::message::frontend;
+use quartet_client::database::INTERNAL_USER;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -104,10 +105,17 @@ impl Instance {
                     return Err(io::Error::other(field_of(&frame.body, Field::Message)).into());
                 }
                 Backend::ErrorResponse => return Err(QueryError::Postgres(frame.body)),
-                Backend::ReadyForQuery => return Ok(instance),
+                Backend::ReadyForQuery => break,
                 _ => {}
             }
         }
+        // Older servers would refuse it as an option. All supported versions begin with two digits.
+        let has_timeout =
+            instance.parameters.iter().any(|(name, it)| name == "server_version" && it.as_str() >= "17");
+        if has_timeout && credentials.user == INTERNAL_USER {
+            instance.query("SET transaction_timeout = 0").await?;
+        }
+        Ok(instance)
     }
 
     /// Uses SCRAM-SHA-256, which the instance managers configure.
