@@ -1,5 +1,8 @@
 //! Backups with pgBackRest into a StorageCluster, and restores into new clusters.
 
+mod faults;
+mod timeouts;
+
 use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
@@ -14,15 +17,11 @@ use super::bank::{self, Bank};
 use super::cluster::{Cluster, Layout, connect, connect_as};
 use super::instance::Instance;
 use super::space::Small;
-use crate::bucket::{Server, back_up, choose, set_restore, set_target, start_backup};
+use crate::bucket::{Server, back_up, checked, choose, set_restore, set_target, start_backup};
 use crate::certificates::Certificates;
 use crate::processes::{MEMBERS, until};
 
 const KIND: &str = "shardeddatabase";
-
-fn is_long_run() -> bool {
-    std::env::var_os("QUARTET_ALL").is_some()
-}
 
 async fn archive(cluster: &Cluster) -> Archive {
     until("the router answers", async || cluster.routers[0].admin().backups().await.ok()).await.archive
@@ -115,9 +114,6 @@ async fn transfers_add_up_at_a_chosen_time_after_a_failover() {
     assert_eq!(new.shards[0][0].report().await.unwrap().schema_error, None, "initSql has run again");
     let own = server.prefix().child("new");
     until("it archives to its own folder", async || own.get("shards/1.json").await.ok()).await;
-    if is_long_run() {
-        back_up(&new.routers[0].admin(), &target).await.unwrap();
-    }
     assert_eq!(objects(&server.prefix().child("old")).await, before);
 }
 
@@ -233,9 +229,20 @@ async fn rows(cluster: &Cluster) -> Vec<i64> {
     cluster.rows(0, 0).await.into_iter().collect()
 }
 
-/// With `QUARTET_ALL` also: damaged objects, a killed instance, retention, and turning backups off.
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_wal_is_reported_and_never_skipped() {
+    let mut setup = Setup::start().await;
+    setup.insert(1).await;
+    setup.back_up().await;
+    setup.insert(2).await;
+    next_point(&setup.small.cluster).await;
+    let segments = setup.names("/0000000100000000/").await;
+    setup.outlast_the_bucket().await;
+    assert_eq!(rows(&setup.restore_without(segments.last().unwrap(), false, "missing").await).await, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_stops_a_restore_and_retention_removes_old_stanzas() {
     let mut setup = Setup::start().await;
     setup.insert(1).await;
     let first = setup.back_up().await;
@@ -243,18 +250,10 @@ async fn lost_wal_is_reported_and_never_skipped() {
     next_point(&setup.small.cluster).await;
     let segments = setup.names("/0000000100000000/").await;
     setup.outlast_the_bucket().await;
-    assert_eq!(rows(&setup.restore_without(segments.last().unwrap(), false, "missing").await).await, [1, 2]);
-    if !is_long_run() {
-        return;
-    }
     assert_eq!(rows(&setup.restore(&first).await).await, [1]);
     let bundle = setup.names("/bundle/1").await.remove(0);
-    for (object, damaged, why) in [
-        (segments.last().unwrap(), true, "WAL"),
-        (&bundle, true, "restore failed"),
-        (&bundle, false, "missing"),
-    ] {
-        assert_eq!(rows(&setup.restore_without(object, damaged, why).await).await, [1, 2]);
+    for (object, why) in [(segments.last().unwrap(), "WAL"), (&bundle, "restore failed")] {
+        assert_eq!(rows(&setup.restore_without(object, true, why).await).await, [1, 2]);
     }
 
     setup.die_during_a_backup().await;
@@ -278,6 +277,10 @@ async fn lost_wal_is_reported_and_never_skipped() {
     assert!(new.folder.path().join(RESTORE_FILE).exists());
     new.shards[0][0].start();
     assert_eq!(rows(&new).await, [2, 3], "it has restored again");
+    let target = setup.server.target(KIND, "new");
+    set_target(new.folder.path(), &target);
+    back_up(&new.routers[0].admin(), &target).await.unwrap();
+    assert_eq!(checked(&new.routers[0].admin()).await.checks.verified.len(), 1);
 
     std::fs::remove_file(setup.small.cluster.folder.path().join(BACKUP_FILE)).unwrap();
     let primary = setup.small.primary().await;

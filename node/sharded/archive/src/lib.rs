@@ -14,6 +14,7 @@
 //! Runs neither PostgreSQL nor pgBackRest.
 
 pub mod point;
+pub mod store;
 
 use jiff::Timestamp;
 use quartet_backup::Target;
@@ -68,6 +69,7 @@ pub struct Job {
 pub enum Task {
     BackUp,
     /// Removes the other base backups that are older than the newest of these, and the WAL that only they need.
+    /// Only routers of version 0.1 ask a manager for this.
     Keep(Vec<String>),
 }
 

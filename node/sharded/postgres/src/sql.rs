@@ -70,7 +70,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Writes of managers need no synchronous standby, because the next primary repeats them. The other options undo
 /// parameters that are meant for applications.
 pub(crate) const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeout=0 -c lock_timeout=0 \
-    -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed";
+    -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed \
+    -c idle_session_timeout=0 -c default_transaction_read_only=off -c role=none";
+
+/// [`OPTIONS`] for a server whose version is known.
+pub(crate) fn options(version: &str) -> String {
+    let newer = if has_transaction_timeout(version) { " -c transaction_timeout=0" } else { "" };
+    format!("{OPTIONS}{newer}")
+}
+
+/// Older servers refuse a connection with this option.
+fn has_transaction_timeout(version: &str) -> bool {
+    // All supported versions begin with two digits.
+    version >= "17"
+}
 
 impl Local {
     pub(crate) async fn connect(&self, database: &str) -> Result<Session, SqlError> {
@@ -109,11 +122,16 @@ async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let connecting = async { Ok::<_, SqlError>(config.connect_raw(stream.await?, NoTls).await?) };
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
     let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
+    let has_timeout = connection.parameter("server_version").is_some_and(has_transaction_timeout);
     let mut task = JoinSet::new();
     task.spawn(async move {
         // The client returns the error to its user.
         let _ = connection.await;
     });
+    if has_timeout {
+        let set = tokio::time::timeout(CONNECT_TIMEOUT, client.batch_execute("SET transaction_timeout = 0"));
+        set.await.map_err(|_| SqlError::Timeout)??;
+    }
     Ok(Session { client, _task: task })
 }
 

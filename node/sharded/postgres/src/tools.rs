@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 
 use quartet_supervise::Children;
-use rustix::process::geteuid;
+use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use tokio::process::Command;
 
 #[derive(Debug, thiserror::Error)]
@@ -103,6 +103,8 @@ impl Programs {
         let mut command = Command::new(self.path(program));
         command.args(arguments).current_dir("/");
         self.set_user(&mut command);
+        // `pg_rewind` turns `transaction_timeout` off by itself.
+        command.env("PGOPTIONS", crate::sql::OPTIONS);
         let (status, output, errors) = output(children, &mut command).await.map_err(failed)?;
         if status.success() {
             return Ok(output);
@@ -121,9 +123,22 @@ pub(crate) async fn output(
 ) -> io::Result<(ExitStatus, String, String)> {
     command.env("LC_ALL", "C").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = children.spawn(command)?;
+    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     let (mut output, mut errors) = (child.stdout.take(), child.stderr.take());
     let (output, errors) = tokio::join!(read(&mut output), read(&mut errors));
+    group.0.take();
     Ok((children.wait(&mut child).await?, output, errors))
+}
+
+/// Kills a program's workers with it. Those of pgBackRest would keep its lock.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(leader) = self.0 {
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
+    }
 }
 
 async fn read(from: &mut Option<impl tokio::io::AsyncRead + Unpin>) -> String {

@@ -4,6 +4,7 @@ mod history;
 mod push;
 mod relay;
 mod repository;
+mod upstream;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 pub(crate) use push::failed;
-use quartet_archive::{Job, PATH, Report, Task, location};
+use quartet_archive::store::Store;
+use quartet_archive::{Base, Job, PATH, Report, Task, location};
 use quartet_backup::{Error, Folder, Target};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
@@ -50,9 +52,8 @@ impl Archiver {
             let running = status.wait_for(|it| it.server.is_some() && it.probe.role != Role::Stopped);
             let Ok((server, role)) = running.await.map(|it| (it.server, it.probe.role)) else { return };
             let target = backups.target();
-            let place = |target: Option<Target>| target.map(|it| (it.s3, it.cluster));
             let moved = async {
-                while place(backups.target()) == place(target.clone()) {
+                while backups.target().as_ref().map(location) == target.as_ref().map(location) {
                     backups.changed().await;
                 }
             };
@@ -81,26 +82,41 @@ impl Archiver {
             return std::future::pending().await;
         };
         self.report.send_modify(|report| report.location = location(target));
-        let open = async || {
-            let cluster = Folder::open(&target.s3)?.child(&target.cluster);
-            Ok((Repository::open(self.instance.clone(), &target.s3, &cluster).await?, cluster))
-        };
-        let (repository, cluster) = loop {
-            match open().await {
-                Ok(opened) => break opened,
-                Err(error) => self.pause_after(&error).await,
-            }
-        };
+        let mut backups = self.options.backups.clone();
         let push = async {
             loop {
-                let Err(error) = self.push(&repository, &cluster).await;
-                self.pause_after(&error).await;
+                let target = backups
+                    .target()
+                    .filter(|it| location(it) == location(target))
+                    .unwrap_or_else(|| target.clone());
+                let push = async {
+                    // Gives up soon, so that an outage is reported.
+                    let cluster = Folder::open(&target.s3)?.child(&target.cluster);
+                    self.push(&Repository::open(self.instance.clone(), &target.s3, &cluster).await?, &cluster)
+                        .await
+                };
+                tokio::select! {
+                    Err(error) = push => self.pause_after(&error).await,
+                    () = backups.changed() => {}
+                }
             }
         };
         tokio::select! {
             biased;
-            () = self.run_jobs(&repository) => {}
+            () = self.run_jobs(target) => {}
             () = push => {}
+        }
+    }
+
+    async fn run_job(&self, target: &Target, Job { stanza, task, .. }: &Job) -> Result<Option<Base>, Error> {
+        let cluster = self.options.backups.open(&target.s3)?.child(&target.cluster);
+        match task {
+            Task::BackUp => Repository::open(self.instance.clone(), &target.s3, &cluster)
+                .await?
+                .back_up(stanza)
+                .await
+                .map(Some),
+            Task::Keep(labels) => Store::new(&cluster, stanza).keep(labels).await.map(|()| None),
         }
     }
 
@@ -113,17 +129,14 @@ impl Archiver {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 
-    async fn run_jobs(&self, repository: &Repository) {
+    async fn run_jobs(&self, target: &Target) {
         let (mut jobs, mut next) = (self.job.subscribe(), None::<Job>);
         loop {
             let run = async {
-                if let Some(Job { id, stanza, task }) = &next {
-                    let outcome = match task {
-                        Task::BackUp => repository.back_up(stanza).await.map(Some),
-                        Task::Keep(labels) => repository.keep(stanza, labels).await.map(|()| None),
-                    };
+                if let Some(job) = &next {
+                    let outcome = self.run_job(target, job).await;
                     self.report.send_modify(|report| {
-                        if report.job == *id {
+                        if report.job == job.id {
                             report.outcome = Some(outcome.map_err(|error| error.to_string()));
                         }
                     });

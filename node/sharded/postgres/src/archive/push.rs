@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quartet_archive::point::read_optional;
-use quartet_archive::{End, REPOSITORY, Stanza};
+use quartet_archive::store::Store;
+use quartet_archive::{End, Stanza};
 use quartet_backup::{Error, Folder};
 use quartet_client::database::Lsn;
 
@@ -78,14 +79,17 @@ impl Archiver {
         let stored = read_optional::<End>(cluster, &self.key()).await?;
         let (timeline, complete) = position(session).await?;
         let file = self.wal(&format!("{timeline:08X}.history"));
-        let history = History::parse(timeline, &std::fs::read_to_string(&file).unwrap_or_default());
-        let followed = self.facts.borrow().followed;
+        let unreadable = |error| Error::caused("cannot read pg_wal", &error);
+        let text =
+            if timeline > 1 { std::fs::read_to_string(&file).map_err(unreadable)? } else { String::new() };
+        let (history, followed) = (History::parse(timeline, &text), self.facts.borrow().followed);
         let can_continue = |end: &End| {
-            let has_next = end.position.0 == complete || self.wal(&history.segment(end.position.0)).exists();
-            history.continues(end, self.incarnation, followed) && end.position.0 <= complete && has_next
+            let next = self.wal(&history.segment(end.position.0));
+            let has_next = end.position.0 == complete || next.try_exists().map_err(unreadable)?;
+            Ok(history.continues(end, self.incarnation, followed) && end.position.0 <= complete && has_next)
         };
         let (stanza, position) = match stored {
-            Some(end) if can_continue(&end) && exists(cluster, &end.stanza).await? => {
+            Some(end) if can_continue(&end)? && Store::new(cluster, &end.stanza).is_usable().await? => {
                 (end.stanza, end.position)
             }
             stored => {
@@ -119,14 +123,6 @@ impl Archiver {
 
     fn wal(&self, name: &str) -> std::path::PathBuf {
         self.instance.data.join("pg_wal").join(name)
-    }
-}
-
-/// False if somebody has deleted it.
-async fn exists(cluster: &Folder, stanza: &Stanza) -> Result<bool, Error> {
-    match cluster.get(&format!("{REPOSITORY}/archive/{}/archive.info", stanza.as_str())).await {
-        Err(Error::Missing(_)) => Ok(false),
-        other => other.map(|_| true),
     }
 }
 

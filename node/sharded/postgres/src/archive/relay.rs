@@ -1,129 +1,113 @@
-//! Connects pgBackRest to the bucket.
+//! The bucket as pgBackRest sees it: a server on loopback that passes its requests to [`Upstream`].
 //!
-//! pgBackRest before 2.58 speaks only HTTPS, and older versions do not accept certificates for IP addresses. Through this
-//! relay on loopback, it reaches every bucket that the other kinds reach, and trusts the same CAs.
+//! pgBackRest reads its keys once, gives up at most errors, and before 2.58 speaks only HTTPS. It also deletes a backup
+//! whose manifest it cannot find, so its deletes are confirmed here and never sent.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::convert::Infallible;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::{Body, to_bytes};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::{SignedDuration, Timestamp};
-use quartet_backup::{Bucket, Error, public_cas};
+use quartet_backup::Error;
 use quartet_security::certificate::Pair;
-use reqwest::Url;
+use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tokio::io::{AsyncRead, AsyncWrite};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use subtle::ConstantTimeEq;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsAcceptor;
+
+use super::upstream::Upstream;
 
 const CONNECTIONS_MAX: usize = 64;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const BUFFER_BYTES: usize = 64 << 10;
+const READ_TIMEOUT: Duration = Duration::from_mins(1);
+/// pgBackRest sends files in parts of about 5 MiB.
+const BODY_BYTES_MAX: usize = 64 << 20;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Stops when it is dropped.
 pub(super) struct Relay {
     pub(super) port: u16,
-    upstream: Arc<Upstream>,
+    /// The secret key ID that requests must have. Other processes can reach the port, too.
+    pub(super) key: String,
     _task: JoinSet<()>,
 }
 
-struct Upstream {
-    host: String,
-    port: u16,
-    tls: Option<TlsConnector>,
-    /// Of the last connection.
-    error: Mutex<Option<String>>,
+#[derive(Clone)]
+struct Service {
+    acceptor: TlsAcceptor,
+    key: String,
+    upstream: Upstream,
 }
 
 impl Relay {
-    pub(super) async fn start(s3: &Bucket) -> Result<Self, Error> {
+    pub(super) async fn start(upstream: Upstream) -> Result<Self, Error> {
         let start = async {
-            let (upstream, acceptor) = (Arc::new(Upstream::new(s3)?), acceptor()?);
+            let key = uuid::Uuid::new_v4().simple().to_string();
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             let (port, mut task) = (listener.local_addr()?.port(), JoinSet::new());
-            task.spawn(accept(listener, acceptor, Arc::clone(&upstream)));
-            Ok::<_, Failure>(Self { port, upstream, _task: task })
+            task.spawn(Service { acceptor: acceptor()?, key: key.clone(), upstream }.accept(listener));
+            Ok::<_, Failure>(Self { port, key, _task: task })
         };
-        start.await.map_err(|error| Error::new(format!("cannot use {}: {error}", s3.endpoint)))
-    }
-
-    pub(super) fn host(&self) -> &str {
-        &self.upstream.host
-    }
-
-    /// pgBackRest only sees that its connection is closed.
-    pub(super) fn error(&self) -> Option<String> {
-        self.upstream.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        start.await.map_err(|error| Error::new(format!("cannot start the relay for pgBackRest: {error}")))
     }
 }
 
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, upstream: Arc<Upstream>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((client, _)) => drop(connections.spawn(pass_on(client, acceptor.clone(), Arc::clone(&upstream)))),
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            },
-            Some(_) = connections.join_next() => {}
+impl Service {
+    async fn accept(self, listener: TcpListener) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((client, _)) => drop(connections.spawn(self.clone().serve(client))),
+                    Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+                },
+                Some(_) = connections.join_next() => {}
+            }
         }
     }
-}
 
-async fn pass_on(client: TcpStream, acceptor: TlsAcceptor, upstream: Arc<Upstream>) -> io::Result<()> {
-    client.set_nodelay(true)?;
-    let mut client = timeout(CONNECT_TIMEOUT, acceptor.accept(client)).await??;
-    let server = timeout(CONNECT_TIMEOUT, upstream.connect()).await.map_err(io::Error::from).flatten();
-    let describe = |error| format!("cannot connect to {}:{}: {error}", upstream.host, upstream.port);
-    *upstream.error.lock().unwrap_or_else(PoisonError::into_inner) = server.as_ref().err().map(describe);
-    tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server?, BUFFER_BYTES, BUFFER_BYTES)
-        .await
-        .map(drop)
-}
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-impl Upstream {
-    fn new(s3: &Bucket) -> Result<Self, Failure> {
-        let url = Url::parse(&s3.endpoint)?;
-        let host = url.host_str().ok_or("it has no host")?.trim_matches(['[', ']']).to_owned();
-        let tls = (url.scheme() != "http").then(|| connector(s3.ca.as_deref())).transpose()?;
-        Ok(Self {
-            host,
-            port: url.port_or_known_default().ok_or("it has no port")?,
-            tls,
-            error: Mutex::default(),
-        })
+    async fn serve(self, client: TcpStream) -> Result<(), Failure> {
+        client.set_nodelay(true)?;
+        let client = TokioIo::new(timeout(READ_TIMEOUT, self.acceptor.accept(client)).await??);
+        let service = service_fn(|request| async { Ok::<_, Infallible>(self.answer(request).await) });
+        let mut server = http1::Builder::new();
+        server.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
+        Ok(server.serve_connection(client, service).await?)
     }
 
-    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
-        Ok(Box::new(tls.connect(name, stream).await?))
+    async fn answer(&self, request: hyper::Request<Incoming>) -> Response {
+        let (head, body) = request.into_parts();
+        if !key_of(&head.headers).is_some_and(|key| key.as_bytes().ct_eq(self.key.as_bytes()).into()) {
+            return StatusCode::FORBIDDEN.into_response();
+        }
+        let Ok(Ok(body)) = timeout(READ_TIMEOUT, to_bytes(Body::new(body), BODY_BYTES_MAX)).await else {
+            return StatusCode::BAD_REQUEST.into_response();
+        };
+        if head.method == Method::DELETE || head.uri.query().is_some_and(|it| it.starts_with("delete")) {
+            return "<DeleteResult/>".into_response();
+        }
+        // pgBackRest does not repeat a request with this status.
+        let failed = |_| StatusCode::FAILED_DEPENDENCY.into_response();
+        self.upstream.pass_on(&head, body).await.unwrap_or_else(failed)
     }
 }
 
-fn connector(ca: Option<&str>) -> Result<TlsConnector, Failure> {
-    let mut roots = RootCertStore::empty();
-    match ca {
-        Some(ca) => roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.as_bytes()).flatten()),
-        None => roots.add_parsable_certificates(public_cas().map(CertificateDer::from)),
-    };
-    let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let config = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-    Ok(Arc::new(config.with_no_client_auth()).into())
+fn key_of(headers: &HeaderMap) -> Option<&str> {
+    let credential = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once("Credential=")?.1;
+    Some(credential.split_once('/')?.0)
 }
 
 /// pgBackRest does not check this certificate.

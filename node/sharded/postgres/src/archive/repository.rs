@@ -1,29 +1,36 @@
 //! Runs pgBackRest.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use quartet_archive::store::Store;
 use quartet_archive::{Base, REPOSITORY, Stanza};
 use quartet_backup::{Bucket, Error, Folder};
 use quartet_client::database::INTERNAL_USER;
 use quartet_supervise::Children;
-use serde_json::Value;
 use tokio::process::Command;
 
 use super::relay::Relay;
+use super::upstream::Upstream;
 use crate::sql::{self, Local};
 use crate::tools::Programs;
 
 const PROGRAM: &str = "pgbackrest";
 const ERROR_CHARS_MAX: usize = 400;
+/// Without a successful request. A checkpoint, or syncing the restored files, can take minutes.
+const IDLE_MAX: Duration = Duration::from_mins(15);
 
-/// The manager archives WAL and checks the archive itself, and the routers decide which backups are kept.
+/// The manager archives WAL and checks the archive itself, and the routers decide which backups are kept. The relay
+/// signs and repeats requests, and gives up before `io-timeout`.
 const OPTIONS: &str = "repo1-type=s3
 repo1-s3-uri-style=path
+repo1-s3-endpoint=127.0.0.1
+repo1-s3-region=relay
+repo1-s3-key-secret=unused
 repo1-storage-host=127.0.0.1
 repo1-storage-verify-tls=n
 repo1-bundle=y
 repo1-retention-full=9999999
-repo1-retention-history=0
 archive-check=n
 expire-auto=n
 resume=n
@@ -31,7 +38,7 @@ start-fast=y
 compress-type=zst
 compress-level=1
 process-max=2
-io-timeout=30
+io-timeout=900
 log-level-file=off
 log-level-console=off
 log-level-stderr=error
@@ -48,33 +55,32 @@ pub(crate) struct Instance {
     pub(crate) data: PathBuf,
 }
 
+/// Useless after a request to the bucket was given up.
 pub(crate) struct Repository {
     instance: Instance,
-    relay: Relay,
-    /// Has the bucket's keys. Deleted when this is dropped.
+    cluster: Folder,
+    upstream: Upstream,
+    _relay: Relay,
+    /// Has the relay's key. Deleted when this is dropped.
     config: PathBuf,
 }
 
 impl Repository {
-    /// `cluster`: the cluster's folder in `s3`.
+    /// `cluster`: the cluster's folder in `s3`. It has the keys, and decides how long a request is repeated.
     pub(crate) async fn open(instance: Instance, s3: &Bucket, cluster: &Folder) -> Result<Self, Error> {
-        let (relay, run_dir) = (Relay::start(s3).await?, &instance.local.run_dir);
+        let upstream = Upstream::new(cluster.clone());
+        let (relay, run_dir) = (Relay::start(upstream.clone()).await?, &instance.local.run_dir);
         let work = run_dir.join("pgbackrest").display().to_string();
         let settings = [
             ("repo1-path", format!("/{}", cluster.child(REPOSITORY).path())),
-            ("repo1-s3-endpoint", relay.host().to_owned()),
             ("repo1-storage-port", relay.port.to_string()),
-            ("repo1-s3-region", s3.region.clone()),
             ("repo1-s3-bucket", s3.bucket.clone()),
-            ("repo1-s3-key", s3.access_key_id.clone()),
-            ("repo1-s3-key-secret", s3.secret_access_key.clone()),
+            ("repo1-s3-key", relay.key.clone()),
             ("lock-path", work.clone()),
             ("spool-path", work),
         ];
         let mut text = format!("[global]\n{OPTIONS}");
-        for (name, value) in
-            settings.into_iter().chain(s3.session_token.clone().map(|it| ("repo1-s3-token", it)))
-        {
+        for (name, value) in settings {
             if value.contains(char::is_control) {
                 return Err(Error::new(format!(
                     "pgBackRest's option {name} must not contain control characters"
@@ -82,40 +88,43 @@ impl Repository {
             }
             text.extend([name, "=", &value, "\n"]);
         }
-        let config = run_dir.join("pgbackrest.conf");
+        let config = run_dir.join(format!("pgbackrest-{}.conf", relay.port));
         let written = instance.programs.write_private(&config, &text);
         written.map_err(|error| Error::caused(format!("cannot write {}", config.display()), &error))?;
-        Ok(Self { instance, relay, config })
+        Ok(Self { instance, cluster: cluster.clone(), upstream, _relay: relay, config })
+    }
+
+    /// Why a request was given up. pgBackRest does not know the cause.
+    pub(crate) fn failure(&self) -> Option<Error> {
+        self.upstream.failure()
     }
 
     pub(super) async fn create(&self, stanza: &Stanza) -> Result<(), Error> {
-        self.run(stanza, "stanza-create", &self.server()).await.map(drop)
+        self.run(stanza, "stanza-create", &self.server()).await
     }
 
     /// A segment of WAL, or the history of a timeline.
     pub(super) async fn push(&self, stanza: &Stanza, file: &Path) -> Result<(), Error> {
-        self.run(stanza, "archive-push", &[self.data(), file.display().to_string()]).await.map(drop)
+        self.run(stanza, "archive-push", &[self.data(), file.display().to_string()]).await
     }
 
     pub(super) async fn back_up(&self, stanza: &Stanza) -> Result<Base, Error> {
-        self.run(stanza, "backup", &[self.server(), vec!["--type=full".into()]].concat()).await?;
-        self.list(stanza).await?.pop().ok_or_else(|| Error::new("pgBackRest does not list its backup"))
-    }
-
-    /// See [`quartet_archive::Task::Keep`].
-    pub(super) async fn keep(&self, stanza: &Stanza, labels: &[String]) -> Result<(), Error> {
-        let is_old = |base: &Base| !labels.contains(&base.label) && Some(&base.label) < labels.iter().max();
-        let (old, kept): (Vec<_>, Vec<_>) = self.list(stanza).await?.into_iter().partition(is_old);
-        for base in old {
-            self.run(stanza, "expire", &[format!("--set={}", base.label)]).await?;
+        let store = Store::new(&self.cluster, stanza);
+        let before = store.labels().await?.pop_last();
+        // Retention tries again, and reports its errors.
+        if let Err(error) = store.remove_unfinished().await {
+            tracing::warn!(%error, "cannot remove the rest of a failed backup");
         }
-        self.run(stanza, "expire", &[format!("--repo1-retention-full={}", kept.len().max(1))]).await.map(drop)
+        self.run(stanza, "backup", &[self.server(), vec!["--type=full".into()]].concat()).await?;
+        let label = store.labels().await?.pop_last().filter(|label| Some(label) > before.as_ref());
+        let label = label.ok_or_else(|| Error::new("pgBackRest does not list its backup"))?;
+        Ok(Base { bytes: store.contents(&label).await?.bytes(), label })
     }
 
     /// Checks every file, and writes no settings for the recovery.
     pub(crate) async fn restore(&self, stanza: &Stanza, base: &Base) -> Result<(), Error> {
         let arguments = [self.data(), format!("--set={}", base.label), "--type=preserve".into()];
-        self.run(stanza, "restore", &arguments).await.map(drop)
+        self.run(stanza, "restore", &arguments).await
     }
 
     /// The value of PostgreSQL's `restore_command`.
@@ -125,34 +134,24 @@ impl Repository {
         format!("{PROGRAM} {} archive-get %f \"%p\"", words.join(" "))
     }
 
-    /// Oldest first.
-    async fn list(&self, stanza: &Stanza) -> Result<Vec<Base>, Error> {
-        let info = self.run(stanza, "info", &["--output=json".into()]).await?;
-        let info: Value = serde_json::from_str(&info).unwrap_or_default();
-        let base = |backup: &Value| {
-            let bytes = backup["info"]["repository"]["delta"].as_u64().unwrap_or_default();
-            Some(Base { label: backup["label"].as_str()?.to_owned(), bytes })
-        };
-        Ok(info[0]["backup"].as_array().into_iter().flatten().filter_map(base).collect())
-    }
-
-    async fn run(&self, stanza: &Stanza, name: &str, arguments: &[String]) -> Result<String, Error> {
+    async fn run(&self, stanza: &Stanza, name: &str, arguments: &[String]) -> Result<(), Error> {
         let Instance { programs, children, data, .. } = &self.instance;
         let mut command = Command::new(PROGRAM);
         programs.set_user(&mut command);
-        command
-            .args(self.common(stanza))
-            .arg(name)
-            .args(arguments)
-            .env("PGOPTIONS", sql::OPTIONS)
-            .current_dir(data);
-        let ended = crate::tools::output(children, &mut command).await;
-        let (status, output, errors) =
-            ended.map_err(|error| Error::caused("cannot run pgbackrest", &error))?;
-        if status.success() {
-            return Ok(output);
+        command.args(self.common(stanza)).arg(name).args(arguments).current_dir(data);
+        // Missing during a restore, which needs no session.
+        if let Ok(version) = std::fs::read_to_string(data.join("PG_VERSION")) {
+            command.env("PGOPTIONS", sql::options(&version));
         }
-        let why = self.relay.error().or_else(|| cause(&errors)).unwrap_or_else(|| status.to_string());
+        let why = tokio::select! {
+            biased;
+            error = self.upstream.fails(IDLE_MAX) => error.to_string(),
+            ended = crate::tools::output(children, &mut command) => match ended {
+                Ok((status, ..)) if status.success() => return Ok(()),
+                Ok((status, _, errors)) => cause(&errors).unwrap_or_else(|| status.to_string()),
+                Err(error) => return Err(Error::caused("cannot run pgbackrest", &error)),
+            },
+        };
         Err(Error::new(format!("pgbackrest {name} failed: {why}")))
     }
 

@@ -53,7 +53,9 @@ impl Manager {
             ("recovery_target_name", point.name.clone()),
             ("recovery_target_timeline", mark.timeline.to_string()),
         ];
-        self.recover(&new, settings.map(|(name, value)| (name.to_owned(), value)).into()).await?;
+        let recovered =
+            self.recover(&new, settings.map(|(name, value)| (name.to_owned(), value)).into()).await;
+        recovered.map_err(|error| repository.failure().unwrap_or(error))?;
         parts.volume.flush().await.map_err(unusable)?;
         parts.volume.activate_new().map_err(unusable)?;
         tracing::info!("restored the shard's first instance");

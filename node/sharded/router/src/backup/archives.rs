@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quartet_archive::{Base, End, Job, PATH, Report, Stanza, Task};
+use quartet_archive::{Base, End, Job, PATH, Report, Task};
 use quartet_backup::Error;
 use quartet_client::database::Lsn;
 use reqwest::Method;
@@ -10,8 +10,8 @@ use reqwest::Method;
 use super::{Coordinator, POLL_INTERVAL};
 use crate::shards::Target;
 
-/// A job or a point is given up if its manager has had errors for this time.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A job or a point is given up if its manager has not answered for this time.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// A primary that archives its WAL.
 pub(super) struct Archive {
@@ -48,32 +48,39 @@ impl Coordinator {
         futures::future::try_join_all((0..shards).map(archive)).await
     }
 
-    /// Waits until the WAL before `position` is in the bucket.
-    pub(super) async fn wait_until_archived(&self, archive: &Archive, position: Lsn) -> Result<(), Error> {
-        let look = |report: Report| match report.end.filter(|end| end.position >= position) {
-            Some(_) => Ok(Some(())),
-            None => report.problem.map_or(Ok(None), Err),
+    /// Waits until the WAL before `position` is in the bucket. Fails if the archive does not grow for `patience`.
+    pub(super) async fn wait_until_archived(
+        &self,
+        archive: &Archive,
+        position: Lsn,
+        patience: Duration,
+    ) -> Result<(), Error> {
+        let (mut reached, mut since) = (None, Instant::now());
+        let look = |report: Report| {
+            let end = report.end.map(|end| end.position);
+            if end > reached {
+                (reached, since) = (end, Instant::now());
+            }
+            if since.elapsed() > patience {
+                return Some(Err(report
+                    .problem
+                    .unwrap_or_else(|| "the archiving of WAL makes no progress".into())));
+            }
+            (end >= Some(position)).then_some(Ok(()))
         };
         self.watch(archive, look).await
     }
 
-    pub(super) async fn run_job(
-        &self,
-        archive: &Archive,
-        stanza: Stanza,
-        task: Task,
-    ) -> Result<Option<Base>, Error> {
-        let job = Job { id: uuid::Uuid::new_v4().to_string(), stanza, task };
+    /// The manager ends a backup that makes no progress.
+    pub(super) async fn base_backup(&self, archive: &Archive) -> Result<Base, Error> {
+        let (id, stanza) = (uuid::Uuid::new_v4().to_string(), archive.end.stanza.clone());
+        let job = Job { id, stanza, task: Task::BackUp };
         let failed = |why: String| of_shard(archive.primary.shard, &why);
         self.ask(&archive.manager, Some(&job)).await.map_err(failed)?;
         let look = |report: Report| {
-            Ok(if report.job == job.id {
-                report.outcome
-            } else {
-                Some(Err("the backup was interrupted".into()))
-            })
+            if report.job == job.id { report.outcome } else { Some(Err("the backup was interrupted".into())) }
         };
-        self.watch(archive, look).await?.map_err(failed)
+        self.watch(archive, look).await?.ok_or_else(|| failed("its primary has made no backup".into()))
     }
 
     /// Returns what `look` finds. It counts only if the instance is still the primary, with the same stanza: then the next
@@ -81,7 +88,7 @@ impl Coordinator {
     async fn watch<T>(
         &self,
         archive: &Archive,
-        look: impl Fn(Report) -> Result<Option<T>, String>,
+        mut look: impl FnMut(Report) -> Option<Result<T, String>>,
     ) -> Result<T, Error> {
         let (shard, mut worked) = (archive.primary.shard, Instant::now());
         loop {
@@ -94,10 +101,10 @@ impl Coordinator {
             if report.as_ref().is_ok_and(|report| !report.end.as_ref().is_some_and(is_same)) {
                 return Err(of_shard(shard, "the archiving of WAL was interrupted"));
             }
-            match report.and_then(&look) {
-                Ok(Some(found)) => return Ok(found),
+            match report.map(&mut look) {
+                Ok(Some(found)) => return found.map_err(|why| of_shard(shard, &why)),
                 Ok(None) => worked = Instant::now(),
-                Err(why) if worked.elapsed() > PATIENCE => return Err(of_shard(shard, &why)),
+                Err(why) if worked.elapsed() > SILENCE_MAX => return Err(of_shard(shard, &why)),
                 Err(_) => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;

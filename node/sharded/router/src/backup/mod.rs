@@ -6,14 +6,16 @@ mod archives;
 mod point;
 mod source;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use quartet_archive::point::{Details, Point};
+use quartet_archive::store::Checked;
 use quartet_archive::{Stanza, location};
-use quartet_backup::{Backups, Error, Folder, Target, catalog};
+use quartet_backup::{Backups, Error, Folder, Reader, Target, catalog};
 use quartet_security::MemberHttp;
 use quartet_topology::client::{Access, TopologyClient, TopologyError};
 use tokio::sync::watch;
@@ -23,6 +25,8 @@ use crate::server::Router;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const WAITING_INTERVAL: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A point between backups is given up if no WAL is archived for this time.
+const POINT_PATIENCE: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -58,6 +62,7 @@ struct State {
     /// When there last was a recent point. None without a backup.
     checked: Option<Instant>,
     error: Option<String>,
+    bases: BTreeMap<Stanza, Checked>,
 }
 
 impl Coordinator {
@@ -84,7 +89,7 @@ impl Coordinator {
                 backups.changed().await;
                 continue;
             };
-            let outcome = self.check(&target).await;
+            let outcome = self.make_due_point(&target).await;
             let error = outcome.as_ref().err().map(ToString::to_string);
             if error.is_some() && self.state().error != error {
                 tracing::warn!(error, "cannot make a restore point");
@@ -114,8 +119,8 @@ impl Coordinator {
         self.router.restoring.store(false, Ordering::Relaxed);
     }
 
-    /// Makes a point if one is due. Returns the time until the next check.
-    async fn check(&self, target: &Target) -> Result<Duration, Error> {
+    /// Returns the time until the next check.
+    async fn make_due_point(&self, target: &Target) -> Result<Duration, Error> {
         if self.state().location != location(target) {
             *self.state() = State { location: location(target), ..State::default() };
         }
@@ -132,7 +137,7 @@ impl Coordinator {
         let point = match newest {
             Some(point) if age(&point) < self.interval() => point,
             last => {
-                let point = self.make_point(&archives, last).await?;
+                let point = self.make_point(&archives, last, POINT_PATIENCE).await?;
                 point.store(&cluster).await?;
                 point
             }
@@ -144,9 +149,9 @@ impl Coordinator {
 
     /// Whether the newest backup has these stanzas. Otherwise no point could be reached from it.
     async fn find_backup(&self, cluster: &Folder, stanzas: &[Stanza]) -> Result<bool, Error> {
-        let backups = catalog::list(cluster).await?;
+        let backup = newest_backup(cluster).await?;
         let mut state = self.state();
-        let Some(manifest) = backups.first().map(quartet_backup::Reader::manifest) else {
+        let Some(manifest) = backup.as_ref().map(Reader::manifest) else {
             state.checked = None;
             return Ok(false);
         };
@@ -164,4 +169,15 @@ impl Coordinator {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Also one with damaged pages: it can be restored by its name, and the next would have them, too.
+async fn newest_backup(cluster: &Folder) -> Result<Option<Reader>, Error> {
+    for name in catalog::names(cluster).await? {
+        match Reader::open(cluster.clone(), &name).await {
+            Err(Error::Missing(_) | Error::Damaged(_) | Error::Unusable(_)) => {}
+            backup => return backup.map(Some),
+        }
+    }
+    Ok(None)
 }

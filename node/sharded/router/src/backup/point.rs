@@ -23,8 +23,13 @@ const SNAPSHOT: &str = "SELECT md5(pg_current_snapshot()::text)";
 
 impl Coordinator {
     /// Returns when the point's WAL is archived. If nothing was written since the `last` point, its positions are used
-    /// again, so that an idle database archives no WAL.
-    pub(super) async fn make_point(&self, archives: &[Archive], last: Option<Point>) -> Result<Point, Error> {
+    /// again, so that an idle database archives no WAL. `patience`: see [`Self::wait_until_archived`].
+    pub(super) async fn make_point(
+        &self,
+        archives: &[Archive],
+        last: Option<Point>,
+        patience: Duration,
+    ) -> Result<Point, Error> {
         let (began, mut attempts) = (Timestamp::now(), 1..ATTEMPTS);
         let are_primaries = || archives.iter().all(|it| self.router.shards.topology.has_role(&it.primary));
         let (name, shards, at) = loop {
@@ -36,8 +41,10 @@ impl Coordinator {
                 }
             }
         };
-        let waits =
-            archives.iter().zip(&shards).map(|(it, mark)| self.wait_until_archived(it, mark.position));
+        let waits = archives
+            .iter()
+            .zip(&shards)
+            .map(|(it, mark)| self.wait_until_archived(it, mark.position, patience));
         try_join_all(waits).await?;
         let settings = self.router.settings.borrow().clone();
         let (sharding, reference_tables) = (settings.tables.clone(), settings.reference_tables.clone());

@@ -1,19 +1,20 @@
-//! Takes, chooses and removes backups.
+//! Takes, checks, chooses and removes backups.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use quartet_archive::point::{Details, Point};
-use quartet_archive::{REPOSITORY, Stanza, Task, location};
+use quartet_archive::point::{Details, Mark, Point};
+use quartet_archive::store::Store;
+use quartet_archive::{REPOSITORY, Stanza, location};
 use quartet_backup::{Archive, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait};
 use serde_json::{Value, json};
 
 use super::Coordinator;
 use super::archives::{self, of_shard};
 
-/// New settings need some time to reach all pods.
-const PATIENCE: Duration = Duration::from_secs(45);
+/// For the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to reach all pods.
+const PATIENCE: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[async_trait]
@@ -26,10 +27,9 @@ impl Source for Coordinator {
                 archives => break archives?,
             }
         };
-        let jobs = archives.iter().map(|it| self.run_job(it, it.end.stanza.clone(), Task::BackUp));
-        let shards: Vec<_> = try_join_all(jobs).await?.into_iter().flatten().collect();
+        let shards = try_join_all(archives.iter().map(|it| self.base_backup(it))).await?;
         // On the same primaries, so the WAL of the base backups is archived when that of the point is.
-        let point = self.make_point(&archives, None).await?;
+        let point = self.make_point(&archives, None, PATIENCE).await?;
         point.store(backup.cluster()).await?;
         let version = async {
             let mut admin = self.router.shards.admin("postgres", 0).await?;
@@ -37,7 +37,42 @@ impl Source for Coordinator {
         };
         let version = version.await.map_err(|error| of_shard(0, &error.describe()))?;
         backup.add_bytes(shards.iter().map(|base| base.bytes).sum());
+        for (stanza, base) in point.stanzas().zip(&shards) {
+            if let Some(damage) = Store::new(backup.cluster(), stanza).contents(&base.label).await?.damage() {
+                backup.mark_damaged(format!("shard {}: {damage}", stanza.shard())).await?;
+                break;
+            }
+        }
         Ok(json!(Details { version, shards, point }))
+    }
+
+    fn watches_progress(&self) -> bool {
+        true
+    }
+
+    async fn check(&self, cluster: &Folder, backups: &[Reader]) -> Result<BTreeMap<String, String>, Error> {
+        let all = backups.iter().map(|it| Details::of(it.manifest())).collect::<Result<Vec<_>, _>>()?;
+        let (mut lacking, mut known) = (BTreeMap::new(), BTreeMap::new());
+        for (stanza, bases) in by_stanza(&all) {
+            let mut checked = self.state().bases.get(&stanza).cloned().unwrap_or_default();
+            lacking.insert(stanza.clone(), Store::new(cluster, &stanza).check(&bases, &mut checked).await?);
+            known.insert(stanza, checked);
+        }
+        self.state().bases = known;
+        let cause = |(backup, details): (&Reader, &Details)| {
+            let mut bases = details.point.stanzas().zip(&details.shards);
+            let error = bases.find_map(|(stanza, base)| lacking.get(stanza)?.get(&base.label))?;
+            Some((backup.manifest().summary.name.clone(), error.to_string()))
+        };
+        Ok(backups.iter().zip(&all).filter_map(cause).collect())
+    }
+
+    async fn verify(&self, backup: &Reader, _: Option<&Reader>) -> Result<(), Error> {
+        let details = Details::of(backup.manifest())?;
+        for (mark, base) in details.point.shards.iter().zip(&details.shards) {
+            Store::new(backup.cluster(), &mark.stanza).verify(&base.label, mark).await?;
+        }
+        Ok(())
     }
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {
@@ -47,6 +82,12 @@ impl Source for Coordinator {
                 "spec.version must be \"{}\", as in the backup",
                 details.version
             )));
+        }
+        // The choice is final.
+        if let Some((name, why)) =
+            self.check(backup.cluster(), std::slice::from_ref(backup)).await?.pop_first()
+        {
+            return Err(Error::new(format!("spec.restore.backup: {name} cannot be restored: {why}")));
         }
         let point = match wanted.time {
             None if wanted.backup == backup.manifest().summary.name => details.point,
@@ -60,11 +101,10 @@ impl Source for Coordinator {
         let kept = kept.iter().map(Details::of).collect::<Result<Vec<_>, _>>()?;
         let (Some(newest), Some(oldest)) = (kept.first(), kept.last()) else { return Ok(()) };
         Point::remove_before(cluster, oldest.point.at).await?;
-        let mut labels = BTreeMap::<Stanza, Vec<String>>::new();
-        for (stanza, base) in kept.iter().flat_map(|it| it.point.stanzas().zip(&it.shards)) {
-            labels.entry(stanza.clone()).or_default().push(base.label.clone());
+        let bases = by_stanza(&kept);
+        for (stanza, bases) in &bases {
+            Store::new(cluster, stanza).keep(&bases.keys().cloned().collect::<Vec<_>>()).await?;
         }
-        let archives = self.archives_of(cluster).await?;
         for part in ["backup", "archive"] {
             let folder = cluster.child(REPOSITORY).child(part);
             for stanza in folder.folders().await?.into_iter().filter_map(|name| Stanza::try_from(name).ok()) {
@@ -74,16 +114,11 @@ impl Source for Coordinator {
                     .nth(stanza.shard())
                     .is_some_and(|it| it.created() > stanza.created());
                 if is_old
-                    && !labels.contains_key(&stanza)
-                    && archives.iter().all(|it| it.end.stanza != stanza)
+                    && !bases.contains_key(&stanza)
+                    && self.archives_of(cluster).await?.iter().all(|it| it.end.stanza != stanza)
                 {
                     folder.child(stanza.as_str()).clear().await?;
                 }
-            }
-        }
-        for (stanza, labels) in labels {
-            if let Some(archive) = archives.get(stanza.shard()) {
-                self.run_job(archive, stanza, Task::Keep(labels)).await?;
             }
         }
         Ok(())
@@ -103,6 +138,15 @@ impl Source for Coordinator {
             until: state.until,
         }
     }
+}
+
+/// The labels of the base backups, each with its first point.
+fn by_stanza(backups: &[Details]) -> BTreeMap<Stanza, BTreeMap<String, Mark>> {
+    let mut stanzas = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (mark, base) in backups.iter().flat_map(|it| it.point.shards.iter().zip(&it.shards)) {
+        stanzas.entry(mark.stanza.clone()).or_default().insert(base.label.clone(), mark.clone());
+    }
+    stanzas
 }
 
 impl Coordinator {

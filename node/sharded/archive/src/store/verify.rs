@@ -1,0 +1,206 @@
+//! Whether a base backup can be restored up to its first point: by listings, or by reading it back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use quartet_backup::{Error, Folder};
+use ruzstd::decoding::StreamingDecoder;
+use sha1::{Digest, Sha1};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::manifest::{Stored, end};
+use super::{SEGMENT_BYTES, Store, proven, segment_name, segment_of};
+use crate::point::Mark;
+
+const PIECE_BYTES: u64 = if cfg!(test) { 7 } else { 8 << 20 };
+
+/// Base backups that were complete, so that a manifest is read again only if its folder has changed.
+#[derive(Clone, Default)]
+pub struct Checked(BTreeMap<String, Complete>);
+
+#[derive(Clone, Copy)]
+struct Complete {
+    /// A hash of the names and sizes in its folder.
+    listing: u64,
+    start: u64,
+}
+
+impl Store {
+    /// What each base backup lacks to reach its mark, by label. Takes four requests, and one for each 1000 objects.
+    pub async fn check(
+        &self,
+        bases: &BTreeMap<String, Mark>,
+        checked: &mut Checked,
+    ) -> Result<BTreeMap<String, Error>, Error> {
+        let (labels, wal) = match (proven(self.labels().await)?, proven(self.segments().await)?) {
+            (Ok(labels), Ok(wal)) => (labels, wal),
+            (Err(error), _) | (_, Err(error)) => {
+                return Ok(bases.keys().map(|it| (it.clone(), error.clone())).collect());
+            }
+        };
+        let (mut listings, mut objects) = (BTreeMap::<String, u64>::new(), self.bases.list());
+        while let Some((name, size)) = objects.try_next().await? {
+            if let Some((label, name)) = name.split_once('/') {
+                *listings.entry(label.to_owned()).or_default() ^= xxh3_64_with_seed(name.as_bytes(), size);
+            }
+        }
+        let (mut segments, mut others, mut objects) = (BTreeSet::new(), BTreeSet::new(), wal.list());
+        while let Some((name, _)) = objects.try_next().await? {
+            match segment_of(&name) {
+                Some(segment) => segments.insert(segment),
+                None => others.insert(name),
+            };
+        }
+        checked.0.retain(|label, known| listings.get(label) == Some(&known.listing));
+        let mut lacking = BTreeMap::new();
+        for (label, mark) in bases {
+            let check = async {
+                let gone = || Error::Missing(self.bases.child(label).to_string());
+                let listing = *listings.get(label).filter(|_| labels.contains(label)).ok_or_else(gone)?;
+                let start = match checked.0.get(label) {
+                    Some(known) => known.start,
+                    None => self.complete_contents(label).await?.start,
+                };
+                checked.0.insert(label.clone(), Complete { listing, start });
+                let segment =
+                    needed(start, mark).find(|number| !segments.contains(&(mark.timeline, *number)));
+                let missing = segment.map(|number| segment_name(mark.timeline, number));
+                let missing = missing.or(history(mark).filter(|name| !others.contains(name)));
+                missing.map_or(Ok(()), |name| Err(Error::Missing(format!("the WAL file {name} in {wal}"))))
+            };
+            lacking.extend(proven(check.await)?.err().map(|error| (label.clone(), error)));
+        }
+        Ok(lacking)
+    }
+
+    /// Reads the base backup and the WAL up to the mark, and compares all checksums.
+    pub async fn verify(&self, label: &str, mark: &Mark) -> Result<(), Error> {
+        let (contents, folder) = (self.complete_contents(label).await?, self.bases.child(label));
+        if let Some(damage) = contents.damage() {
+            return Err(Error::Unusable(format!("shard {}: {damage}", mark.stanza.shard())));
+        }
+        for (name, files) in &contents.objects {
+            verify_object(&folder, name, files).await?;
+        }
+        let wal = self.segments().await?;
+        if let Some(name) = history(mark) {
+            wal.get(&name).await?;
+        }
+        let mut names = BTreeMap::new();
+        for number in needed(contents.start, mark) {
+            let (segment, key) = (segment_name(mark.timeline, number), Some((mark.timeline, number)));
+            let folder = wal.child(&segment[..16]);
+            if !names.contains_key(&key) {
+                names = folder.list().map_ok(|(name, _)| (segment_of(&name), name)).try_collect().await?;
+            }
+            let name = names.get(&key).ok_or_else(|| Error::Missing(folder.child(&segment).to_string()))?;
+            let content = folder.get(name).await?;
+            let sha1 = blocking(move || segment_sha1(&content)).await?;
+            if sha1.is_none_or(|sha1| *name != format!("{segment}-{sha1}.zst")) {
+                return Err(Error::Damaged(folder.child(name).to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if an object is missing or too short.
+    async fn complete_contents(&self, label: &str) -> Result<super::Contents, Error> {
+        let (contents, folder) = (self.contents(label).await?, self.bases.child(label));
+        let sizes: BTreeMap<String, u64> = folder.list().try_collect().await?;
+        for (name, files) in &contents.objects {
+            match sizes.get(name) {
+                None => return Err(Error::Missing(folder.child(name).to_string())),
+                Some(size) if *size < end(files) => {
+                    return Err(Error::Damaged(folder.child(name).to_string()));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(contents)
+    }
+}
+
+/// The numbers of the segments. A backup and its first point have the same timeline.
+fn needed(start: u64, mark: &Mark) -> Range<u64> {
+    start / SEGMENT_BYTES..mark.position.0.div_ceil(SEGMENT_BYTES)
+}
+
+fn history(mark: &Mark) -> Option<String> {
+    (mark.timeline > 1).then(|| format!("{:08X}.history", mark.timeline))
+}
+
+async fn verify_object(folder: &Folder, name: &str, files: &[Stored]) -> Result<(), Error> {
+    // What is left of the last piece, and its position.
+    let (mut piece, mut at) = (Bytes::new(), 0);
+    for Stored { range, sha1: wanted } in files {
+        if at != range.start {
+            (piece, at) = (Bytes::new(), range.start);
+        }
+        let mut sha1 = Sha1::new();
+        while at < range.end {
+            if piece.is_empty() {
+                piece = folder.get_range(name, at..end(files).min(at + PIECE_BYTES)).await?;
+            }
+            let part = piece.split_to(piece.len().min(usize::try_from(range.end - at).unwrap_or(usize::MAX)));
+            if part.is_empty() {
+                return Err(Error::new(format!("cannot read {}: the answer is empty", folder.child(name))));
+            }
+            at += part.len() as u64;
+            sha1 = blocking(move || sha1.chain_update(part)).await?;
+        }
+        if format!("{:x}", sha1.finalize()) != *wanted {
+            return Err(Error::Damaged(folder.child(name).to_string()));
+        }
+    }
+    Ok(())
+}
+
+/// None if it cannot be decompressed.
+fn segment_sha1(mut compressed: &[u8]) -> Option<String> {
+    let (mut content, mut sha1) =
+        (StreamingDecoder::new(&mut compressed).ok()?.take(SEGMENT_BYTES + 1), Sha1::new());
+    std::io::copy(&mut content, &mut sha1).ok()?;
+    compressed.is_empty().then(|| format!("{:x}", sha1.finalize()))
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Error::caused("the check was interrupted", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_changed_byte_of_a_bundled_file_is_found() {
+        let (folder, content) = (Folder::in_memory(), (0..50).collect::<Vec<u8>>());
+        let ranges = [0..3, 3..7, 7..30, 33..34, 34..50];
+        let files = ranges.clone().map(|it| Stored {
+            range: it.start as u64..it.end as u64,
+            sha1: format!("{:x}", Sha1::digest(&content[it])),
+        });
+        for at in 0..content.len() {
+            let mut changed = content.clone();
+            changed[at] ^= 1;
+            folder.put("bundle", changed).await.unwrap();
+            let found = proven(verify_object(&folder, "bundle", &files).await).unwrap();
+            assert_eq!(found.is_err(), ranges.iter().any(|it| it.contains(&at)), "{at}");
+        }
+    }
+
+    #[test]
+    fn a_segment_of_another_length_has_no_checksum() {
+        let content = "a record of WAL".repeat(50);
+        let whole = compress_to_vec(content.as_bytes(), CompressionLevel::Fastest);
+        assert_eq!(segment_sha1(&whole), Some(format!("{:x}", Sha1::digest(content))));
+        assert!((0..whole.len()).all(|length| segment_sha1(&whole[..length]).is_none()));
+        assert_eq!(segment_sha1(&[&whole[..], b"more"].concat()), None);
+    }
+}
