@@ -270,5 +270,7 @@ async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
     run.member.checked_backups(Some(true)).await.unwrap();
     let checks = checked(&run.member).await.checks;
     assert_eq!((checks.verified.len(), checks.damaged.len()), (2, 1));
-    assert_eq!((remote.proxy.count(&[]), remote.proxy.count(&["group-"])), (9, 0));
+    // Two for each backup, the cause of the damage, and up to three for the names.
+    let requests = remote.proxy.rules().requests.clone();
+    assert!(requests.len() <= 10 && remote.proxy.count(&["group-"]) == 0, "{requests:?}");
 }
