@@ -22,6 +22,8 @@ pub(super) const LONG: &[&str] = &[
     "dev::a_wrong_spec_is_named",
     "galera::listed::every_listed_backup",
     "galera::upgrade::system_tables_are_upgraded",
+    "redis::limits::all_protocols",
+    "redis::limits::caching_with_set_nx",
     "released::clients::",
     "raft_backups::sync::every_listed_backup",
     "shard::backups::damage_stops_a_restore",

@@ -68,21 +68,23 @@ for _ in range(12000):
     pipeline.get(name)
 assert pipeline.execute() == [value] * 12000
 
-# Durable keys are not evicted, and have a budget.
+# Cached data is evicted, also with NX, and a possible lock is not.
 large = b"x" * 300_000
 assert a.set("kept", "v", nx=True, ex=600) and a.set("evicted", "v")
 for number in range(80):
-    a.set(f"filler {number}", large)
+    assert a.set(f"filler {number}", large, nx=True)
 assert "evicted".encode() not in set(a.scan_iter()) and b"kept" in set(a.scan_iter())
 assert c.get("kept") == b"v" and 0 < b.ttl("kept") <= 600 and not b.set("kept", "other", nx=True)
-with refused(redis.OutOfMemoryError, "durable"):
-    for number in range(15):
-        assert a.set(f"durable {number}", large, nx=True)
-assert a.get(f"durable {number}") is None and a.get("durable 0") == large
 assert b.flushdb() and [member.mget("kept", "evicted", "filler 79") for member in members] == [[None] * 3] * 3
-assert a.set(f"durable {number}", large, nx=True)
+
+# A command whose reply needs a share of the memory takes effect once.
+for member in members:
+    assert member.set("large", large) and member.pipeline().append("large", "!").get("large").execute()[1] == large + b"!"
+    assert member.eval("return ARGV[1]", 0, large) == large and member.getdel("large") == large + b"!"
 
 # Limits.
+patient = redis.Redis("127.0.0.1", PORTS[0], socket_timeout=60)
+SLOW = "redis.call('set', KEYS[1], 1) local text = ('x'):rep(2^16) while true do text:upper() end"
 for message, request in [
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * (2**20 + 1))),
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * 2**20) and a.append("k", "x")),
@@ -90,10 +92,12 @@ for message, request in [
     ("at most 1024 bytes", lambda: a.get("k" * 1025)),
     ("at most one key", lambda: a.eval("return 1", 2, "a", "b")),
     ("at most 16 MiB", lambda: a.eval("return ('x'):rep(2^25)", 1, "k")),
+    ("steps and 2 s", lambda: patient.eval(SLOW, 1, "slow")),
     ("unknown command 'LPUSH'", lambda: a.lpush("k", 1)),
 ]:
     with refused(redis.ResponseError, message):
         request()
+assert a.get("slow") is None
 for request in [b"*1\r\n$9000000\r\n", b"*70000\r\n", b"*1\r\n:1\r\n", b"POST / HTTP/1.1\r\n\r\nPING\r\n"]:
     with socket.create_connection(("127.0.0.1", PORTS[0]), timeout=60) as raw:
         raw.sendall(request)

@@ -1,5 +1,7 @@
 //! The Redis port of a SyncCluster with real clients, each with its defaults, and beside a real Redis.
 
+mod limits;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;

@@ -53,14 +53,18 @@ async fn whole(body: axum::body::Body, bytes_max: usize) -> Result<Bytes, Refusa
             piece.map_err(|error| Refusal::bad_request(format!("the body cannot be read: {error}")))?;
         whole.extend_from_slice(&piece);
         if whole.len() > bytes_max {
-            let message = format!("the body may have at most {bytes_max} bytes");
-            return Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, false));
+            return Err(too_large(bytes_max));
         }
     }
     Ok(match room {
         None => whole.into(),
         Some(_) => Bytes::from_owner(Large { whole, _room: room }),
     })
+}
+
+pub fn too_large(bytes_max: usize) -> Refusal {
+    let message = format!("the body may have at most {bytes_max} bytes");
+    Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, false)
 }
 
 fn room(bytes: usize) -> Result<Option<SemaphorePermit<'static>>, Refusal> {

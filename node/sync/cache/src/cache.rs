@@ -72,7 +72,19 @@ impl Cache {
     }
 
     pub fn get(&mut self, now: Duration, partition: u32, key: &str, timeout: Duration) -> Response {
-        let response = self.lines.get(now, partition, key, timeout, &mut self.effects);
+        self.get_up_to(now, partition, key, None, timeout)
+    }
+
+    /// A value above `bytes_max` is not sent to this member. It is still found if this member has it.
+    pub fn get_up_to(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        bytes_max: Option<u64>,
+        timeout: Duration,
+    ) -> Response {
+        let response = self.lines.get(now, partition, key, bytes_max, timeout, &mut self.effects);
         self.deliver_to_self(now);
         response
     }

@@ -14,7 +14,7 @@ use crate::message::Refusal;
 pub type IsDurable = Box<dyn Fn(u32, &str) -> bool + Send>;
 
 /// Must be ended with [`crate::Cache::finish`].
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Job {
     pub partition: u32,
     pub term: u64,
@@ -29,11 +29,13 @@ pub struct Job {
     pub(crate) from: MemberId,
     pub(crate) id: u64,
     pub(crate) once: Option<String>,
+    /// Limit for the value that is read.
+    pub(crate) bytes_max: Option<u64>,
     /// For the value that the job loads or writes.
     pub(crate) version: u64,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Task {
     Read,
     Write {

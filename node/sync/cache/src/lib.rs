@@ -104,4 +104,6 @@ pub enum Failure {
     Unknown,
     /// The home has too many requests, or no room for a durable value. Not applied.
     Full,
+    /// The value has so many bytes, which is more than the reader allowed.
+    TooLarge(u64),
 }

@@ -15,6 +15,9 @@ use crate::{Effect, Failure, Found, LEASE_MAX, Limits, Outcome, State, VERSION_B
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Timeout of one attempt to read. Reads can be repeated safely.
 const READ_TIMEOUT: Duration = Duration::from_millis(300);
+/// Each attempt makes a busy home hold another copy of the value.
+const LARGE_READ_TIMEOUT: Duration = Duration::from_secs(3);
+const LARGE_BYTES: u64 = 64 << 10;
 /// How long to wait for the answer of an earlier home, which may still arrive.
 const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 const PENDING_MAX: usize = 1 << 14;
@@ -99,6 +102,7 @@ impl Lines {
         now: Duration,
         partition: u32,
         key: &str,
+        bytes_max: Option<u64>,
         timeout: Duration,
         out: &mut Vec<Effect>,
     ) -> Response {
@@ -110,14 +114,14 @@ impl Lines {
             let Line { value, version, state, until, .. } = &*line;
             let found = Found { value: value.clone(), version: *version, state: *state, held: true };
             if line.renew_at <= now {
-                let renewal = Pending::new(partition, key, None, *until);
+                let renewal = Pending { bytes_max, ..Pending::new(partition, key, None, *until) };
                 line.renew_at = line.until;
                 // If too many requests are pending, a client will have to wait when the lease expires.
                 let _ = self.begin(now, renewal, false, out);
             }
             return Response::Done(Outcome::Found(found));
         }
-        self.begin(now, Pending::new(partition, key, None, now + timeout), true, out)
+        self.begin(now, Pending { bytes_max, ..Pending::new(partition, key, None, now + timeout) }, true, out)
     }
 
     pub(crate) fn write(&mut self, now: Duration, write: Pending, out: &mut Vec<Effect>) -> Response {
@@ -145,10 +149,15 @@ impl Lines {
         if let Some(leader) = leader {
             let what = match &pending.write {
                 None => {
-                    pending.wake = pending.deadline.min(now + READ_TIMEOUT);
+                    let is_large = pending.bytes_max.is_some_and(|bytes| bytes > LARGE_BYTES);
+                    pending.wake =
+                        pending.deadline.min(now + if is_large { LARGE_READ_TIMEOUT } else { READ_TIMEOUT });
                     pending.have =
                         self.held.peek(&pending.key).map(|line| (line.version, line.value.clone()));
-                    ask::What::Get(Get { have: pending.have.as_ref().map(|(version, _)| *version) })
+                    ask::What::Get(Get {
+                        have: pending.have.as_ref().map(|(version, _)| *version),
+                        bytes_max: pending.bytes_max,
+                    })
                 }
                 Some(NewValue { value, ttl_ms, once }) => {
                     let dropped = self.drop_line(&pending.key);
@@ -213,6 +222,7 @@ impl Lines {
                 Outcome::Written { version: written.version, existed: written.existed }
             }
             Some(reply::Result::Updated(answer)) => Outcome::Updated(answer),
+            Some(reply::Result::TooLarge(bytes)) => Outcome::Failed(Failure::TooLarge(bytes)),
             Some(reply::Result::Refused(refusal)) => match Refusal::try_from(refusal) {
                 Ok(Refusal::NotHome) => return self.retry(now, pending, out),
                 Ok(Refusal::Full) => Outcome::Failed(Failure::Full),

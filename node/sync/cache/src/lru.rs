@@ -37,17 +37,20 @@ impl<T> Lru<T> {
         self.entries.iter().map(|(key, (entry, _))| (key.as_str(), entry))
     }
 
-    /// Evicts entries until the rest fits. Evicts this entry too if it is too large.
-    pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) {
+    /// Evicts entries until the rest fits. Evicts this entry too if it is too large. Returns what it has evicted.
+    pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) -> Vec<(String, T)> {
         let bytes = key.len() + value_bytes + OVERHEAD_BYTES;
         let replaced = self.entries.put(key.to_owned(), (entry, bytes));
         self.bytes += bytes;
         self.bytes -= replaced.map_or(0, |(_, bytes)| bytes);
+        let mut evicted = Vec::new();
         while self.bytes > self.bytes_max
-            && let Some((_, (_, bytes))) = self.entries.pop_lru()
+            && let Some((key, (entry, bytes))) = self.entries.pop_lru()
         {
             self.bytes -= bytes;
+            evicted.push((key, entry));
         }
+        evicted
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<T> {

@@ -65,6 +65,9 @@ pub struct Get {
     /// The version that the member already has. The home does not send this value again.
     #[prost(uint64, optional, tag = "1")]
     pub have: Option<u64>,
+    /// The member has no memory for a larger value. Homes of older versions ignore it.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes_max: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -90,7 +93,7 @@ pub struct Write {
 pub struct Reply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "reply::Result", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "reply::Result", tags = "2, 3, 4, 5, 6, 7")]
     pub result: Option<reply::Result>,
 }
 
@@ -107,6 +110,9 @@ pub mod reply {
         Refused(i32),
         #[prost(bytes = "bytes", tag = "6")]
         Updated(bytes::Bytes),
+        /// The size of a value above [`super::Get::bytes_max`].
+        #[prost(uint64, tag = "7")]
+        TooLarge(u64),
     }
 }
 

@@ -29,6 +29,8 @@ pub(crate) struct Pending {
     pub(crate) recalled: u64,
     /// The version and value that the member already has. An answer without a value refers to it.
     pub(crate) have: Option<(u64, Bytes)>,
+    /// Limit for the value that is read.
+    pub(crate) bytes_max: Option<u64>,
 }
 
 /// A write.
@@ -54,6 +56,7 @@ impl Pending {
             sent: None,
             recalled: 0,
             have: None,
+            bytes_max: None,
         }
     }
 

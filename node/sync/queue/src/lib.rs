@@ -28,8 +28,8 @@ mod tests;
 
 pub use message::{
     Ack, Answer, CancelWait, Command, Consume, Delivered, Delivery, Extend, Lease, Leased, List, Listed,
-    Message, Nack, NewMessage, Peek, Place, Publish, Published, Query, Settled, Status, answer, command,
-    query,
+    Message, Nack, NewMessage, Peek, Place, Publish, Published, Query, Settled, Status, Withheld, answer,
+    command, query,
 };
 pub use snapshot::Snapshot;
 pub use table::{Answers, Table};

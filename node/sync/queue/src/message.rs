@@ -157,7 +157,7 @@ pub struct CancelWait {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 20, 21, 22")]
+    #[prost(oneof = "query::Kind", tags = "1, 2, 3, 20, 21, 22, 23")]
     pub kind: Option<query::Kind>,
 }
 
@@ -181,6 +181,9 @@ pub mod query {
         /// The declared queues with dead letters that wait for their move to the target.
         #[prost(message, tag = "22")]
         Redriving(()),
+        /// The messages of a [`super::Withheld`] delivery.
+        #[prost(message, tag = "23")]
+        Deliver(super::Leased),
     }
 }
 
@@ -207,7 +210,7 @@ pub struct List {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Answer {
-    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 22")]
+    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 22, 23")]
     pub kind: Option<answer::Kind>,
 }
 
@@ -252,6 +255,8 @@ pub mod answer {
         NotDeclared(()),
         #[prost(message, tag = "22")]
         Names(crate::declared::Names),
+        #[prost(message, tag = "23")]
+        Withheld(super::Withheld),
     }
 }
 
@@ -275,6 +280,15 @@ pub struct Leased {
     pub queue: String,
     #[prost(message, repeated, tag = "2")]
     pub leases: Vec<Lease>,
+}
+
+/// Answers a Consume with large messages. The consumer's member reads them when it has the memory.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Withheld {
+    #[prost(message, required, tag = "1")]
+    pub leased: Leased,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

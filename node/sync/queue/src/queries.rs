@@ -4,12 +4,21 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use quartet_client::queue::dead_letter_queue;
+use quartet_raft::LogTime;
 use quartet_replica::blobs::Reply;
 
 use super::declared::Names;
-use super::message::{Delivered, Leased, List, Listed, Peek, Query, Status, answer, query};
-use super::queue::{Queue, split_body};
+use super::message::{
+    Delivered, Leased, List, Listed, NewMessage, Peek, Publish, Published, Query, Status, Withheld, answer,
+    query,
+};
+use super::queue::{Queue, State, split_body};
 use super::table::Table;
+
+/// A member needs no turn for a delivery of this size.
+const SMALL_DELIVERY_BYTES: u64 = 64 << 10;
+/// A shorter visibility timeout could end before the member has asked for the messages.
+const WITHHELD_MS_MIN: u64 = 500;
 
 impl Table {
     pub fn query(&self, query: &Query) -> answer::Kind {
@@ -31,6 +40,7 @@ impl Table {
                 let queues = self.ledger.redriving.iter().map(ToString::to_string).collect();
                 answer::Kind::Names(Names { queues })
             }
+            Some(query::Kind::Deliver(leased)) => answer::Kind::Delivered(self.deliver(leased)),
             None => answer::Kind::Invalid("this version does not support the query about queues".into()),
         }
     }
@@ -41,6 +51,31 @@ impl Table {
         let queue = self.queues.get(leased.queue.as_str());
         let message = |lease| queue.and_then(|queue| queue.message(lease, &self.ledger.bodies));
         Delivered { messages: leased.leases.iter().filter_map(message).collect() }
+    }
+
+    /// The same, unless the messages are large and the consumer's member can ask for them.
+    pub fn complete(&self, leased: Leased, may_withhold: bool) -> answer::Kind {
+        let queue = self.queues.get(leased.queue.as_str()).filter(|_| may_withhold);
+        let has_time = |state| matches!(state, State::InFlight { until, .. } if until >= self.ledger.after(WITHHELD_MS_MIN));
+        let messages = leased.leases.iter().filter_map(|lease| queue?.messages.get(lease.id));
+        let bytes: u64 =
+            messages.filter(|message| has_time(message.state)).map(|message| message.cost()).sum();
+        if bytes > SMALL_DELIVERY_BYTES {
+            answer::Kind::Withheld(Withheld { leased, bytes })
+        } else {
+            answer::Kind::Delivered(self.deliver(&leased))
+        }
+    }
+
+    /// The answer to `publish` if all its messages are duplicates, and otherwise `Done(false)`.
+    pub fn repeated(&self, now: LogTime, publish: &Publish) -> answer::Kind {
+        let queue = self.queues.get(publish.queue.as_str());
+        let first = |message: &NewMessage| {
+            let known = queue?.deduplication_ids.get(message.deduplication_id.as_deref()?)?;
+            (now < known.until).then_some(known.id)
+        };
+        let ids: Option<Vec<u64>> = publish.messages.iter().map(first).collect();
+        ids.map_or(answer::Kind::Done(false), |ids| answer::Kind::Published(Published { ids }))
     }
 
     /// Reads the bodies on disk into a result of `query` or `deliver`. None if it needs none.

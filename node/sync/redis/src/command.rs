@@ -152,7 +152,7 @@ impl Combine {
             return error.clone();
         }
         match self {
-            Self::First => replies.into_iter().next().unwrap_or(Reply::NIL),
+            Self::First => replies.into_iter().next().unwrap_or_else(Reply::unknown),
             Self::Array => Reply::array(replies),
             Self::Sum => Reply::count(replies.iter().filter(|reply| **reply == Reply::Integer(1)).count()),
         }

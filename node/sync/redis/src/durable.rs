@@ -3,10 +3,15 @@
 //! Only the home of the keys writes them. It first *opens* a new epoch, and commands of other epochs are refused. So a
 //! late command of an earlier home cannot change a value that the new home has read. Never reuse a tag.
 
+mod usage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+
+use crate::purpose::is_large_data;
+pub use usage::Usage;
 
 /// Memory of a key, besides its value and two copies of its name.
 const OVERHEAD_BYTES: usize = 256;
@@ -97,7 +102,10 @@ struct Entry {
 
 /// The keys of a table. Other threads can read their names.
 #[derive(Clone, Debug, Default)]
-pub struct Keys(Arc<Mutex<BTreeMap<String, Entry>>>);
+pub struct Keys {
+    entries: Arc<Mutex<BTreeMap<String, Entry>>>,
+    usage: Arc<Mutex<Usage>>,
+}
 
 impl Keys {
     pub fn contains(&self, name: &str) -> bool {
@@ -108,8 +116,21 @@ impl Keys {
         read(self.entries().keys().map(String::as_str).collect())
     }
 
+    /// Names of the largest keys that cannot be locks.
+    pub fn largest_data(&self, count: usize) -> Vec<String> {
+        let entries = self.entries();
+        let mut data: Vec<_> =
+            entries.iter().filter(|(name, entry)| is_large_data(name, &entry.value)).collect();
+        data.sort_unstable_by_key(|(_, entry)| entry.value.len());
+        data.into_iter().rev().take(count).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -119,7 +140,6 @@ pub struct Table {
     revision: u64,
     keys: Keys,
     expiring: BTreeSet<(u64, String)>,
-    bytes: u64,
 }
 
 impl Table {
@@ -140,7 +160,17 @@ impl Table {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.keys.usage().bytes
+    }
+
+    /// The part of [`Self::bytes`] that must not use the capacity that is kept for locks.
+    pub fn backlog_bytes(&self) -> u64 {
+        let usage = self.keys.usage();
+        usage.bytes - usage.preferred_bytes
+    }
+
+    pub fn adds_backlog(&self, command: &Command) -> bool {
+        matches!(&command.put, Some(Put { name, value: Some(value), .. }) if self.keys.usage().rank(name, value) == 0)
     }
 
     pub fn deadline(&self) -> Option<u64> {
@@ -183,7 +213,7 @@ impl Table {
             return Verdict::Conflict;
         }
         let growth = self.growth(&put);
-        if growth > 0 && self.bytes + growth > put.bytes_max {
+        if growth > 0 && self.bytes() + growth > put.bytes_max {
             return Verdict::Full;
         }
         let before = self.remove(&put.name).and_then(|entry| entry.expires_at);
@@ -203,14 +233,14 @@ impl Table {
     }
 
     fn insert(&mut self, name: String, entry: Entry) {
-        self.bytes += size(&name, &entry.value);
+        self.keys.usage().count(&name, &entry.value, u64::saturating_add);
         self.expiring.extend(entry.expires_at.map(|at| (at, name.clone())));
         self.keys.entries().insert(name, entry);
     }
 
     fn remove(&mut self, name: &str) -> Option<Entry> {
         let entry = self.keys.entries().remove(name)?;
-        self.bytes -= size(name, &entry.value);
+        self.keys.usage().count(name, &entry.value, u64::saturating_sub);
         if let Some(at) = entry.expires_at {
             self.expiring.remove(&(at, name.to_owned()));
         }
@@ -218,7 +248,8 @@ impl Table {
     }
 }
 
-fn size(name: &str, value: &[u8]) -> u64 {
+/// What a key counts as.
+pub fn size(name: &str, value: &[u8]) -> u64 {
     (2 * name.len() + value.len() + OVERHEAD_BYTES) as u64
 }
 
@@ -255,7 +286,8 @@ mod tests {
                 prop_assert!(answer.verdict() == Verdict::Done || table.snapshot() == before);
                 prop_assert!(table.bytes() <= BYTES_MAX);
                 restored = Table::restored(Snapshot::decode(&*table.snapshot().encode_to_vec()).unwrap());
-                prop_assert_eq!((restored.bytes(), restored.deadline()), (table.bytes(), table.deadline()));
+                prop_assert_eq!(restored.deadline(), table.deadline());
+                prop_assert!(*restored.keys.usage() == *table.keys.usage());
             }
         }
     }

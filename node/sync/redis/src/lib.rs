@@ -2,7 +2,7 @@
 //!
 //! A [`request`] names a [`command`], which is split into *steps* on one [`key`] each. The steps of a key form a
 //! [`program`]. The home of the key runs it on the key's value, with nothing in between. Keys that were made with `NX`
-//! are [`durable`].
+//! are [`durable`], unless their [`purpose`] is caching.
 //!
 //! Not here: sockets, tokens, the cache, consensus.
 
@@ -11,6 +11,7 @@ pub mod durable;
 pub mod key;
 pub mod operation;
 pub mod program;
+pub mod purpose;
 mod reply;
 pub mod request;
 pub mod script;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::Step;
@@ -21,6 +22,31 @@ pub struct Program {
     /// Instead of steps. The answer is a [`Page`].
     #[prost(message, optional, tag = "2")]
     pub scan: Option<Scan>,
+    /// The sender has no memory for larger replies: the answer is then an [`Oversize`]. Homes of older versions ignore
+    /// this field and the following ones.
+    #[prost(uint64, optional, tag = "3")]
+    pub reply_bytes_max: Option<u64>,
+    /// The steps may be part of a [fill](crate::purpose::Fills).
+    #[prost(bool, tag = "4")]
+    pub may_fill: bool,
+    /// Instead of steps.
+    #[prost(message, optional, tag = "5")]
+    pub demote: Option<Demote>,
+}
+
+/// Makes a durable key an ordinary one, if it is cached data.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Demote {
+    /// The value that a fill wrote. Any other value must be large.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub filled: Option<Bytes>,
+}
+
+/// The program had no effect. A [`List`] decodes as 0 bytes.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Oversize {
+    #[prost(uint64, tag = "2")]
+    pub reply_bytes: u64,
 }
 
 /// Lists names of a partition in the order of their hashes, so that other changes do not move them.
@@ -50,7 +76,7 @@ impl Program {
     }
 
     /// Changes nothing if the replies are too large.
-    pub fn run(&self, slot: &mut Slot) -> List {
+    pub fn run(&self, slot: &mut Slot) -> Result<List, Oversize> {
         let (before, began) = (slot.clone(), Instant::now());
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for step in &self.steps {
@@ -63,11 +89,15 @@ impl Program {
             bytes += reply.size_bytes();
             if bytes > REPLY_BYTES_MAX {
                 *slot = before;
-                return self.steps.iter().map(|_| Reply::too_large()).collect();
+                return Ok(self.steps.iter().map(|_| Reply::too_large()).collect());
             }
             replies.push(reply);
         }
-        replies.into_iter().collect()
+        if self.reply_bytes_max.is_some_and(|max| bytes as u64 > max) {
+            *slot = before;
+            return Err(Oversize { reply_bytes: bytes as u64 });
+        }
+        Ok(replies.into_iter().collect())
     }
 }
 

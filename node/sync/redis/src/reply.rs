@@ -55,6 +55,10 @@ impl Reply {
         Self::error("syntax error")
     }
 
+    pub fn unknown() -> Self {
+        Self::error("outcome unknown: the command may have taken effect, or still may")
+    }
+
     pub fn too_large() -> Self {
         Self::error("a reply may have at most 8 MiB")
     }
@@ -107,7 +111,7 @@ impl Reply {
 
 impl List {
     pub fn into_replies(self) -> Vec<Reply> {
-        self.items.into_iter().filter_map(|item| item.reply).collect()
+        self.items.into_iter().map(|item| item.reply.unwrap_or_else(Reply::unknown)).collect()
     }
 
     fn iter(&self) -> impl Iterator<Item = &Reply> {

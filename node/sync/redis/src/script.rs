@@ -18,11 +18,11 @@ use crate::operation::Slot;
 use crate::request::REQUEST_BYTES_MAX;
 use crate::{REPLY_BYTES_MAX, Reply};
 
-const SOURCE_BYTES_MAX: usize = 64 << 10;
+pub const SOURCE_BYTES_MAX: usize = 64 << 10;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: u32 = 10_000_000;
 const STEPS_PER_CHECK: u32 = 100;
-const TIME_MAX: Duration = Duration::from_secs(2);
+pub const TIME_MAX: Duration = Duration::from_secs(2);
 /// Of tables in a reply. Protobuf allows 100 levels, and needs two for each.
 const DEPTH_MAX: usize = 32;
 /// Lua's own message.

@@ -10,6 +10,8 @@ const BASE_BYTES: u64 = 32 << 20;
 const SHARES: u64 = 3;
 /// Locks work however low the limit is.
 const STATE_BYTES_MIN: u64 = 2 << 20;
+/// More would not make a member faster.
+const REQUESTS_BYTES_MAX: u64 = 256 << 20;
 
 /// Limits in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,17 +19,17 @@ pub(crate) struct Budget {
     pub(crate) cache: u64,
     /// Queues, locks and idempotency keys of all partitions.
     pub(crate) state: u64,
-    /// Bodies of the requests that are being processed. Each is in memory several times.
+    /// Requests and answers of all protocols, with their copies.
     pub(crate) requests: u64,
 }
 
 impl Budget {
     /// `cache`: the size that the settings ask for.
     pub(crate) fn new(limit: Option<u64>, cache: u64) -> Self {
-        let Some(limit) = limit else { return Self { cache, state: u64::MAX, requests: u64::MAX } };
+        let Some(limit) = limit else { return Self { cache, state: u64::MAX, requests: REQUESTS_BYTES_MAX } };
         let cache = cache.min(limit / 2);
         let state = (limit.saturating_sub(BASE_BYTES + cache) / SHARES).max(STATE_BYTES_MIN);
-        Self { cache, state, requests: state / 16 }
+        Self { cache, state, requests: REQUESTS_BYTES_MAX.min(state / 2) }
     }
 }
 

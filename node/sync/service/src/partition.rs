@@ -1,10 +1,11 @@
 //! The replicated state machine of one partition: locks and queues share one log.
 
+mod gauges;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
@@ -15,6 +16,7 @@ use quartet_replica::blobs::{Blobs, Reply};
 use quartet_replica::{Absence, At, CorruptSnapshot, Pieces, Settled, Size, StateMachine};
 
 use crate::lock;
+pub use gauges::Gauges;
 
 /// New kinds of state get new tags.
 #[derive(Clone, PartialEq, Message)]
@@ -60,7 +62,7 @@ pub struct Reserve {
 /// An empty query is answered too, to show that the partition is available.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "query::Kind", tags = "1, 3, 40")]
+    #[prost(oneof = "query::Kind", tags = "1, 3, 4, 40")]
     pub kind: Option<query::Kind>,
 }
 
@@ -71,6 +73,8 @@ pub mod query {
         Lock(crate::lock::Query),
         #[prost(message, tag = "3")]
         Queue(quartet_queue::Query),
+        #[prost(message, tag = "4")]
+        Repeated(quartet_queue::Publish),
         #[prost(message, tag = "40")]
         Durable(quartet_redis::durable::Query),
     }
@@ -132,22 +136,6 @@ impl Snapshot {
     fn version(level: u32) -> u32 {
         level.saturating_add(1)
     }
-}
-
-/// Size of this member's copy of a partition, and what else other threads read. Written after each step.
-#[derive(Debug, Default)]
-pub struct Gauges {
-    pub locks_held: AtomicU64,
-    pub locks_waiting: AtomicU64,
-    pub queues_in_flight: AtomicU64,
-    pub queues_bytes: AtomicU64,
-    /// Declared queues with dead letters to move.
-    pub queues_redriving: AtomicU64,
-    /// See [`command::Kind::Level`].
-    pub level: AtomicU64,
-    pub durable_bytes: AtomicU64,
-    /// Set by commands only, because a state that was restored from a snapshot may never be used.
-    pub durable_keys: Mutex<Option<durable::Keys>>,
 }
 
 #[derive(Debug, Default)]
@@ -269,14 +257,16 @@ impl StateMachine for Partition {
     }
 
     fn size(&self) -> Size {
-        let queues = self.queues.size();
-        Size { other_bytes: queues.other_bytes + self.locks.size_bytes() + self.durable.bytes(), ..queues }
+        let (queues, cached) = (self.queues.size(), self.durable.backlog_bytes());
+        let other_bytes = queues.other_bytes + self.locks.size_bytes() + self.durable.bytes() - cached;
+        Size { backlog_bytes: queues.backlog_bytes + cached, other_bytes }
     }
 
     fn adds_backlog(&self, command: &[u8]) -> bool {
         match Command::decode(command).map(|command| command.kind) {
             Ok(Some(command::Kind::Queue(command))) => self.queues.adds_backlog(&command),
             Ok(Some(command::Kind::Declared(command))) => self.queues.declared_adds_backlog(&command),
+            Ok(Some(command::Kind::Durable(command))) => self.durable.adds_backlog(&command),
             _ => false,
         }
     }
@@ -297,7 +287,9 @@ impl StateMachine for Partition {
         match Answer::decode(&*answer).map(|answer| answer.kind) {
             Ok(Some(answer::Kind::Queue(queue::Answer {
                 kind: Some(queue::answer::Kind::Leased(leased)),
-            }))) => encode(queue::answer::Kind::Delivered(self.queues.deliver(&leased)).into()),
+            }))) => {
+                encode(self.queues.complete(leased, self.gauges.may_withhold.load(Ordering::Relaxed)).into())
+            }
             _ => answer,
         }
     }
@@ -306,6 +298,7 @@ impl StateMachine for Partition {
         match Query::decode(query).map(|query| query.kind) {
             Ok(Some(query::Kind::Lock(query))) => encode(self.locks.query(now, &query).into()),
             Ok(Some(query::Kind::Queue(query))) => encode(self.queues.query(&query).into()),
+            Ok(Some(query::Kind::Repeated(publish))) => encode(self.queues.repeated(now, &publish).into()),
             Ok(Some(query::Kind::Durable(query))) => {
                 encode(answer::Kind::Durable(self.durable.query(now.0, &query.name)))
             }
@@ -354,6 +347,12 @@ impl StateMachine for Partition {
             return Err(CorruptSnapshot(format!(
                 "snapshot version {version} is not supported (maximum {max})"
             )));
+        }
+        if snapshot.lock.is_none()
+            || (snapshot.level > 0 && snapshot.queue.is_none())
+            || (snapshot.level >= DURABLE_LEVEL && snapshot.durable.is_none())
+        {
+            return Err(CorruptSnapshot("its locks, queues or durable keys are missing".into()));
         }
         let locks = snapshot.lock.unwrap_or_default();
         self.locks = lock::Table::restored(locks).map_err(CorruptSnapshot)?;

@@ -48,7 +48,8 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
         lock_default_ttl_ms,
         queue: settings.queue,
         cache: quartet_cache::Limits { bytes_max, ..settings.cache },
-        upload_bytes_max: budget.requests,
+        transit_bytes_max: budget.requests,
+        state_bytes_max: budget.state,
         redis: settings.redis.map(|listener| service::RedisSettings { listener, security }),
     };
     let tune = |engine: &mut EngineSettings| engine.state_bytes_max = budget.state;

@@ -24,7 +24,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 3 | objects and layout of StorageCluster |
 /// | 4 | declared queues of SyncCluster |
 /// | 5 | transfers of snapshots with blobs |
-pub const VERSION: u16 = 5;
+/// | 6 | withheld deliveries of SyncCluster |
+pub const VERSION: u16 = 6;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quartet_raft::MemberId;
 
 use crate::State;
-use crate::message::{Ask, Write, ask};
+use crate::message::{Ask, Get, Write, ask};
 
 #[derive(Default)]
 pub(super) struct Entry {
@@ -47,7 +47,8 @@ pub(super) struct Request {
     pub(super) write: Option<Write>,
     /// The value of `write` is an update.
     pub(super) is_update: bool,
-    pub(super) have: Option<u64>,
+    /// Empty for a write.
+    pub(super) get: Get,
     /// When a write times out: it must not be applied from then on.
     pub(super) times_out_at: Duration,
 }
@@ -59,11 +60,11 @@ impl Request {
         let is_update = matches!(what, Some(ask::What::Update(_)));
         Some(match what? {
             ask::What::Get(get) => {
-                Self { from, id, key, write: None, is_update, have: get.have, times_out_at: Duration::MAX }
+                Self { from, id, key, write: None, is_update, get, times_out_at: Duration::MAX }
             }
             ask::What::Write(write) | ask::What::Update(write) => {
                 let times_out_at = now.saturating_add(Duration::from_millis(write.timeout_ms));
-                Self { from, id, key, write: Some(write), is_update, have: None, times_out_at }
+                Self { from, id, key, write: Some(write), is_update, get: Get::default(), times_out_at }
             }
         })
     }

@@ -95,6 +95,7 @@ impl Home {
         if let Some(leadership) = self.leaderships.remove(&partition) {
             leadership.close(out);
             self.values.lru.retain(|stored| stored.partition != partition);
+            self.values.expiring.retain(|(_, key)| self.values.lru.peek(key).is_some());
         }
     }
 
@@ -150,7 +151,11 @@ impl Values {
             self.expiring.insert((at, key.to_owned()));
         }
         let bytes = stored.value.len();
-        self.lru.insert(key, stored, bytes);
+        for (key, evicted) in self.lru.insert(key, stored, bytes) {
+            if let Some(at) = evicted.expires_at {
+                self.expiring.remove(&(at, key));
+            }
+        }
     }
 
     fn remove(&mut self, key: &str) -> Option<Stored> {
@@ -164,12 +169,9 @@ impl Values {
     fn expire(&mut self, now: Duration) {
         while let Some((at, _)) = self.expiring.first()
             && *at <= now
-            && let Some((at, key)) = self.expiring.pop_first()
+            && let Some((_, key)) = self.expiring.pop_first()
         {
-            // After an eviction, the key may have been written again with another expiry or none.
-            if self.lru.peek(&key).is_some_and(|stored| stored.expires_at == Some(at)) {
-                self.lru.remove(&key);
-            }
+            self.lru.remove(&key);
         }
     }
 }

@@ -79,6 +79,31 @@ fn durable_keys_wait_for_their_level_and_are_in_a_snapshot() {
 }
 
 #[test]
+fn a_missing_part_of_a_snapshot_is_not_taken_as_empty() {
+    let whole = || Snapshot::decode(Partition::at_level(LEVEL).snapshot()).unwrap();
+    for part in [
+        Snapshot { lock: None, ..whole() },
+        Snapshot { queue: None, ..whole() },
+        Snapshot { durable: None, ..whole() },
+    ] {
+        assert!(Partition::default().restore(Pieces::encoded(&part)).is_err());
+    }
+}
+
+#[test]
+fn a_message_is_no_repeat_after_its_time_even_if_the_log_stood_still() {
+    let mut partition = Partition::at_level(LEVEL);
+    let messages =
+        vec![queue::NewMessage { deduplication_id: Some("a".into()), ..queue::NewMessage::default() }];
+    let publish = queue::Publish { queue: "q".into(), messages, published_at_ms: 1, bytes_max: 1000 };
+    let (_, first) =
+        apply(&mut partition, 1, command::Kind::Queue(queue::command::Kind::Publish(publish.clone()).into()));
+    let query = Query { kind: Some(query::Kind::Repeated(publish)) }.encode_to_vec();
+    assert_eq!(partition.query(LogTime(queue::DEDUPLICATION_MS - 1), &query), encode(first.clone()));
+    assert_ne!(partition.query(LogTime(queue::DEDUPLICATION_MS), &query), encode(first));
+}
+
+#[test]
 fn a_snapshot_of_version_1_can_be_restored() {
     // An empty lock table as commit 222746e wrote it.
     let locks = lock::Table::default();

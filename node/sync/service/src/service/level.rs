@@ -3,6 +3,7 @@
 //! During a rolling upgrade, a member of an older version would skip a command that it does not support, and its state
 //! would diverge.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,8 +16,24 @@ use crate::partition::{LEVEL, LEVEL_VERSIONS, command};
 
 /// Longest delay between the upgrade of the last member and the first use of new commands.
 const POLL: Duration = Duration::from_millis(200);
+/// The first wire version that knows [`quartet_queue::Withheld`].
+const WITHHELD_VERSION: u16 = 6;
 
 impl Service {
+    /// This is no level, because it changes neither the log nor the state: members can return to an older version.
+    pub(super) async fn allow_withholding(&self) {
+        let (shell, mut last_seen) = (&self.replicated.shell, BTreeMap::<_, u16>::new());
+        loop {
+            let has_joined = shell.standings().borrow().values().any(|standing| standing.leader.is_some());
+            last_seen.extend(shell.versions().into_iter().map(|(id, version)| (id.ordinal, version)));
+            let is_known = has_joined && last_seen.values().all(|version| *version >= WITHHELD_VERSION);
+            for gauges in &self.gauges {
+                gauges.may_withhold.store(is_known, Ordering::Relaxed);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Returns when all partitions have reached the level. Each leader raises its own partitions.
     pub(super) async fn raise_levels(&self) {
         while !self.are_levels_raised() {

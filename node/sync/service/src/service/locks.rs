@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
+use axum::response::Response;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use futures::future::{join_all, try_join_all};
@@ -20,6 +21,7 @@ use serde::Deserialize;
 
 use super::replicated::{NotExecuted, Replicated, TIMEOUT};
 use super::request::{Page, sized, within};
+use super::transit::http::Turn;
 use super::waiting::WaitGuard;
 use super::{Service, ServiceState};
 use crate::lock::{self, answer, command};
@@ -192,8 +194,9 @@ async fn status(
     }
 }
 
-async fn list(service: ServiceState, Asked(page): Asked<Page>) -> Result<Json<Locks>, Refusal> {
+async fn list(service: ServiceState, mut turn: Turn, Asked(page): Asked<Page>) -> Result<Response, Refusal> {
     let max = within("limit", page.limit.unwrap_or(LIST_MAX), 1..=LIST_MAX)?;
+    turn.share.hold_list(&service, max).await?;
     let list = lock::List { prefix: page.prefix, after: page.after, max };
     let each = service.replicated.groups()?.map(|group| {
         let query = lock::Query { list: Some(list.clone()), ..lock::Query::default() };
@@ -209,7 +212,7 @@ async fn list(service: ServiceState, Asked(page): Asked<Page>) -> Result<Json<Lo
     let mut locks: Vec<_> = found.map(|lock| lock_status(lock.resource, lock.status)).collect();
     locks.sort_by(|a, b| a.resource.cmp(&b.resource));
     locks.truncate(max as usize);
-    Ok(Json(Locks { locks }))
+    turn.answer(&Locks { locks })
 }
 
 fn grant(resource: String, owner: String, answer: answer::Kind) -> Result<Json<Grant>, Refusal> {

@@ -15,7 +15,7 @@ mod request;
 mod sqs;
 #[cfg(test)]
 mod tests;
-mod uploads;
+mod transit;
 mod waiting;
 
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use metrics::Metrics;
 pub use queues::Settings as QueueSettings;
 pub use redis::Settings as RedisSettings;
 use replicated::Replicated;
-use uploads::Uploads;
+use transit::Transit;
 
 use crate::partition::Gauges;
 
@@ -44,8 +44,10 @@ pub struct Settings {
     pub lock_default_ttl_ms: u64,
     pub queue: QueueSettings,
     pub cache: quartet_cache::Limits,
-    /// Limit for the bodies of all large requests that are being processed.
-    pub upload_bytes_max: u64,
+    /// Memory for the requests and answers of all protocols.
+    pub transit_bytes_max: u64,
+    /// Memory for the state of all partitions.
+    pub state_bytes_max: u64,
     pub redis: Option<RedisSettings>,
 }
 
@@ -58,7 +60,7 @@ pub struct Service {
     metrics: Metrics,
     cache: cache::Runtime,
     redis: redis::Clients,
-    uploads: Arc<Uploads>,
+    transit: Arc<Transit>,
 }
 
 /// How handlers receive the service.
@@ -68,10 +70,10 @@ impl Service {
     /// `gauges` belong to the state machines of the partitions, in order.
     pub fn new(settings: Settings, shell: Shell, gauges: Vec<Arc<Gauges>>) -> Arc<Self> {
         let replicated = Replicated { shell: shell.clone() };
-        let cache = cache::Runtime::new(shell, settings.cache, gauges.clone());
-        let redis = redis::Clients::new(settings.upload_bytes_max);
-        let uploads = Uploads::new(settings.upload_bytes_max);
-        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis, uploads })
+        let cache = cache::Runtime::new(shell, settings.cache, settings.state_bytes_max, gauges.clone());
+        let redis = redis::Clients::default();
+        let transit = Transit::new(settings.transit_bytes_max);
+        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis, transit })
     }
 }
 
@@ -79,13 +81,13 @@ impl Service {
 impl Role for Service {
     fn routes(self: Arc<Self>) -> Router {
         locks::routes()
-            .merge(queues::routes(&self.uploads))
-            .merge(cache::routes(&self.uploads))
+            .merge(queues::routes(&self.transit))
+            .merge(cache::routes(&self.transit))
             .with_state(self)
     }
 
     fn signed_routes(self: Arc<Self>, security: &Security) -> Option<Router> {
-        Some(sqs::routes(&self.uploads, security).with_state(self))
+        Some(sqs::routes(security).with_state(self))
     }
 
     fn openapi(&self) -> Option<&'static str> {
@@ -123,6 +125,7 @@ impl Role for Service {
     fn register(&self, report: &Report, registry: &mut Registry) {
         self.metrics.register(report, &self.gauges, self.cache.counted(), registry);
         self.register_redis(registry);
+        self.transit.register(registry);
     }
 
     async fn work(self: Arc<Self>) {
@@ -130,6 +133,8 @@ impl Role for Service {
             self.cache.clone().work(),
             self.end_deadlocks(),
             self.raise_levels(),
+            self.allow_withholding(),
+            self.cache.demote_large_data(),
             self.redrive(),
             self.serve_redis()
         );

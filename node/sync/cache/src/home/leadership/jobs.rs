@@ -4,7 +4,7 @@ use super::Leadership;
 use crate::home::directory::Request;
 use crate::home::{Step, Stored, answer};
 use crate::job::{Change, Done, Finished, Job, Task, Value};
-use crate::message::{Granted, Refusal, Write, Written, reply};
+use crate::message::{Get, Granted, Refusal, Write, Written, reply};
 use crate::{Effect, State};
 
 impl Leadership {
@@ -21,7 +21,7 @@ impl Leadership {
         if !needs_job || has_no_effect {
             return Some(request);
         }
-        let Request { from, id, key, write, is_update, times_out_at, .. } = request;
+        let Request { from, id, key, write, is_update, times_out_at, get: Get { bytes_max, .. } } = request;
         let (task, once) = match write {
             None => (Task::Read, None),
             Some(Write { value, .. }) if is_update => (Task::Update(value.unwrap_or_default()), None),
@@ -39,7 +39,20 @@ impl Leadership {
         });
         self.writes += 1;
         let (partition, term, version) = (self.partition, self.term, self.version());
-        let job = Job { partition, term, key, task, value, must_load, times_out_at, from, id, once, version };
+        let job = Job {
+            partition,
+            term,
+            key,
+            task,
+            value,
+            must_load,
+            times_out_at,
+            from,
+            id,
+            once,
+            bytes_max,
+            version,
+        };
         step.out.push(Effect::Run(Box::new(job)));
         None
     }
@@ -48,7 +61,11 @@ impl Leadership {
         let may_act = self.may_act(step.now);
         let result = match finished {
             Ok(done) if may_act || done.change == Change::Committed => self.apply(step, job, done),
-            Ok(_) => reply::Result::Refused(Refusal::NotHome.into()),
+            // After a refusal, the job would run again and take as long.
+            Ok(done) => {
+                self.unconfirmed.push((job.clone(), done));
+                return self.confirm(step.out);
+            }
             Err(refusal) => {
                 // The log may have another value now.
                 if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|it| it.revision > 0) {
@@ -79,9 +96,10 @@ impl Leadership {
             }
         }
         if job.task == Task::Read
-            && let Some(granted) = self.grant(step, job.from, job.id, &job.key, None)
+            && let Some(granted) =
+                self.grant(step, job.from, job.id, &job.key, &Get { have: None, bytes_max: job.bytes_max })
         {
-            return reply::Result::Found(granted);
+            return granted;
         }
         let result = job.result(done);
         if let (Some(name), reply::Result::Written(written)) = (&job.once, &result) {

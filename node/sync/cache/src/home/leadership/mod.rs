@@ -1,5 +1,6 @@
 //! The home of one partition in one term.
 
+mod grants;
 mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,8 +12,9 @@ use super::clearing::Clearing;
 use super::directory::{ActiveRequest, Entry, Request};
 use super::idempotency::IdempotencyKeys;
 use super::{Step, Stored, answer, refuse};
-use crate::message::{Granted, Kind, Recall, Refusal, Write, Written, reply};
-use crate::{Effect, LEASE_MAX, State, VERSION_BITS, with_clock_drift};
+use crate::job::{Done, Job};
+use crate::message::{Kind, Recall, Refusal, Write, Written, reply};
+use crate::{Effect, LEASE_MAX, State, VERSION_BITS};
 
 /// Pause before a recall is repeated.
 const RECALL_RETRY: Duration = Duration::from_millis(100);
@@ -37,6 +39,8 @@ pub(crate) struct Leadership {
     waiting: VecDeque<Request>,
     /// Keys whose request is no longer blocked by other lines, but waits for a quorum.
     unblocked: BTreeSet<String>,
+    /// Jobs that outlasted the confirmation of this leadership, and wait for the next one.
+    unconfirmed: Vec<(Job, Done)>,
     timers: BTreeSet<(Duration, String)>,
     idempotency_keys: IdempotencyKeys,
 }
@@ -55,12 +59,16 @@ impl Leadership {
             directory: BTreeMap::new(),
             waiting: VecDeque::new(),
             unblocked: BTreeSet::new(),
+            unconfirmed: Vec::new(),
             timers: BTreeSet::new(),
             idempotency_keys: IdempotencyKeys::default(),
         }
     }
 
     pub(super) fn close(self, out: &mut Vec<Effect>) {
+        for (job, done) in self.unconfirmed {
+            job.finish_without_home(Ok(done), out);
+        }
         let entries = self.directory.into_values();
         let queued = entries
             .flat_map(|entry| entry.active.map(|active| active.request).into_iter().chain(entry.queue));
@@ -128,10 +136,14 @@ impl Leadership {
         self.confirming = false;
         self.confirmed = self.confirmed.max(since);
         if !self.may_act(step.now) {
-            if !self.waiting.is_empty() || !self.unblocked.is_empty() {
+            if !self.waiting.is_empty() || !self.unblocked.is_empty() || !self.unconfirmed.is_empty() {
                 self.confirm(step.out);
             }
             return;
+        }
+        for (job, done) in std::mem::take(&mut self.unconfirmed) {
+            let finished = if step.now < job.times_out_at { Ok(done) } else { Err(Refusal::Late) };
+            self.finish_job(step, &job, finished);
         }
         for key in std::mem::take(&mut self.unblocked) {
             self.finish(step, &key);
@@ -252,35 +264,16 @@ impl Leadership {
 
     fn execute(&mut self, step: &mut Step, request: Request) {
         let Some(request) = self.start_job(step, request) else { return };
-        let Request { from, id, key, write, have, times_out_at, .. } = request;
+        let Request { from, id, key, write, get, times_out_at, .. } = request;
         let result = match write {
             Some(_) if step.now >= times_out_at => reply::Result::Refused(Refusal::Late.into()),
             Some(write) => match self.write_once(step, from, id, &key, write) {
                 Some(written) => reply::Result::Written(written),
                 None => reply::Result::Refused(Refusal::Full.into()),
             },
-            None => match self.grant(step, from, id, &key, have) {
-                Some(granted) => reply::Result::Found(granted),
-                None => reply::Result::Missing(()),
-            },
+            None => self.grant(step, from, id, &key, &get).unwrap_or(reply::Result::Missing(())),
         };
         answer(from, id, result, step.out);
-    }
-
-    fn grant(
-        &mut self,
-        step: &mut Step,
-        from: MemberId,
-        id: u64,
-        key: &str,
-        have: Option<u64>,
-    ) -> Option<Granted> {
-        let stored = step.values.get(step.now, key)?;
-        let (version, expires_at) = (stored.version, stored.expires_at);
-        let value = (have != Some(version)).then(|| stored.value.clone());
-        let state = self.directory.get(key).map_or(State::Exclusive, |entry| entry.state_for(from));
-        let lease_ms = self.hold(step, from, id, key, expires_at, state);
-        Some(Granted { version, state: state.into(), lease_ms, value })
     }
 
     /// None if too many idempotency keys are stored.
@@ -315,30 +308,6 @@ impl Leadership {
         step.values.put(key, Stored { partition: self.partition, value, version, expires_at, revision: 0 });
         let lease_ms = self.hold(step, from, id, key, expires_at, State::Modified);
         Written { version, lease_ms, existed }
-    }
-
-    /// Records the holder of a line and returns its lease in milliseconds. The lease ends before the value expires and
-    /// before another home may be active.
-    fn hold(
-        &mut self,
-        step: &Step,
-        from: MemberId,
-        id: u64,
-        key: &str,
-        expires_at: Option<Duration>,
-        state: State,
-    ) -> u64 {
-        let active_until = self.confirmed.map_or(step.now, |since| since + LEASE_MAX);
-        let ends = active_until.min(expires_at.unwrap_or(Duration::MAX));
-        let lease_ms = step.lease.min(ends.saturating_sub(step.now)).as_millis();
-        let lease_ms = u64::try_from(lease_ms).unwrap_or(0);
-        let is_known = self.directory.get(key).is_some_and(|entry| !entry.holders.is_empty());
-        if lease_ms == 0 || (self.directory.len() >= DIRECTORY_MAX && !is_known) {
-            return 0;
-        }
-        let until = step.now + with_clock_drift(Duration::from_millis(lease_ms));
-        self.directory.entry(key.to_owned()).or_default().grant(from, id, until, state);
-        lease_ms
     }
 
     fn version(&self) -> u64 {

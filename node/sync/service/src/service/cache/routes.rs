@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
@@ -17,15 +18,16 @@ use serde::Deserialize;
 
 use crate::partition::Reserve;
 use crate::service::request::{at_most, decode, encode, sized, within};
-use crate::service::uploads::Uploads;
+use crate::service::transit::http::{ANSWER_COPIES, Turn};
+use crate::service::transit::{SMALL_BYTES, Transit, with_margin};
 use crate::service::{Service, ServiceState};
 
 /// JSON may need six bytes for one byte of a value.
 const BODY_BYTES_MAX: usize = 6 * VALUE_BYTES_MAX + (64 << 10);
 
-pub(in crate::service) fn routes(uploads: &Arc<Uploads>) -> Router<Arc<Service>> {
+pub(in crate::service) fn routes(transit: &Arc<Transit>) -> Router<Arc<Service>> {
     Router::new()
-        .route("/cache/put", uploads.limit(post(put), BODY_BYTES_MAX))
+        .route("/cache/put", transit.limit(post(put), BODY_BYTES_MAX))
         .route("/cache/get", get(read))
         .route("/cache/delete", post(delete))
 }
@@ -84,9 +86,17 @@ struct Params {
     key: String,
 }
 
-async fn read(service: ServiceState, Asked(Params { key }): Asked<Params>) -> Result<Json<Cached>, Refusal> {
+async fn read(
+    service: ServiceState,
+    Asked(Params { key }): Asked<Params>,
+    mut turn: Turn,
+) -> Result<Response, Refusal> {
     sized("key", &key, KEY_BYTES_MAX)?;
-    let outcome = service.cache.get(&key).await;
+    let mut outcome = service.cache.get(&key, SMALL_BYTES).await;
+    while let Outcome::Failed(Failure::TooLarge(bytes)) = outcome {
+        turn.share.hold(ANSWER_COPIES * with_margin(bytes)).await?;
+        outcome = service.cache.get(&key, with_margin(bytes)).await;
+    }
     service.metrics.cache_read(&outcome);
     let Outcome::Found(Found { value, version, state, .. }) = outcome else { return Err(refusal(&outcome)) };
     let state = match state {
@@ -98,7 +108,7 @@ async fn read(service: ServiceState, Asked(Params { key }): Asked<Params>) -> Re
         Ok(text) => (Some(text), None),
         Err(error) => (None, Some(encode(error.as_bytes()))),
     };
-    Ok(Json(Cached { key, value, value_base64, version, state }))
+    turn.answer(&Cached { key, value, value_base64, version, state })
 }
 
 fn refusal(outcome: &Outcome) -> Refusal {
@@ -107,7 +117,7 @@ fn refusal(outcome: &Outcome) -> Refusal {
             Refusal::new(StatusCode::NOT_FOUND, "not_found", "the cache has no value for this key", false)
         }
         Outcome::Failed(Failure::Unavailable) => quartet_member::refusal(wire::Failure::Unavailable),
-        Outcome::Failed(Failure::Full) => quartet_member::refusal(wire::Failure::Full),
+        Outcome::Failed(Failure::Full | Failure::TooLarge(_)) => quartet_member::refusal(wire::Failure::Full),
         Outcome::Failed(Failure::Unknown)
         | Outcome::Found(_)
         | Outcome::Written { .. }

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod log;
+mod room;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -36,6 +37,7 @@ pub(in crate::service) struct Runtime(Arc<Inner>);
 struct Inner {
     shell: Shell,
     limits: Limits,
+    state_bytes_max: u64,
     state: Mutex<State>,
     log: Arc<Log>,
     computing: Semaphore,
@@ -53,8 +55,13 @@ struct State {
 }
 
 impl Runtime {
-    pub(in crate::service) fn new(shell: Shell, limits: Limits, gauges: Vec<Arc<Gauges>>) -> Self {
-        let log = Arc::new(Log::new(shell.clone(), gauges, limits.bytes_max as u64 / 2));
+    pub(in crate::service) fn new(
+        shell: Shell,
+        limits: Limits,
+        state_bytes_max: u64,
+        gauges: Vec<Arc<Gauges>>,
+    ) -> Self {
+        let log = Arc::new(Log::new(shell.clone(), gauges));
         let state = State {
             cache: new_cache(shell.id(), limits, &log),
             waiting: HashMap::new(),
@@ -62,7 +69,15 @@ impl Runtime {
             standings: Standings::new(),
         };
         let (state, computing) = (Mutex::new(state), Semaphore::new(COMPUTING_MAX));
-        let inner = Arc::new(Inner { shell, limits, state, log, computing, rescheduled: Notify::new() });
+        let inner = Arc::new(Inner {
+            shell,
+            limits,
+            state_bytes_max,
+            state,
+            log,
+            computing,
+            rescheduled: Notify::new(),
+        });
         let weak: Weak<Inner> = Arc::downgrade(&inner);
         inner.shell.hear(Box::new(move |from, body| {
             if let Some(inner) = weak.upgrade() {
@@ -98,9 +113,17 @@ impl Runtime {
         Some(self.request(|cache, now| cache.update(now, partition, key, update, TIMEOUT)).await)
     }
 
-    pub(in crate::service) async fn get(&self, key: &str) -> Outcome {
+    pub(in crate::service) async fn get(&self, key: &str, bytes_max: usize) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
-        self.request(|cache, now| cache.get(now, partition, key, TIMEOUT)).await
+        match self
+            .request(|cache, now| cache.get_up_to(now, partition, key, Some(bytes_max as u64), TIMEOUT))
+            .await
+        {
+            Outcome::Found(found) if found.value.len() > bytes_max => {
+                Outcome::Failed(Failure::TooLarge(found.value.len() as u64))
+            }
+            outcome => outcome,
+        }
     }
 
     pub(in crate::service) async fn write(&self, key: &str, value: NewValue) -> Outcome {

@@ -1,6 +1,7 @@
 //! Routes of queues.
 
 mod answer;
+pub(super) mod delivery;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -8,24 +9,25 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::future::try_join_all;
 use quartet_client::queue::{
-    BATCH_BYTES_MAX, BATCH_MAX, Consume, Consumed, Deleted, LIST_MAX, Peeked, Publish, Published,
+    BATCH_BYTES_MAX, BATCH_MAX, BODY_BYTES_MAX, Consume, Consumed, Deleted, LIST_MAX, Publish, Published,
     QueueStatus, Queues, Settle, Settled, WAIT_MS_MAX, partition_of_queue,
 };
 use quartet_member::Keyed;
-use quartet_queue::{answer as reply, command, query};
+use quartet_queue::{DELIVERY_BYTES_MAX, NewMessage, answer as reply, command, declared, query};
 use quartet_replica::GroupId;
-use quartet_replica::wire::Key;
+use quartet_replica::wire::{Failure, Key};
 use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
 
 use super::replicated::{NotExecuted, Replicated, TIMEOUT};
 use super::request::{Page, within};
-use super::uploads::Uploads;
-use super::waiting::WaitGuard;
+use super::transit::Transit;
+use super::transit::http::{ANSWER_COPIES, Turn};
 use super::{Service, ServiceState};
 use crate::partition;
 
@@ -43,9 +45,9 @@ pub struct Settings {
 /// Size of a request: enough for a batch in base64, or as text with many escaped characters.
 const PUBLISH_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 
-pub(super) fn routes(uploads: &Arc<Uploads>) -> Router<Arc<Service>> {
+pub(super) fn routes(transit: &Arc<Transit>) -> Router<Arc<Service>> {
     Router::new()
-        .route("/queue/publish", uploads.limit(post(publish), PUBLISH_BYTES_MAX))
+        .route("/queue/publish", transit.limit(post(publish), PUBLISH_BYTES_MAX))
         .route("/queue/consume", post(consume))
         .route("/queue/ack", post(ack))
         .route("/queue/nack", post(nack))
@@ -91,9 +93,31 @@ impl Replicated {
                     }
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
+                Err(full @ NotExecuted::Failed(Failure::NoSpace | Failure::Full)) => {
+                    return self.repeated(group, command).await.ok_or(full);
+                }
                 answer => return queue_answer(answer?),
             }
         }
+    }
+
+    /// The first answer, if the command publishes only duplicates. A read needs no room, not even in the log.
+    async fn repeated(&self, group: GroupId, command: partition::command::Kind) -> Option<reply::Kind> {
+        use partition::command::Kind::{Declared, Queue};
+        let (Queue(quartet_queue::Command { kind: Some(command::Kind::Publish(mut publish)) })
+        | Declared(declared::Command { kind: Some(declared::Kind::Send(mut publish)) })) = command
+        else {
+            return None;
+        };
+        for message in &mut publish.messages {
+            *message = NewMessage {
+                deduplication_id: Some(message.deduplication_id.take()?),
+                ..NewMessage::default()
+            };
+        }
+        let answer =
+            self.query(group, partition::query::Kind::Repeated(publish)).await.and_then(queue_answer);
+        answer.ok().filter(|answer| matches!(answer, reply::Kind::Published(_)))
     }
 
     pub(super) async fn query_queues(
@@ -141,8 +165,9 @@ async fn publish(
 
 async fn consume(
     service: ServiceState,
+    mut turn: Turn,
     Keyed { asked, key, .. }: Keyed<Consume>,
-) -> Result<Json<Consumed>, Refusal> {
+) -> Result<Response, Refusal> {
     let Consume { queue, max, wait_ms, visibility_timeout_ms } = asked;
     request::name(&queue)?;
     let max = request::max(max, 1)?;
@@ -161,53 +186,12 @@ async fn consume(
         deliveries_max,
         request: Vec::new(),
     };
-    match receive(&service, group, asked, key).await? {
-        reply::Kind::Delivered(delivered) => Ok(Json(answer::consumed(delivered))),
+    match delivery::receive(&service, &mut turn.share, group, asked, key).await? {
+        reply::Kind::Delivered(delivered) => turn.answer(&answer::consumed(delivered)),
         // The member is draining. An empty answer makes the client reconnect to another member.
-        reply::Kind::Cancelled(()) => Ok(Json(Consumed::default())),
+        reply::Kind::Cancelled(()) => turn.answer(&Consumed::default()),
         other => Err(answer::refusal(other)),
     }
-}
-
-/// The answer is `Cancelled` only while this member drains.
-pub(super) async fn receive(
-    service: &Service,
-    group: GroupId,
-    mut asked: quartet_queue::Consume,
-    key: Option<Key>,
-) -> Result<reply::Kind, NotExecuted> {
-    let wait_ms = asked.wait_ms;
-    let until = Instant::now() + Duration::from_millis(wait_ms);
-    let answer = loop {
-        let answer = consume_once(service, group, asked.clone(), key.clone()).await;
-        // The leader cancels the waits of members that it suspects to be lost.
-        if !matches!(answer, Ok(reply::Kind::Cancelled(()))) || service.replicated.shell.is_draining() {
-            break answer;
-        }
-        let left = until.saturating_duration_since(Instant::now());
-        asked.wait_ms = u64::try_from(left.as_millis()).unwrap_or(wait_ms);
-    };
-    service.metrics.consumed(&answer);
-    answer
-}
-
-async fn consume_once(
-    service: &Service,
-    group: GroupId,
-    consume: quartet_queue::Consume,
-    key: Option<Key>,
-) -> Result<reply::Kind, NotExecuted> {
-    let (queue, wait_ms, keyed) = (consume.queue.clone(), consume.wait_ms, key.is_some());
-    let request = uuid::Uuid::new_v4().into_bytes().to_vec();
-    let asked = command::Kind::Consume(quartet_queue::Consume { request: request.clone(), ..consume });
-    let timeout = TIMEOUT + Duration::from_millis(wait_ms);
-    let pending = service.replicated.queue(group, asked, key, timeout);
-    if wait_ms == 0 {
-        return pending.await;
-    }
-    let cancel = command::Kind::CancelWait(quartet_queue::CancelWait { queue, request });
-    let cancel = partition::command::Kind::Queue(cancel.into());
-    WaitGuard::new(service, group, cancel, timeout).watch(pending, keyed).await
 }
 
 async fn ack(service: ServiceState, asked: Keyed<Settle>) -> Result<Json<Settled>, Refusal> {
@@ -295,19 +279,22 @@ struct Peek {
 async fn peek(
     service: ServiceState,
     Asked(Peek { queue, max }): Asked<Peek>,
-) -> Result<Json<Peeked>, Refusal> {
+    mut turn: Turn,
+) -> Result<Response, Refusal> {
     request::name(&queue)?;
     let max = request::max(max, BATCH_MAX)?;
     let group = service.replicated.group_of_queue(&queue)?;
+    turn.share.hold(ANSWER_COPIES * DELIVERY_BYTES_MAX.min(max as usize * BODY_BYTES_MAX)).await?;
     let peek = query::Kind::Peek(quartet_queue::Peek { queue, max });
     match service.replicated.query_queues(group, peek).await? {
-        reply::Kind::Peeked(peeked) => Ok(Json(answer::peeked(peeked))),
+        reply::Kind::Peeked(peeked) => turn.answer(&answer::peeked(peeked)),
         other => Err(answer::refusal(other)),
     }
 }
 
-async fn list(service: ServiceState, Asked(page): Asked<Page>) -> Result<Json<Queues>, Refusal> {
+async fn list(service: ServiceState, mut turn: Turn, Asked(page): Asked<Page>) -> Result<Response, Refusal> {
     let max = within("limit", page.limit.unwrap_or(LIST_MAX), 1..=LIST_MAX)?;
+    turn.share.hold_list(&service, max).await?;
     let list = quartet_queue::List { prefix: page.prefix, after: page.after, max };
     let each = service.replicated.groups()?.map(|group| {
         let (service, list) = (&service, list.clone());
@@ -321,5 +308,5 @@ async fn list(service: ServiceState, Asked(page): Asked<Page>) -> Result<Json<Qu
     let mut queues: Vec<_> = try_join_all(each).await?.into_iter().flatten().map(answer::status).collect();
     queues.sort_by(|a, b| a.queue.cmp(&b.queue));
     queues.truncate(max as usize);
-    Ok(Json(Queues { queues }))
+    turn.answer(&Queues { queues })
 }

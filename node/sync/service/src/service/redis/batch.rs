@@ -1,26 +1,38 @@
 //! Executes one command, or those of a transaction. All steps of one key take effect together.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::{HashMap, VecDeque};
+use std::time::Instant;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use prost::Message as _;
-use quartet_cache::{Failure, NewValue, Outcome};
+use futures::future::join_all;
 use quartet_redis::command::{Combine, Command, Kind, Step};
-use quartet_redis::operation::{Simple, Slot, check_size, number};
-use quartet_redis::program::Program;
-use quartet_redis::{List, REPLY_BYTES_MAX, Reply, key, script};
+use quartet_redis::operation::{check_size, number};
+use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
 
-use super::{database, unix_ms};
+use super::cache::{Attempt, attempt, unavailable};
+use super::database;
 use crate::service::Service;
+use crate::service::transit::{NoMemory, SMALL_BYTES, Share, with_margin};
 
 /// Keys of one command that are on their way at the same time.
 pub(super) const KEYS_AT_ONCE: usize = 32;
 const SCRIPT_BYTES_MAX: usize = 4 << 20;
+/// As it arrives from its home, and in the buffer of the connection.
+const REPLY_COPIES: usize = 2;
+/// The names of one page of `SCAN` or `FLUSHDB`.
+const PAGE_BYTES: usize = 4 << 20;
+/// Such a reply is no larger than the error that would replace it.
+const TINY_BYTES: usize = 128;
 
 pub(super) struct Batch<'a> {
     service: &'a Service,
+    share: &'a mut Share,
+    /// The part of the share that is not for replies.
+    request_bytes: usize,
+    /// See [`quartet_redis::purpose::Fills`].
+    may_fill: bool,
+    /// The error for all further keys. Otherwise each would wait for its own timeout.
+    failure: Option<Reply>,
     /// Its keys are changed one after the other.
     is_transaction: bool,
     /// The name of each key, and its steps.
@@ -39,10 +51,19 @@ enum Planned {
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn new(service: &'a Service, is_transaction: bool) -> Self {
+    pub(super) fn new(
+        service: &'a Service,
+        share: &'a mut Share,
+        is_transaction: bool,
+        may_fill: bool,
+    ) -> Self {
         let (groups, planned, replies) = (Vec::new(), Vec::new(), Vec::new());
         Self {
             service,
+            request_bytes: share.bytes(),
+            share,
+            may_fill,
+            failure: None,
             is_transaction,
             groups,
             group_of: HashMap::new(),
@@ -53,26 +74,21 @@ impl<'a> Batch<'a> {
         }
     }
 
-    pub(super) fn add_reply(&mut self, reply: Reply) {
-        self.planned.push(Planned::Done(limited(reply, &mut self.reply_bytes)));
+    pub(super) async fn add_reply(&mut self, reply: Reply) {
+        let reply = self.keep(reply).await;
+        self.planned.push(Planned::Done(reply));
     }
 
     pub(super) async fn add(&mut self, database: u8, command: &Command, arguments: Vec<Bytes>) {
         let added = match command.kind {
             Kind::Script => self.add_script(database, command, &arguments).await,
-            Kind::Database => {
-                if command.name != "script" {
-                    self.execute().await;
-                }
-                let reply = database::execute(self.service, database, command.name, &arguments[1..]).await;
-                reply.map(|reply| self.add_reply(reply))
-            }
+            Kind::Database => self.add_for_database(database, command.name, &arguments[1..]).await,
             _ => {
                 command.split(arguments).and_then(|(steps, combine)| self.add_steps(database, steps, combine))
             }
         };
         if let Err(error) = added {
-            self.add_reply(error);
+            self.add_reply(error).await;
         }
     }
 
@@ -80,6 +96,16 @@ impl<'a> Batch<'a> {
     pub(super) async fn finish(mut self) -> Vec<Reply> {
         self.execute().await;
         self.replies
+    }
+
+    async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
+        if name != "script" {
+            self.execute().await;
+            self.hold(PAGE_BYTES).await?;
+        }
+        let reply = database::execute(self.service, database, name, arguments).await?;
+        self.add_reply(reply).await;
+        Ok(())
     }
 
     fn add_steps(&mut self, database: u8, steps: Vec<Step>, combine: Combine) -> Result<(), Reply> {
@@ -127,141 +153,116 @@ impl<'a> Batch<'a> {
         if self.script_bytes > SCRIPT_BYTES_MAX {
             return Err(Reply::error("the scripts of a transaction may have at most 4 MiB"));
         }
+        self.hold(0).await?;
         if let [key] = keys {
             let arguments = [&[Bytes::from("eval"), key.clone(), source], rest].concat();
             return self.add_steps(database, vec![Step { arguments }], Combine::First);
         }
-        let rest = rest.to_vec();
-        let reply = self
-            .service
-            .cache
-            .compute(move || script::run(&source, None, &rest, std::time::Instant::now()))
-            .await;
-        self.add_reply(reply.ok_or_else(unavailable)?);
-        Ok(())
+        let mut room = SMALL_BYTES;
+        // Without a key it has no effect, so it can run again when there is memory for its reply.
+        loop {
+            let (source, rest) = (source.clone(), rest.to_vec());
+            let reply = self.service.cache.compute(move || script::run(&source, None, &rest, Instant::now()));
+            let reply = reply.await.ok_or_else(unavailable)?;
+            let bytes = reply.size_bytes();
+            if bytes <= room || self.share.try_hold(self.bytes_with(bytes)) {
+                self.add_reply(reply).await;
+                return Ok(());
+            }
+            drop(reply);
+            room = with_margin(bytes as u64);
+            self.hold(room).await?;
+        }
     }
 
     async fn execute(&mut self) {
         self.group_of.clear();
-        let (service, is_down) = (self.service, &AtomicBool::new(false));
-        let groups = futures::stream::iter(std::mem::take(&mut self.groups));
-        let results = groups.map(|(name, steps)| async move {
-            let count = steps.len();
-            // Otherwise each key would wait for its own timeout.
-            let result = if is_down.load(Ordering::Relaxed) {
-                Err(unavailable())
-            } else {
-                execute(service, &name, steps).await
-            };
-            result.unwrap_or_else(|error| {
-                is_down.fetch_or(error == unavailable(), Ordering::Relaxed);
-                vec![error; count]
-            })
-        });
-        let mut results = results.buffered(if self.is_transaction { 1 } else { KEYS_AT_ONCE }).boxed();
-        let mut groups = Vec::new();
-        while let Some(replies) = results.next().await {
-            let replies: Vec<_> =
-                replies.into_iter().map(|reply| limited(reply, &mut self.reply_bytes)).collect();
-            groups.push(replies.into_iter());
+        let mut groups: Vec<std::vec::IntoIter<Reply>> = Vec::new();
+        for keys in
+            std::mem::take(&mut self.groups).chunks(if self.is_transaction { 1 } else { KEYS_AT_ONCE })
+        {
+            groups.extend(self.execute_together(keys).await.into_iter().map(Vec::into_iter));
         }
         self.replies.extend(self.planned.drain(..).map(|planned| match planned {
             Planned::Done(reply) => reply,
-            Planned::Steps(steps, combine) => {
-                combine.apply(
-                    steps.into_iter().map(|group| groups[group].next().unwrap_or_else(unknown)).collect(),
-                )
-            }
+            Planned::Steps(steps, combine) => combine.apply(
+                steps.into_iter().map(|group| groups[group].next().unwrap_or_else(Reply::unknown)).collect(),
+            ),
         }));
     }
-}
 
-/// The steps of one key.
-async fn execute(service: &Service, name: &str, steps: Vec<Step>) -> Result<Vec<Reply>, Reply> {
-    let now_ms = unix_ms();
-    if steps.iter().all(|step| step.simple(now_ms) == Some(Simple::Read)) {
-        let mut slot = Slot { value: get(service, name).await?, ..Slot::default() };
-        return Ok(steps.iter().map(|step| slot.apply(step)).collect());
-    }
-    match steps.first().filter(|_| steps.len() == 1).and_then(|step| step.simple(now_ms)) {
-        Some(Simple::Set { value, ttl_ms }) => {
-            write(service, name, Some(value), ttl_ms).await.map(|_| vec![Reply::ok()])
-        }
-        Some(Simple::Delete) => {
-            write(service, name, None, None).await.map(|existed| vec![Reply::Integer(existed.into())])
-        }
-        Some(Simple::Read) | None => {
-            let answer =
-                update(service, service.cache.partition(name), name, Program { steps, scan: None }).await?;
-            Ok(List::decode(answer).map_err(|_| unknown())?.into_replies())
-        }
-    }
-}
-
-pub(super) async fn get(service: &Service, name: &str) -> Result<Option<Bytes>, Reply> {
-    let outcome = service.cache.get(name).await;
-    service.metrics.cache_read(&outcome);
-    match outcome {
-        Outcome::Found(found) => Ok(Some(found.value)),
-        Outcome::Missing => Ok(None),
-        other => Err(failure(&other)),
-    }
-}
-
-/// Returns whether there was a value.
-pub(super) async fn write(
-    service: &Service,
-    name: &str,
-    value: Option<Bytes>,
-    ttl_ms: Option<u64>,
-) -> Result<bool, Reply> {
-    let is_put = value.is_some();
-    match service.cache.write(name, NewValue { value, ttl_ms, once: None }).await {
-        Outcome::Written { existed, .. } => {
-            if is_put {
-                service.metrics.cache_written();
+    /// Expects small replies. Keys with larger ones are asked again when there is memory for them.
+    async fn execute_together(&mut self, keys: &[(String, Vec<Step>)]) -> Vec<Vec<Reply>> {
+        let has_plenty = self.share.try_hold(self.bytes_with(keys.len() * SMALL_BYTES));
+        let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
+        let mut open: VecDeque<_> = (0..keys.len()).map(|at| (at, room)).collect();
+        let mut replies = vec![Vec::new(); keys.len()];
+        while !open.is_empty() {
+            let (mut asked, mut bytes) = (Vec::<(usize, usize)>::new(), 0);
+            while let Some((at, room)) = open.pop_front_if(|_| bytes < REPLY_BYTES_MAX) {
+                asked.push((at, room));
+                bytes += room;
             }
-            Ok(existed)
+            if self.failure.is_none() {
+                self.failure = self.hold(bytes).await.err().map(Reply::from);
+            }
+            let (service, may_fill) = (self.service, self.may_fill);
+            let attempts = match &self.failure {
+                None => {
+                    join_all(
+                        asked
+                            .iter()
+                            .map(|&(at, room)| attempt(service, &keys[at].0, &keys[at].1, room, may_fill)),
+                    )
+                    .await
+                }
+                Some(error) => asked.iter().map(|_| Err(error.clone())).collect(),
+            };
+            for ((at, _), attempt) in asked.into_iter().zip(attempts) {
+                match attempt {
+                    Ok(Attempt::TooLarge(bytes)) => open.push_back((at, with_margin(bytes))),
+                    Ok(Attempt::Done(done)) => {
+                        for reply in done {
+                            replies[at].push(self.keep(reply).await);
+                        }
+                    }
+                    Err(error) => {
+                        if error == unavailable() {
+                            self.failure = Some(unavailable());
+                        }
+                        replies[at] = vec![error; keys[at].1.len()];
+                    }
+                }
+            }
         }
-        other => Err(failure(&other)),
+        replies
     }
-}
 
-pub(super) async fn update(
-    service: &Service,
-    partition: Option<u32>,
-    name: &str,
-    program: Program,
-) -> Result<Bytes, Reply> {
-    let partition = partition.ok_or_else(unavailable)?;
-    match service.cache.update(partition, name, program.encode_to_vec().into()).await {
-        Some(Outcome::Updated(answer)) => Ok(answer),
-        Some(other) => Err(failure(&other)),
-        None => Err(Reply::Error(
-            "TRYAGAIN this member is catching up, or not all members are upgraded yet".into(),
-        )),
-    }
-}
-
-fn limited(reply: Reply, bytes: &mut usize) -> Reply {
-    *bytes += reply.size_bytes();
-    if *bytes > REPLY_BYTES_MAX && reply.size_bytes() > 128 { Reply::too_large() } else { reply }
-}
-
-fn failure(outcome: &Outcome) -> Reply {
-    match outcome {
-        Outcome::Failed(Failure::Unavailable) => unavailable(),
-        Outcome::Failed(Failure::Full) => {
-            Reply::Error("OOM no room for more durable keys or requests; the command had no effect".into())
+    /// Counts the reply, or replaces it with an error.
+    async fn keep(&mut self, reply: Reply) -> Reply {
+        let bytes = reply.size_bytes();
+        if bytes > TINY_BYTES {
+            if self.reply_bytes + bytes > REPLY_BYTES_MAX {
+                return Reply::too_large();
+            }
+            if self.bytes_with(bytes) > self.share.bytes()
+                && (self.failure == Some(NoMemory.into()) || self.hold(bytes).await.is_err())
+            {
+                self.failure = Some(NoMemory.into());
+                return Reply::unknown();
+            }
         }
-        _ => unknown(),
+        self.reply_bytes += bytes;
+        reply
     }
-}
 
-pub(super) fn unavailable() -> Reply {
-    Reply::Error("TRYAGAIN no leader answered in time; the command had no effect".into())
-}
+    async fn hold(&mut self, more_bytes: usize) -> Result<(), NoMemory> {
+        self.share.hold(self.bytes_with(more_bytes)).await
+    }
 
-pub(super) fn unknown() -> Reply {
-    Reply::error("outcome unknown: the command may have taken effect, or still may")
+    /// The share with so many more bytes of replies. A large request with small replies does not wait twice.
+    fn bytes_with(&self, more_bytes: usize) -> usize {
+        let bytes = self.script_bytes + self.reply_bytes + more_bytes;
+        self.request_bytes + REPLY_COPIES * bytes.saturating_sub(2 * SMALL_BYTES)
+    }
 }

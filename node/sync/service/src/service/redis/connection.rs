@@ -6,27 +6,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use quartet_redis::Reply;
 use quartet_redis::request::{self, Parsed};
 use quartet_security::{Port, ReadHalf, Security, WriteHalf};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::session::Session;
+use super::session::{ARGUMENT_BYTES, Session};
 use crate::service::Service;
+use crate::service::transit::{NoMemory, Share};
 
 const BUFFER_BYTES: usize = 4 << 10;
-/// More than this counts towards the memory that all connections share. A client without a token gets no more.
+/// How often a request is in memory on its way to its home, besides the buffer of the connection.
+const REQUEST_COPIES: usize = 4;
+/// What a connection keeps of each buffer. A client without a token gets no more.
 const OWN_BYTES: usize = 16 << 10;
 /// For requests of a client that does not read its replies yet.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// To log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// While the member drains, connections end after this time, so that clients connect to other members.
 const DRAIN: Duration = Duration::from_secs(1);
 /// How long a client may still send after the last reply.
@@ -41,6 +41,7 @@ pub(super) fn refuse(stream: TcpStream) {
 pub(super) async fn serve(service: Arc<Service>, security: Security, stream: TcpStream, id: i64) {
     let served = async {
         stream.set_nodelay(true)?;
+        quartet_serve::server::limit_unsent(&stream)?;
         set_socket_keepalive(&stream, true)?;
         set_tcp_keepidle(&stream, Duration::from_mins(1))?;
         if !security.now().needs_token() {
@@ -48,11 +49,11 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             stream.peek(&mut [0]).await?;
         }
         let stream = timeout(CLIENT_TIMEOUT, security.accept(stream, Port::Clients)).await??;
-        let memory = Memory { shared: Arc::clone(&service.redis.memory), held: None };
+        let share = service.transit.share();
         let session = Session::new(Arc::clone(&service), security, stream.peer, id);
         let (reader, writer) = stream.split();
         let (input, output) = (Vec::with_capacity(BUFFER_BYTES), Vec::new());
-        Connection { reader, writer, input, output, memory, session }.run(&service).await
+        Connection { reader, writer, input, output, share, session }.run(&service).await
     };
     if let Err(error) = served.await {
         tracing::debug!(%error, "connection of a Redis client closed early");
@@ -64,7 +65,7 @@ struct Connection {
     writer: WriteHalf,
     input: Vec<u8>,
     output: Vec<u8>,
-    memory: Memory,
+    share: Share,
     session: Session,
 }
 
@@ -77,8 +78,8 @@ impl Connection {
         });
         let (login_until, mut arguments) = (Instant::now() + CLIENT_TIMEOUT, Vec::new());
         while let Some(needed) = self.execute(&mut arguments).await? {
-            if !self.make_room(needed).await {
-                self.reply(&Reply::Error("OOM this member has no room for the request now".into()));
+            if let Err(full) = self.make_room(needed).await {
+                self.reply(&full.into());
                 break;
             }
             let deadline = if self.session.is_logged_in() {
@@ -87,7 +88,9 @@ impl Connection {
                 Some(login_until)
             };
             let is_idle = self.input.is_empty() && self.session.queued_bytes().is_none();
-            let read = self.reader.read_buf(&mut self.input);
+            let read = async {
+                self.share.with_client(self.reader.read_buf(&mut self.input)).await.ok_or_else(slow)?
+            };
             let count = if let Some(deadline) = deadline {
                 timeout_at(deadline, read).await??
             } else {
@@ -100,7 +103,10 @@ impl Connection {
             if count == 0 {
                 return Ok(());
             }
+            self.share.moved(count);
         }
+        self.input = Vec::new();
+        self.share.shrink_to(self.bytes_with(0, 0));
         timeout(CLIENT_TIMEOUT, self.writer.write_all(&self.output)).await??;
         timeout(CLIENT_TIMEOUT, self.writer.shutdown()).await??;
         // A connection that is closed with unread data is reset, and the client would lose the last reply.
@@ -127,9 +133,15 @@ impl Connection {
                     let reply = if let Some(reply) = reply {
                         reply
                     } else {
+                        let bytes =
+                            self.bytes_with(self.input.capacity(), length + ARGUMENT_BYTES * arguments.len());
+                        if let Err(full) = self.share.hold(bytes).await {
+                            self.reply(&full.into());
+                            return Ok(None);
+                        }
                         let copies =
                             arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect();
-                        Box::pin(self.session.execute(copies)).await
+                        Box::pin(self.session.execute(copies, &mut self.share)).await
                     };
                     self.reply(&reply);
                 }
@@ -170,88 +182,85 @@ impl Connection {
     }
 
     fn reply(&mut self, reply: &Reply) {
+        self.output.reserve(reply.size_bytes());
         reply.write(self.session.is_resp3(), &mut self.output);
     }
 
+    /// The share for an input buffer and a request of these sizes.
+    fn bytes_with(&self, input_bytes: usize, request_bytes: usize) -> usize {
+        let requests = request_bytes + self.session.queued_bytes().unwrap_or(0);
+        input_bytes + REQUEST_COPIES * requests + self.output.capacity().saturating_sub(2 * OWN_BYTES)
+    }
+
     /// Sizes the buffer for a request of at least `needed` bytes.
-    async fn make_room(&mut self, needed: usize) -> bool {
-        let wanted = match self.input.capacity() {
-            capacity if needed > capacity => needed + BUFFER_BYTES.max(needed / 8),
-            capacity if capacity > OWN_BYTES && self.input.is_empty() => BUFFER_BYTES,
-            capacity => capacity,
-        };
-        if !self.memory.hold(wanted + self.session.queued_bytes().unwrap_or(0)).await {
-            return false;
-        }
+    async fn make_room(&mut self, needed: usize) -> Result<(), NoMemory> {
+        let enough = needed + BUFFER_BYTES.max(needed / 8);
+        let capacity = self.input.capacity();
+        let wanted = if (needed..=enough.max(OWN_BYTES)).contains(&capacity) { capacity } else { enough };
+        // With the copies of a large request, so that it does not wait again when it is complete.
+        let is_large = needed > OWN_BYTES;
+        self.share.hold(self.bytes_with(wanted, if is_large { wanted } else { 0 })).await?;
         self.input.shrink_to(wanted);
         self.input.reserve_exact(wanted - self.input.len());
-        true
+        Ok(())
     }
 
     /// Goes on reading meanwhile, because many clients read no reply before they have sent their whole pipeline.
     async fn flush(&mut self) -> io::Result<()> {
-        let Self { reader, writer, input, output, memory, session } = self;
+        let other_bytes = self.bytes_with(0, 0);
+        let Self { reader, writer, input, output, share, session } = self;
         session.count_hits();
-        {
-            let mut sent = pin!(async {
-                writer.write_all(output).await?;
-                writer.flush().await
-            });
-            if let Some(sent) = (&mut sent).now_or_never() {
-                sent?;
-            } else {
-                let other_bytes = output.len() + session.queued_bytes().unwrap_or(0);
-                let mut reads = session.is_logged_in();
-                loop {
-                    let is_full = reads && input.len() == input.capacity();
-                    let wanted = if is_full {
-                        UNREAD_BYTES_MAX.min(2 * input.len()).max(input.len())
-                    } else {
-                        input.capacity()
-                    };
-                    if !memory.hold(wanted + other_bytes).await {
-                        return Err(io::ErrorKind::OutOfMemory.into());
-                    }
-                    input.reserve_exact(wanted - input.len());
-                    let has_room = input.len() < input.capacity();
-                    tokio::select! {
-                        biased;
-                        sent = &mut sent => break sent?,
-                        count = reader.read_buf(input), if reads && has_room => reads = count? > 0,
-                        () = sleep(CLIENT_TIMEOUT) => return Err(io::ErrorKind::TimedOut.into()),
+        share.shrink_to(other_bytes + input.capacity());
+        let (mut unsent, mut reads) = (output.as_slice(), session.is_logged_in());
+        loop {
+            let is_full = input.len() == input.capacity();
+            let wanted = UNREAD_BYTES_MAX.min(2 * input.len());
+            let moved = if reads && is_full && wanted > input.len() {
+                // The client may be waiting for this member, so it does not count as slow.
+                tokio::select! {
+                    biased;
+                    sent = send(writer, &mut unsent) => sent?,
+                    held = share.hold(other_bytes + wanted) => {
+                        held.map_err(|NoMemory| io::ErrorKind::OutOfMemory)?;
+                        input.reserve_exact(wanted - input.len());
+                        Some(0)
                     }
                 }
-            }
+            } else {
+                let transfer = async {
+                    tokio::select! {
+                        biased;
+                        sent = send(writer, &mut unsent) => sent,
+                        count = reader.read_buf(input), if reads && !is_full => {
+                            count.inspect(|count| reads = *count > 0).map(Some)
+                        }
+                        () = async { sleep(CLIENT_TIMEOUT).await } => Err(io::ErrorKind::TimedOut.into()),
+                    }
+                };
+                share.with_client(transfer).await.ok_or_else(slow)??
+            };
+            let Some(bytes) = moved else { break };
+            share.moved(bytes);
         }
         output.clear();
         output.shrink_to(OWN_BYTES);
         session.update_access();
+        self.share.shrink_to(self.bytes_with(self.input.capacity(), 0));
         Ok(())
     }
 }
 
-/// A connection's part of the memory that all share.
-struct Memory {
-    shared: Arc<Semaphore>,
-    held: Option<OwnedSemaphorePermit>,
+/// Sends a part and returns its size. None when all is sent.
+async fn send(writer: &mut WriteHalf, unsent: &mut &[u8]) -> io::Result<Option<usize>> {
+    if unsent.is_empty() {
+        return writer.flush().await.map(|()| None);
+    }
+    match writer.write_buf(unsent).await? {
+        0 => Err(io::ErrorKind::WriteZero.into()),
+        bytes => Ok(Some(bytes)),
+    }
 }
 
-impl Memory {
-    /// Takes more or gives back. False if other connections use the memory for too long.
-    async fn hold(&mut self, bytes: usize) -> bool {
-        let wanted = bytes.saturating_sub(OWN_BYTES);
-        let held = self.held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if wanted <= held {
-            self.held = self.held.take().and_then(|mut held| held.split(wanted)).filter(|_| wanted > 0);
-            return true;
-        }
-        let more =
-            Arc::clone(&self.shared).acquire_many_owned(u32::try_from(wanted - held).unwrap_or(u32::MAX));
-        let Ok(Ok(mut more)) = timeout(MEMORY_TIMEOUT, more).await else { return false };
-        if let Some(held) = self.held.take() {
-            more.merge(held);
-        }
-        self.held = Some(more);
-        true
-    }
+fn slow() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client is slow, and others wait for its memory")
 }

@@ -8,7 +8,8 @@ use quartet_redis::operation::number;
 use quartet_redis::program::{POSITION_BITS, Page, Program, Scan};
 use quartet_redis::{Reply, key, script};
 
-use super::batch::{KEYS_AT_ONCE, get, unavailable, unknown, update, write};
+use super::batch::KEYS_AT_ONCE;
+use super::cache::{unavailable, update, value, write};
 use super::session::unknown_subcommand;
 use crate::service::Service;
 
@@ -43,7 +44,8 @@ pub(super) async fn execute(
 }
 
 pub(super) async fn script(service: &Service, digest: &[u8]) -> Result<Option<Bytes>, Reply> {
-    get(service, &key::name(key::SCRIPTS, lowercase(digest).as_bytes())?).await
+    let name = key::name(key::SCRIPTS, lowercase(digest).as_bytes())?;
+    value(service, service.cache.get(&name, script::SOURCE_BYTES_MAX).await)
 }
 
 /// Returns its digest.
@@ -98,11 +100,16 @@ async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply,
     loop {
         let mut names = Vec::new();
         let next = page(service, space, cursor, true, &mut names).await;
-        cursor = next.map_err(|error| if has_begun { unknown() } else { error })?;
+        cursor = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?;
         has_begun |= !names.is_empty();
         let deletions = futures::stream::iter(names)
             .map(|name| async move { write(service, &name, None, None).await.map(drop) });
-        deletions.buffer_unordered(KEYS_AT_ONCE).boxed().try_collect::<()>().await.map_err(|_| unknown())?;
+        deletions
+            .buffer_unordered(KEYS_AT_ONCE)
+            .boxed()
+            .try_collect::<()>()
+            .await
+            .map_err(|_| Reply::unknown())?;
         if cursor == 0 {
             return Ok(Reply::ok());
         }
@@ -122,7 +129,7 @@ async fn page(
     if partition >= partitions {
         return Ok(0);
     }
-    let program = Program { steps: Vec::new(), scan: Some(Scan { space: space.into(), from, with_lent }) };
+    let program = Program { scan: Some(Scan { space: space.into(), from, with_lent }), ..Program::default() };
     // No key has the empty name.
     let page = Page::decode(update(service, u32::try_from(partition).ok(), "", program).await?)
         .map_err(|_| unavailable())?;

@@ -1,9 +1,10 @@
 //! The port for Redis clients. `quartet-redis` has the protocol and the meaning of commands.
 //!
 //! A `connection` reads requests and writes replies. Its `session` checks them and keeps what the client has chosen. A
-//! `batch` sends commands to the cache, by key.
+//! `batch` sends commands to the `cache`, by key.
 
 mod batch;
+mod cache;
 mod connection;
 mod database;
 mod session;
@@ -18,7 +19,6 @@ use prometheus_client::registry::Registry;
 use quartet_security::Security;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::Service;
@@ -33,18 +33,12 @@ pub struct Settings {
 }
 
 /// What all connections share.
+#[derive(Default)]
 pub(super) struct Clients {
     connected: AtomicUsize,
-    /// Bytes for large requests and replies.
-    memory: Arc<Semaphore>,
 }
 
 impl Clients {
-    pub(super) fn new(upload_bytes_max: u64) -> Self {
-        let bytes = usize::try_from(upload_bytes_max).unwrap_or(usize::MAX).clamp(32 << 20, 256 << 20);
-        Self { connected: AtomicUsize::new(0), memory: Arc::new(Semaphore::new(bytes)) }
-    }
-
     fn count(&self) -> usize {
         self.connected.load(Ordering::Relaxed)
     }

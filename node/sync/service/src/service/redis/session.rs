@@ -1,22 +1,25 @@
 //! What a client has chosen and what it may do, and the commands that need no other member.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use quartet_redis::command::{COMMANDS, Command, Kind, lowercase, shown, wrong_count};
 use quartet_redis::operation::number;
+use quartet_redis::purpose::{Fills, Part};
 use quartet_redis::request::{REQUEST_BYTES_MAX, integer};
 use quartet_redis::{Reply, key};
 use quartet_security::{Peer, Port, Security};
 
 use super::batch::Batch;
 use crate::service::Service;
+use crate::service::transit::{SMALL_BYTES, Share};
 
 /// The version whose replies these are. Clients choose their commands by it.
 const REDIS_VERSION: &str = "7.0.0";
 const NAME_BYTES_MAX: usize = 256;
-/// What a queued argument counts as, besides its bytes.
-const ARGUMENT_BYTES: usize = 64;
+/// What an argument counts as, besides its bytes.
+pub(super) const ARGUMENT_BYTES: usize = 64;
 
 pub(super) struct Session {
     service: Arc<Service>,
@@ -29,6 +32,7 @@ pub(super) struct Session {
     database: u8,
     name: Option<Bytes>,
     transaction: Option<Transaction>,
+    fills: Fills,
     has_quit: bool,
     /// Reused, so that a hit allocates nothing.
     key_name: String,
@@ -69,6 +73,7 @@ impl Session {
             database: 0,
             name: None,
             transaction: None,
+            fills: Fills::default(),
             has_quit: false,
             key_name: String::new(),
             hits: 0,
@@ -97,13 +102,17 @@ impl Session {
         self.access = self.access_with(self.login.as_ref());
     }
 
-    /// The reply to `GET`, if this member has it at hand.
+    /// The reply to `GET`, if it is small and this member has it at hand.
     pub(super) fn hit(&mut self, key: &[u8]) -> Option<Reply> {
-        if !self.is_logged_in() || self.transaction.is_some() || key.len() > key::KEY_BYTES_MAX {
+        if !self.is_logged_in()
+            || self.transaction.is_some()
+            || self.fills.is_open()
+            || key.len() > key::KEY_BYTES_MAX
+        {
             return None;
         }
         key::write_name(self.database, key, &mut self.key_name);
-        let value = self.service.cache.hit(&self.key_name)?;
+        let value = self.service.cache.hit(&self.key_name).filter(|value| value.len() <= SMALL_BYTES)?;
         self.hits += 1;
         Some(Reply::Bulk(value))
     }
@@ -112,8 +121,10 @@ impl Session {
         self.service.metrics.cache_hits(std::mem::take(&mut self.hits));
     }
 
-    pub(super) async fn execute(&mut self, arguments: Vec<Bytes>) -> Reply {
+    /// `share` covers the request, and grows with the reply.
+    pub(super) async fn execute(&mut self, arguments: Vec<Bytes>, share: &mut Share) -> Reply {
         self.update_access();
+        let part = self.fills.begin(self.database, &arguments, Instant::now());
         let command = match self.allowed(&arguments) {
             Ok(command) => command,
             Err(error) => return self.fail(error),
@@ -130,7 +141,9 @@ impl Session {
                 Some(Transaction { has_failed: true, .. }) => {
                     Reply::Error("EXECABORT Transaction discarded because of previous errors.".into())
                 }
-                Some(Transaction { commands, .. }) => Reply::array(self.run(commands, true).await),
+                Some(Transaction { commands, .. }) => {
+                    Reply::array(self.run(commands, share, true, false).await)
+                }
             },
             (name, Some(transaction)) if name != "quit" => {
                 let bytes: usize = arguments.iter().map(|argument| argument.len() + ARGUMENT_BYTES).sum();
@@ -141,7 +154,18 @@ impl Session {
                 transaction.commands.push(arguments);
                 Reply::Status("QUEUED".into())
             }
-            _ => self.run(vec![arguments], false).await.pop().unwrap_or(Reply::NIL),
+            _ => {
+                if let Part::ReadBack(value) = &part
+                    && let Ok(name) = key::name(self.database, &arguments[1])
+                {
+                    self.service.cache.filled(&name, value.clone()).await;
+                }
+                let mut replies =
+                    self.run(vec![arguments], share, false, matches!(part, Part::Write(..))).await;
+                let reply = replies.pop().unwrap_or_else(Reply::unknown);
+                self.fills.end(part, &reply, Instant::now());
+                reply
+            }
         }
     }
 
@@ -152,17 +176,25 @@ impl Session {
         error
     }
 
-    async fn run(&mut self, commands: Vec<Vec<Bytes>>, is_transaction: bool) -> Vec<Reply> {
+    async fn run(
+        &mut self,
+        commands: Vec<Vec<Bytes>>,
+        share: &mut Share,
+        is_transaction: bool,
+        may_fill: bool,
+    ) -> Vec<Reply> {
         let service = Arc::clone(&self.service);
-        let mut batch = Batch::new(&service, is_transaction);
+        let mut batch = Batch::new(&service, share, is_transaction, may_fill);
         for arguments in commands {
             // Again, because a token may have changed since the command was queued.
             match self.allowed(&arguments) {
                 Ok(command) if command.kind == Kind::Connection => {
-                    batch.add_reply(self.local(command.name, &arguments[1..]).unwrap_or_else(|error| error));
+                    batch
+                        .add_reply(self.local(command.name, &arguments[1..]).unwrap_or_else(|error| error))
+                        .await;
                 }
                 Ok(command) => batch.add(self.database, command, arguments).await,
-                Err(error) => batch.add_reply(error),
+                Err(error) => batch.add_reply(error).await,
             }
         }
         batch.finish().await

@@ -15,19 +15,20 @@ mod settings;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::extract::{FromRequest, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Router};
 use quartet_queue::declared::{self, Declaration};
 use quartet_queue::{answer as reply, query};
 use quartet_security::{Peer, Port, Security};
-use quartet_serve::body::{self, Body};
+use quartet_serve::body;
 use serde_json::Value;
 
 use super::replicated::TIMEOUT;
-use super::uploads::Uploads;
+use super::transit::Share;
+use super::transit::http::Turn;
 use super::{Service, ServiceState};
 use crate::partition;
 use access::Authorization;
@@ -42,8 +43,8 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 const READS: [&str; 5] =
     ["GetQueueUrl", "GetQueueAttributes", "ListQueues", "ListQueueTags", "ListDeadLetterSourceQueues"];
 
-pub(super) fn routes(uploads: &Arc<Uploads>, security: &Security) -> Router<Arc<Service>> {
-    let route = uploads.limit(post(serve), REQUEST_BYTES_MAX);
+pub(super) fn routes(security: &Security) -> Router<Arc<Service>> {
+    let route = post(serve);
     Router::new().route("/", route.clone()).route(QUEUE_PATH, route).layer(Extension(security.clone()))
 }
 
@@ -59,9 +60,11 @@ struct Call<'a> {
 async fn serve(
     State(service): ServiceState,
     Extension(security): Extension<Security>,
+    mut turn: Turn,
     request: Request,
 ) -> Response {
-    let mut response = answer(&service, &security, request).await.map(Json).into_response();
+    let answer = answer(&service, &security, &mut turn.share, request).await;
+    let mut response = answer.and_then(|answer| Ok(turn.answer(&answer)?)).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-amz-json-1.0"));
     if let Ok(id) = HeaderValue::from_str(&uuid::Uuid::new_v4().to_string()) {
@@ -70,7 +73,12 @@ async fn serve(
     response
 }
 
-async fn answer(service: &Service, security: &Security, request: Request) -> Result<Value, SqsError> {
+async fn answer(
+    service: &Service,
+    security: &Security,
+    share: &mut Share,
+    request: Request,
+) -> Result<Value, SqsError> {
     let peer = request.extensions().get().copied().unwrap_or(Peer::Plain);
     if !security.admits(peer, Port::Clients) {
         return Err(Code::InvalidSecurity.because("this cluster requires TLS; use https://"));
@@ -80,8 +88,7 @@ async fn answer(service: &Service, security: &Security, request: Request) -> Res
     let authorization = text("authorization").and_then(Authorization::parse);
     // Before the body, so that strangers use no memory.
     let signer = access::signer(security, authorization.as_ref(), &headers)?;
-    let Ok(body) = Body::from_request(request, &()).await;
-    let body = body::received(body)?;
+    let body = share.receive(request.into_body(), REQUEST_BYTES_MAX).await?;
     let action =
         text("x-amz-target").and_then(|target| target.strip_prefix("AmazonSQS.")).unwrap_or_default();
     if let Some(signer) = signer {
@@ -94,12 +101,15 @@ async fn answer(service: &Service, security: &Security, request: Request) -> Res
     let scheme = if peer == Peer::Plain { "http" } else { "https" };
     let base = format!("{scheme}://{}", text("host").unwrap_or("localhost"));
     let region = authorization.map_or("us-east-1", |authorization| authorization.region);
-    Call { service, base, region }.run(action, &body).await
+    Call { service, base, region }.run(action, &body, share).await
 }
 
 impl Call<'_> {
-    async fn run(&self, action: &str, body: &[u8]) -> Result<Value, SqsError> {
+    async fn run(&self, action: &str, body: &[u8], share: &mut Share) -> Result<Value, SqsError> {
         use body::parse;
+        if matches!(action, "ListQueues" | "ListDeadLetterSourceQueues") {
+            share.hold_list(self.service, quartet_client::queue::LIST_MAX).await?;
+        }
         match action {
             "CreateQueue" => self.create_queue(parse(body)?).await,
             "GetQueueUrl" => self.get_queue_url(parse(body)?).await,
@@ -113,7 +123,7 @@ impl Call<'_> {
             "TagQueue" | "UntagQueue" => self.change_tags(parse(body)?).await,
             "SendMessage" => self.send_one(&parse(body)?, parse(body)?).await,
             "SendMessageBatch" => self.send_batch(parse(body)?).await,
-            "ReceiveMessage" => self.receive(parse(body)?).await,
+            "ReceiveMessage" => self.receive(parse(body)?, share).await,
             "DeleteMessage" => self.delete_one(&parse(body)?, parse(body)?).await,
             "DeleteMessageBatch" => self.delete_batch(parse(body)?).await,
             "ChangeMessageVisibility" => self.change_one(&parse(body)?, parse(body)?).await,

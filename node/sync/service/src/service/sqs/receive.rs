@@ -15,6 +15,7 @@ use super::settings::{VISIBILITY, WAIT};
 use super::{ACCOUNT, Call, OfQueue, is_fifo, name_in, now_ms};
 use crate::service::queues;
 use crate::service::request::{encode, within};
+use crate::service::transit::Share;
 
 /// For a visibility timeout of 0: how long messages stay hidden if this member fails before it has returned them.
 const BRIEFLY_MS: u64 = 5000;
@@ -40,7 +41,7 @@ pub(super) struct Handled {
 }
 
 impl Call<'_> {
-    pub(super) async fn receive(&self, asked: Receive) -> Result<Value, SqsError> {
+    pub(super) async fn receive(&self, asked: Receive, share: &mut Share) -> Result<Value, SqsError> {
         let queue = name_in(&asked.queue_url)?;
         let settings = self.service.declaration(queue).await?.settings;
         let max = within(
@@ -63,7 +64,7 @@ impl Call<'_> {
             ..Consume::default()
         };
         let group = self.service.replicated.group_of_queue(queue)?;
-        let messages = match queues::receive(self.service, group, consume, None).await? {
+        let messages = match queues::delivery::receive(self.service, share, group, consume, None).await? {
             reply::Kind::Delivered(delivered) if !delivered.messages.is_empty() => delivered.messages,
             reply::Kind::Delivered(_) | reply::Kind::Cancelled(()) => return Ok(json!({})),
             other => return Err(other.into()),

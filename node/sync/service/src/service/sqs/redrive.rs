@@ -17,6 +17,7 @@ use super::error::SqsError;
 use super::now_ms;
 use super::receive::delivery;
 use crate::service::Service;
+use crate::service::queues::delivery::with_bodies;
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// After a round in which nothing could be moved, for example because a target was deleted.
@@ -74,7 +75,9 @@ impl Service {
             visibility_timeout_ms: VISIBILITY_TIMEOUT_MS,
             ..Consume::default()
         };
-        let letters = match self.on_queue(&dead, command::Kind::Consume(consume)).await? {
+        let (answer, mut share) =
+            (self.on_queue(&dead, command::Kind::Consume(consume)).await?, self.transit.share());
+        let letters = match with_bodies(self, &mut share, answer, VISIBILITY_TIMEOUT_MS).await? {
             reply::Kind::Delivered(delivered) if delivered.messages.is_empty() => return Ok(false),
             reply::Kind::Delivered(delivered) => delivered.messages,
             other => return Err(other.into()),

@@ -9,13 +9,17 @@ use quartet_cache::job::{Change, Done, Finished, Job, Task, Value};
 use quartet_cache::message::Refusal;
 use quartet_redis::durable::Put;
 use quartet_redis::operation::Slot;
-use quartet_redis::program::{Program, Scan};
+use quartet_redis::program::{Demote, Program, Scan};
+use quartet_redis::purpose::is_large_data;
+use quartet_redis::script;
 
 use super::{Runtime, clock};
 use crate::service::redis::unix_ms;
 
 /// A longer program does not run while the cache is locked.
 const QUICK_STEPS_MAX: usize = 8;
+/// A script starts only with so much time left, so that its client learns the outcome.
+const SCRIPT_TIME: Duration = script::TIME_MAX.saturating_add(Duration::from_millis(500));
 
 /// The result of a job before it has any effect.
 struct Draft {
@@ -29,15 +33,17 @@ impl Runtime {
     /// Finishes the job at once if it needs neither the log nor much time.
     pub(super) fn start(&self, cache: &mut Cache, job: Box<Job>) {
         let program = match &job.task {
-            Task::Update(program) => Program::decode(program.clone()).unwrap_or_default(),
-            Task::Read | Task::Write { .. } => Program::default(),
+            Task::Update(program) => Program::decode(program.clone()),
+            Task::Read | Task::Write { .. } => Ok(Program::default()),
         };
+        let Ok(program) = program else { return cache.finish(clock::now(), &job, Err(Refusal::Late)) };
         if let Some(scan) = program.scan {
             let answer = self.scan(cache, job.partition, scan);
-            let done = Done { value: None, change: Change::None, existed: false, answer };
-            return cache.finish(clock::now(), &job, Ok(done));
+            let done =
+                answer.map(|answer| Done { value: None, change: Change::None, existed: false, answer });
+            return cache.finish(clock::now(), &job, done.ok_or(Refusal::NotHome));
         }
-        let is_quick = !job.must_load && is_quick(&program);
+        let is_quick = !job.must_load && program.demote.is_none() && is_quick(&program);
         match is_quick.then(|| self.draft(&job, job.value.clone()).run(&program)) {
             Some(draft) if !draft.needs_log() => cache.finish(clock::now(), &job, Ok(draft.in_memory())),
             draft => {
@@ -60,6 +66,7 @@ impl Runtime {
     }
 
     async fn run(&self, job: &Job, program: Program, draft: Option<Draft>) -> Finished {
+        let (demote, may_fill) = (program.demote.clone(), program.may_fill);
         let draft = if let Some(draft) = draft {
             draft
         } else {
@@ -68,27 +75,62 @@ impl Runtime {
             if is_quick(&program) {
                 draft.run(&program)
             } else {
-                self.compute(move || draft.run(&program)).await.ok_or(Refusal::Late)?
+                let latest = job.times_out_at.saturating_sub(if program.has_script() {
+                    SCRIPT_TIME
+                } else {
+                    Duration::ZERO
+                });
+                self.compute(move || (clock::now() < latest).then(|| draft.run(&program)))
+                    .await
+                    .flatten()
+                    .ok_or(Refusal::Late)?
             }
         };
         if clock::now() >= job.times_out_at {
             return Err(Refusal::Late);
         }
+        let value = draft.slot.value.clone().unwrap_or_default();
+        let is_data = is_large_data(&job.key, &value);
+        if demote.is_some_and(|Demote { filled }| is_data || filled.as_ref() == Some(&value)) {
+            return self.keep_in_memory(job, draft).await;
+        }
         if !draft.needs_log() {
             return Ok(draft.in_memory());
         }
-        let Draft { before, slot, answer, .. } = draft;
+        if is_data && draft.revision() == 0 && !self.has_room_for_data(job.partition, &job.key, &value) {
+            return Ok(draft.in_memory());
+        }
         let put = Put {
             name: job.key.clone(),
-            revision: before.as_ref().map_or(0, |value| value.revision),
-            value: slot.value.as_deref().map(<[u8]>::to_vec),
-            ttl_ms: slot.ttl_ms.map(i64::unsigned_abs),
-            keeps_ttl: !slot.is_ttl_changed,
+            revision: draft.revision(),
+            value: draft.slot.value.as_deref().map(<[u8]>::to_vec),
+            ttl_ms: draft.slot.ttl_ms.map(i64::unsigned_abs),
+            keeps_ttl: !draft.slot.is_ttl_changed,
+            bytes_max: if is_data {
+                self.data_bytes_max()
+            } else {
+                self.lock_bytes_max(job.partition, &job.key, &value, may_fill)
+            },
             ..Put::default()
         };
-        let stored = self.0.log.put(job, put).await?;
+        let stored = match self.0.log.put(job, put).await {
+            Err(Refusal::Full) if is_data => return self.keep_in_memory(job, draft).await,
+            stored => stored?,
+        };
+        let Draft { before, slot, answer, .. } = draft;
         let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
         Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer })
+    }
+
+    /// The key is an ordinary one from now on.
+    async fn keep_in_memory(&self, job: &Job, mut draft: Draft) -> Finished {
+        let revision = draft.revision();
+        if revision == 0 {
+            return if clock::now() < job.times_out_at { Ok(draft.in_memory()) } else { Err(Refusal::Late) };
+        }
+        self.0.log.put(job, Put { name: job.key.clone(), revision, ..Put::default() }).await?;
+        draft.slot.is_changed = true;
+        Ok(Done { change: Change::Committed, ..draft.in_memory() })
     }
 
     fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
@@ -109,24 +151,33 @@ impl Runtime {
         Draft { before, slot, answer: Bytes::new(), began }
     }
 
-    fn scan(&self, cache: &Cache, partition: u32, scan: Scan) -> Bytes {
-        let page = self.0.log.keys(partition).unwrap_or_default().with_names(|durable| {
+    /// None while the durable keys are not known.
+    fn scan(&self, cache: &Cache, partition: u32, scan: Scan) -> Option<Bytes> {
+        let page = self.0.log.keys(partition)?.with_names(|durable| {
             let lent = cache.lent_keys(partition).take_while(|_| scan.with_lent);
             let cached = cache.stored_keys(clock::now(), partition).chain(lent);
             scan.page(durable.into_iter().chain(cached))
         });
-        page.encode_to_vec().into()
+        Some(page.encode_to_vec().into())
     }
 }
 
 impl Draft {
     fn run(mut self, program: &Program) -> Self {
-        self.answer = program.run(&mut self.slot).encode_to_vec().into();
+        self.answer = match program.run(&mut self.slot) {
+            Ok(replies) => replies.encode_to_vec().into(),
+            Err(oversize) => oversize.encode_to_vec().into(),
+        };
         self
     }
 
+    /// 0 if the key was not durable.
+    fn revision(&self) -> u64 {
+        self.before.as_ref().map_or(0, |value| value.revision)
+    }
+
     fn needs_log(&self) -> bool {
-        let is_durable = self.before.as_ref().is_some_and(|value| value.revision > 0);
+        let is_durable = self.revision() > 0;
         self.slot.is_changed && (is_durable || (self.slot.becomes_durable && self.slot.value.is_some()))
     }
 

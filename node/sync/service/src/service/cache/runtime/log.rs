@@ -20,15 +20,13 @@ use crate::service::replicated::{NotExecuted, Replicated, TIMEOUT};
 pub(super) struct Log {
     replicated: Replicated,
     gauges: Vec<Arc<Gauges>>,
-    /// For all partitions together.
-    bytes_max: u64,
     /// By partition: the term in which this member last opened an epoch, and that epoch.
     epochs: Mutex<HashMap<u32, (u64, u64)>>,
 }
 
 impl Log {
-    pub(super) fn new(shell: Shell, gauges: Vec<Arc<Gauges>>, bytes_max: u64) -> Self {
-        Self { replicated: Replicated { shell }, gauges, bytes_max, epochs: Mutex::default() }
+    pub(super) fn new(shell: Shell, gauges: Vec<Arc<Gauges>>) -> Self {
+        Self { replicated: Replicated { shell }, gauges, epochs: Mutex::default() }
     }
 
     /// Whether all members support updates and durable keys.
@@ -79,11 +77,10 @@ impl Log {
         Ok(copy(since, answer))
     }
 
-    /// Sets the epoch and the limit of `put`. Returns the value, without its bytes.
+    /// Sets the epoch of `put`. Returns the value, without its bytes.
     pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Value>, Refusal> {
         let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
-        let partitions = self.replicated.partitions().map_err(|_| Refusal::NotHome)?;
-        let put = Put { epoch, bytes_max: self.bytes_max / u64::from(partitions.max(1)), ..put };
+        let put = Put { epoch, ..put };
         let since = clock::now();
         match self.execute(job.partition, Command { open: None, put: Some(put) }).await {
             Ok(answer) => match answer.verdict() {

@@ -1,0 +1,56 @@
+//! Grants lines.
+
+use std::time::Duration;
+
+use quartet_raft::MemberId;
+
+use super::{DIRECTORY_MAX, Leadership};
+use crate::home::Step;
+use crate::message::{Get, Granted, reply};
+use crate::{LEASE_MAX, State, with_clock_drift};
+
+impl Leadership {
+    /// None if the home has no value.
+    pub(super) fn grant(
+        &mut self,
+        step: &mut Step,
+        from: MemberId,
+        id: u64,
+        key: &str,
+        get: &Get,
+    ) -> Option<reply::Result> {
+        let stored = step.values.get(step.now, key)?;
+        let (version, expires_at, bytes) = (stored.version, stored.expires_at, stored.value.len() as u64);
+        let value = (get.have != Some(version)).then(|| stored.value.clone());
+        if value.is_some() && get.bytes_max.is_some_and(|max| bytes > max) {
+            return Some(reply::Result::TooLarge(bytes));
+        }
+        let state = self.directory.get(key).map_or(State::Exclusive, |entry| entry.state_for(from));
+        let lease_ms = self.hold(step, from, id, key, expires_at, state);
+        Some(reply::Result::Found(Granted { version, state: state.into(), lease_ms, value }))
+    }
+
+    /// Records the holder of a line and returns its lease in milliseconds. The lease ends before the value expires and
+    /// before another home may be active.
+    pub(super) fn hold(
+        &mut self,
+        step: &Step,
+        from: MemberId,
+        id: u64,
+        key: &str,
+        expires_at: Option<Duration>,
+        state: State,
+    ) -> u64 {
+        let active_until = self.confirmed.map_or(step.now, |since| since + LEASE_MAX);
+        let ends = active_until.min(expires_at.unwrap_or(Duration::MAX));
+        let lease_ms = step.lease.min(ends.saturating_sub(step.now)).as_millis();
+        let lease_ms = u64::try_from(lease_ms).unwrap_or(0);
+        let is_known = self.directory.get(key).is_some_and(|entry| !entry.holders.is_empty());
+        if lease_ms == 0 || (self.directory.len() >= DIRECTORY_MAX && !is_known) {
+            return 0;
+        }
+        let until = step.now + with_clock_drift(Duration::from_millis(lease_ms));
+        self.directory.entry(key.to_owned()).or_default().grant(from, id, until, state);
+        lease_ms
+    }
+}

@@ -1,0 +1,56 @@
+//! Who uses the room for durable keys, so that a flood of one family of keys does not stop the others.
+
+use std::collections::BTreeMap;
+
+use super::size;
+use crate::purpose::{Family, is_large_data};
+
+/// A family is *rare* below this: about a hundred keys in a partition.
+const RARE_BYTES: u64 = 32 << 10;
+
+/// Follows from the keys, and is no part of the replicated rules.
+#[derive(Debug, Default, PartialEq)]
+pub struct Usage {
+    families: BTreeMap<Family, u64>,
+    pub bytes: u64,
+    /// Of keys that cannot be locks.
+    pub large_data_bytes: u64,
+    /// Of keys that resemble locks, and of the first keys of each other family.
+    pub preferred_bytes: u64,
+    /// Only of the latter.
+    pub rare_bytes: u64,
+}
+
+impl Usage {
+    /// By how many eighths of the limit this key may exceed it: 0, or 2 to 4.
+    pub fn rank(&self, name: &str, value: &[u8]) -> u64 {
+        let Some(family) = Family::of(name, value) else { return 0 };
+        let is_rare = self.families.get(&family).is_none_or(|bytes| *bytes < RARE_BYTES);
+        match (is_rare, family.resembles_lock) {
+            (false, false) => 0,
+            (false, true) => 2,
+            (true, false) => 3,
+            (true, true) => 4,
+        }
+    }
+
+    /// `change` adds the size of the key to a sum, or subtracts it.
+    pub(super) fn count(&mut self, name: &str, value: &[u8], change: fn(u64, u64) -> u64) {
+        let bytes = size(name, value);
+        self.bytes = change(self.bytes, bytes);
+        if is_large_data(name, value) {
+            self.large_data_bytes = change(self.large_data_bytes, bytes);
+        }
+        let Some(family) = Family::of(name, value) else { return };
+        let before = self.families.remove(&family).unwrap_or(0);
+        let after = change(before, bytes);
+        self.families.extend((after > 0).then_some((family, after)));
+        if family.resembles_lock {
+            self.preferred_bytes = change(self.preferred_bytes, bytes);
+        } else {
+            let rare = before.min(RARE_BYTES).abs_diff(after.min(RARE_BYTES));
+            self.preferred_bytes = change(self.preferred_bytes, rare);
+            self.rare_bytes = change(self.rare_bytes, rare);
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! What a partition shares with other threads.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use quartet_redis::durable;
+
+/// Size of this member's copy of a partition, and what else other threads read. Written after each step.
+#[derive(Debug, Default)]
+pub struct Gauges {
+    pub locks_held: AtomicU64,
+    pub locks_waiting: AtomicU64,
+    pub queues_in_flight: AtomicU64,
+    pub queues_bytes: AtomicU64,
+    /// Declared queues with dead letters to move.
+    pub queues_redriving: AtomicU64,
+    /// See [`super::command::Kind::Level`].
+    pub level: AtomicU64,
+    pub durable_bytes: AtomicU64,
+    /// Set by commands only, because a state that was restored from a snapshot may never be used.
+    pub durable_keys: Mutex<Option<durable::Keys>>,
+    /// Set by the service: all members know withheld deliveries. It changes only the form of answers.
+    pub may_withhold: AtomicBool,
+}
