@@ -172,6 +172,8 @@ async fn backups_go_on_with_a_new_token_lost_answers_and_refused_deletes() {
     store.keep(&[base.label]).await.unwrap_err();
     assert_eq!(setup.names("backup.manifest.copy").await.len(), 3);
     bucket.rules().always = None;
+    // New settings end the pause between two attempts, which has grown.
+    set_target(&folder, &Target { revision: "2".into(), ..target });
     until("retention succeeds", async || {
         checked(&setup.admin()).await.checks.retention_error.is_none().then_some(())
     })
