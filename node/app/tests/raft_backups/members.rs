@@ -75,6 +75,10 @@ impl Members {
         self.processes[member] = Some(Process(command.spawn().unwrap()));
     }
 
+    pub(super) fn kill(&mut self, member: usize) {
+        self.processes[member] = None;
+    }
+
     pub(super) fn count(&self) -> usize {
         self.ports.len()
     }
@@ -157,7 +161,7 @@ impl Members {
         until("all members are ready", async || are_ready().await.then_some(())).await;
     }
 
-    fn address(&self, member: usize, port: usize) -> String {
+    pub(super) fn address(&self, member: usize, port: usize) -> String {
         format!("127.0.0.1:{}", self.ports[member][port])
     }
 }

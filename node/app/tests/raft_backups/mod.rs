@@ -2,6 +2,7 @@
 
 mod members;
 mod model;
+mod recovery;
 mod storage;
 mod sync;
 

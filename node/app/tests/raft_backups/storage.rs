@@ -20,16 +20,16 @@ const EMPTY: u64 = 0;
 /// Has several pieces in the bucket.
 const LARGE: u64 = 1;
 
-fn client(members: &Members, member: usize) -> StorageClient {
+pub(super) fn client(members: &Members, member: usize) -> StorageClient {
     StorageClient::new(&members.url(member % members.count())).unwrap()
 }
 
-fn objects(members: &Members, member: usize) -> Folder {
+pub(super) fn objects(members: &Members, member: usize) -> Folder {
     Folder::open(&members.s3(member % members.count())).unwrap()
 }
 
 /// Begins with `value`. Some are larger than a chunk.
-fn content(value: u64) -> Vec<u8> {
+pub(super) fn content(value: u64) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(value);
     let bytes = match value {
         EMPTY => return Vec::new(),
@@ -59,7 +59,7 @@ async fn start(count: usize, target: &Target) -> Members {
 }
 
 /// Stores and deletes files, and overwrites and deletes a few objects again and again.
-async fn work(client: StorageClient, objects: Folder, model: Model, mut random: fastrand::Rng) {
+pub(super) async fn work(client: StorageClient, objects: Folder, model: Model, mut random: fastrand::Rng) {
     let (mut files, mut own) = (Vec::new(), random.u32(..));
     while model.goes_on() {
         let (value, object) = (random.u64(2..), format!("object-{own}-{}", random.u8(..4)));
@@ -83,13 +83,13 @@ async fn work(client: StorageClient, objects: Folder, model: Model, mut random: 
     }
 }
 
-async fn files(members: &Members) -> Vec<FileEntry> {
+pub(super) async fn files(members: &Members) -> Vec<FileEntry> {
     let client = client(members, 0);
     until("a list of files", async || client.list("", None, 5000).await.ok()).await.files
 }
 
 /// Reads everything, and checks the checksums of files.
-async fn read_all(members: &Members) -> Values {
+pub(super) async fn read_all(members: &Members) -> Values {
     let mut found = Values::new();
     let clients: Vec<_> = (0..members.count()).map(|member| client(members, member)).collect();
     for (file, client) in files(members).await.into_iter().zip(clients.iter().cycle()) {

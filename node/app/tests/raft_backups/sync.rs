@@ -16,17 +16,17 @@ use super::{Remote, back_up_again, is_long_run, random, restore_error, restored,
 use crate::bucket::{back_up, checked, choose, set_restore, set_target};
 use crate::processes::until;
 
-const ROLE: &[&str] = &["sync", "--partitions", "3"];
-const QUEUES: usize = 6;
+pub(super) const ROLE: &[&str] = &["sync", "--partitions", "3"];
+pub(super) const QUEUES: usize = 6;
 
 /// The highest fencing token, message ID or receipt so far.
-type Highest = Arc<AtomicU64>;
+pub(super) type Highest = Arc<AtomicU64>;
 
-fn client(members: &Members, member: usize) -> SyncClient {
+pub(super) fn client(members: &Members, member: usize) -> SyncClient {
     SyncClient::new(&members.url(member % members.count())).unwrap()
 }
 
-fn acquire(resource: &str, owner: &str, wait_ms: u64) -> Acquire {
+pub(super) fn acquire(resource: &str, owner: &str, wait_ms: u64) -> Acquire {
     let (resource, owner) = (resource.into(), owner.into());
     Acquire { resource, owner, mode: Mode::Exclusive, ttl_ms: Some(3_600_000), wait_ms: Some(wait_ms) }
 }
@@ -36,7 +36,10 @@ fn consume(queue: &str, max: u32, wait_ms: u64) -> Consume {
 }
 
 /// Repeats a request with one idempotency key until its outcome is known.
-async fn once<T>(client: &SyncClient, ask: impl AsyncFn(&SyncClient) -> Result<T, ClientError>) -> T {
+pub(super) async fn once<T>(
+    client: &SyncClient,
+    ask: impl AsyncFn(&SyncClient) -> Result<T, ClientError>,
+) -> T {
     let client = client.keyed(uuid::Uuid::new_v4());
     let answer =
         async || Some(ask(&client).await).filter(|it| !it.as_ref().is_err_and(ClientError::is_retryable));
@@ -48,7 +51,13 @@ fn read(body: &str) -> (String, u64) {
     (body.trim_end().to_owned(), (body.len() - body.trim_end().len()) as u64)
 }
 
-async fn work(client: SyncClient, queue: String, model: Model, highest: Highest, mut random: fastrand::Rng) {
+pub(super) async fn work(
+    client: SyncClient,
+    queue: String,
+    model: Model,
+    highest: Highest,
+    mut random: fastrand::Rng,
+) {
     let saw = |number: &str| highest.fetch_max(number.parse().unwrap(), Ordering::SeqCst);
     for number in (0..).take_while(|_| model.goes_on()) {
         // The large ones stay on disk after a restore.
@@ -77,7 +86,7 @@ async fn work(client: SyncClient, queue: String, model: Model, highest: Highest,
 }
 
 /// Takes all messages, including those that were in flight. Their order is checked by their IDs.
-async fn drain(members: &Members) -> Values {
+pub(super) async fn drain(members: &Members) -> Values {
     let mut found = Values::new();
     for number in 0..QUEUES {
         let (client, queue) = (client(members, number), format!("q{number}"));
@@ -104,7 +113,7 @@ async fn drain(members: &Members) -> Values {
 }
 
 /// New numbers of all partitions are above all earlier ones, also for an owner that held its lock in the backup.
-async fn check_numbers(members: &Members, highest: &Highest) {
+pub(super) async fn check_numbers(members: &Members, highest: &Highest) {
     let before = highest.load(Ordering::SeqCst);
     for number in 0..12 {
         let (client, name) = (client(members, number), format!("probe-{number}"));
@@ -255,7 +264,7 @@ async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
     let (mut run, mut written) = (remote.run(&old), Values::new());
     let change = async || {
         let name = format!("q{0}-{0}", written.len());
-        let publish = Publish::one(&format!("q{}", written.len()), name.clone() + &" ".repeat(5000));
+        let publish = Publish::one(format!("q{}", written.len()), name.clone() + &" ".repeat(5000));
         once(&client(&old, 0), async |client| client.publish(&publish).await).await;
         written.insert(name, 5000);
         written.clone()

@@ -50,7 +50,7 @@ async fn within_the_memory_limit(step: &str) {
     for process in processes {
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
         let [resident, mapped] = ["VmHWM:", "VmData:"].map(|name| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("the member has ended");
+            let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
             line.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
         });
         println!("peak resident memory: {resident} MiB; mapped: {mapped} MiB");

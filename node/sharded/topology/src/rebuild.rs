@@ -118,7 +118,7 @@ impl Shard {
             expired()?;
             return Ok(&forced.report);
         }
-        let is_silent = |ordinal: &u32| self.instances.get(ordinal).filter(is_current).is_none();
+        let is_silent = |ordinal: &u32| self.instances.get(ordinal).is_none_or(|it| !is_current(&it));
         let silent: Vec<u32> = (0..self.expected).filter(is_silent).collect();
         if !silent.is_empty() {
             return Err(format!(

@@ -54,6 +54,7 @@ impl Plan {
             ..Settings::default()
         };
         let engine = EngineSettings {
+            newest_cluster: None,
             restores: false,
             groups,
             raft,

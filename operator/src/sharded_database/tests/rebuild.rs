@@ -88,7 +88,7 @@ fn waits(cluster: &mut Cluster, reason: Reason, words: &str) {
 
 #[test]
 fn the_group_is_replaced_only_if_a_majority_of_its_volumes_is_lost_or_damaged() {
-    for (lost, routers, replaced) in [
+    for (lost, routers, replaced) in vec![
         (running(3).wiped(1), 3, false),
         (running(3).wiped(0).wiped(2), 3, true),
         (running(3).wiped(0).wiped(1).wiped(2), 3, true),
