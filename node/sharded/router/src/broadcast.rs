@@ -52,7 +52,8 @@ impl Router {
 
     /// A name that users cannot know, because they may notify and listen, too.
     fn channel(&self) -> String {
-        let password = self.shards.users.password(INTERNAL_USER).unwrap_or_default();
+        let password =
+            self.shards.users.password(INTERNAL_USER).unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
         let digest = Sha256::digest(format!("channel {password}"));
         format!("quartet_{:x}", digest.first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes)))
     }

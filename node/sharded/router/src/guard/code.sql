@@ -64,8 +64,9 @@ CREATE OR REPLACE FUNCTION quartet.on_first_shard() RETURNS trigger LANGUAGE plp
 BEGIN
   IF current_setting('quartet.session', true) IS DISTINCT FROM 'routed' THEN
     RETURN NEW;
+  ELSIF current_setting('quartet.repeated', true) IS DISTINCT FROM 'inserts' THEN
+    PERFORM quartet.check_repeated(TG_RELID);
   END IF;
-  PERFORM quartet.check_repeated(TG_RELID);
   RETURN NULL;
 END $$;
 

@@ -2,7 +2,7 @@
 --
 -- Routers set `quartet.session` when they connect: `routed` for the whole database, `direct` for a single shard.
 -- They set `quartet.scope` while a statement runs on all shards: `definition` for DDL, `copies` for a reference table.
--- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows.
+-- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows. It is `inserts` for TRUNCATE.
 --
 -- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
 

@@ -33,7 +33,6 @@ impl Statement {
     /// Whether the code that it runs cannot have a result that counts on other shards than 0.
     pub(crate) fn computes_only_on_first_shard(&self, schema: &Schema) -> bool {
         match &self.node {
-            NodeEnum::TruncateStmt(_) => true,
             NodeEnum::AlterTableStmt(alter) => {
                 alter.relation.iter().all(|table| is_unsharded(schema, &table.relname))
             }
@@ -60,6 +59,12 @@ impl Statement {
 
     /// Rejects code that needs shard 0, but would run for the rows of all shards.
     fn check_code(&self, schema: &Schema) -> Result<(), SqlError> {
+        if matches!(
+            self.node,
+            NodeEnum::AlterTableStmt(_) | NodeEnum::AlterDomainStmt(_) | NodeEnum::IndexStmt(_)
+        ) {
+            schema.check_settings(&self.scan, schema.called(&self.scan))?;
+        }
         let is_distributed = |table: &RangeVar| schema.table(&table.relname).is_some();
         let needs_first = |node: &NodeEnum| schema.called(&Scan::of(node)).needs_first_shard();
         // A default is computed when a row is inserted. That of a new column is checked after the statement.

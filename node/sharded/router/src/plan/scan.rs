@@ -21,6 +21,8 @@ pub(crate) struct Scan {
     pub(crate) functions: BTreeSet<String>,
     /// The parts of the names of its columns, operators, types and functions.
     pub(crate) words: Arc<BTreeSet<String>>,
+    /// Each `name` in `(value).name`, which may be a call.
+    pub(crate) fields: Vec<String>,
     /// Names of WITH queries.
     pub(crate) queries: BTreeSet<String>,
     /// The positions of the names that mean one of those.
@@ -148,6 +150,15 @@ impl Scan {
             "LockingClause" => (self.locks, self.writes) = (true, true),
             "into_clause" | "into" => self.writes |= !node.is_null(),
             "String" => Arc::make_mut(&mut self.words).extend(node["sval"].as_str().map(str::to_owned)),
+            // They can compare without naming the operator.
+            "CaseExpr" | "JoinExpr" | "SubLink" | "AExpr" => {
+                Arc::make_mut(&mut self.words).extend(["=", "<", ">", "<=", ">="].map(str::to_owned));
+            }
+            "AIndirection" => {
+                let parts =
+                    list(&node["indirection"]).iter().filter_map(|it| it["node"]["String"]["sval"].as_str());
+                self.fields.extend(parts.map(str::to_owned));
+            }
             "DoStmt" => self.block(node),
             "SetToDefault" => self.says_default = true,
             "SelectStmt" | "RangeFunction" => self.has_queries = true,

@@ -161,13 +161,9 @@ impl Schema {
 
     /// The effects of the functions that a statement may run without calling them by name.
     pub(super) fn implied(&self, scan: &Scan) -> Effects {
-        // CASE, BETWEEN, USING and others compare without naming the operator.
-        let is_used = |name: &String| {
-            ["=", "<", ">", "<=", ">="].contains(&&name[..])
-                || scan.words.contains(name)
-                || scan.functions.contains(name)
-        };
-        self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| *effects).collect()
+        let is_used = |name: &String| scan.words.contains(name) || scan.functions.contains(name);
+        let named = self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| effects);
+        named.chain(scan.fields.iter().filter_map(|name| self.functions.get(name))).copied().collect()
     }
 
     /// The effects of a statement's functions, and of the stored code that it runs.
@@ -214,10 +210,14 @@ impl Schema {
             let why = format!("function {name}() uses a sharded table, but would see only one shard");
             return refused(why, "Run the statements of the function separately.");
         }
-        let is_computed = scan.computes_setting || self.effects(scan).has_any(Effects::UNNAMED_SETTING);
+        self.check_settings(scan, self.effects(scan))
+    }
+
+    pub(super) fn check_settings(&self, scan: &Scan, effects: Effects) -> Result<(), SqlError> {
+        let is_computed = scan.computes_setting || effects.has_any(Effects::UNNAMED_SETTING);
         if is_computed && self.shards > 1 {
-            let why = "a setting whose name is computed cannot be passed on to the other shards".to_owned();
-            return refused(why, "Use SET, or set_config() with a constant as the name.");
+            let why = "a setting whose name is computed cannot be passed on to the other shards";
+            return Err(SqlError::unsupported(why, "Use SET, or set_config() with a constant as the name."));
         }
         Ok(())
     }

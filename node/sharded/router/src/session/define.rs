@@ -23,6 +23,8 @@ const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
 const END_SCOPE: &str = "SET LOCAL quartet.scope = ''; SET LOCAL quartet.repeated = ''";
 /// Code may use the shard's empty unsharded tables.
 const REPEATED: &str = "SET LOCAL quartet.repeated = on";
+/// What a trigger inserts into unsharded tables counts only on shard 0.
+const REPEATED_INSERTS: &str = "SET LOCAL quartet.repeated = inserts";
 /// A restore turns `row_security` off. The guards' policies would then fail the check of a new foreign key.
 const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security', \
     pg_catalog.current_setting('row_security'), true); SET LOCAL row_security = on";
@@ -197,6 +199,8 @@ fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog
     if instance.target.shard > 0 && statement.computes_only_on_first_shard(&catalog.schema) {
         instance.queue(REPEATED)?;
         instance.distrust_plans();
+    } else if matches!(statement.node, NodeEnum::TruncateStmt(_)) {
+        instance.queue(REPEATED_INSERTS)?;
     }
     instance.queue(BEGIN_SCOPE)
 }

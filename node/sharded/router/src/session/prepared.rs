@@ -14,7 +14,7 @@ use super::connections::{Access, Connection};
 use super::participants::Needs;
 use super::response::{self, is_undefined};
 use crate::catalog::{Catalog, Oids};
-use crate::instance::QueryError;
+use crate::instance::{Instance, QueryError};
 use crate::plan::{self, Column, Plan, Statement};
 use crate::shards::Role;
 use crate::wire::{Backend, Field, Reader, SqlError, SqlState, Subject, field_of};
@@ -270,8 +270,24 @@ impl Session {
         frontend::describe(Subject::Statement.into(), "", &mut request)?;
         frontend::sync(&mut request);
         let instance = self.connections.get(connection)?;
+        // Reading a literal can run the check of a domain. The statement may still be rejected, so that must have no effect.
+        let must_undo =
+            !instance.is_busy() && catalog.has_code() && catalog.snapshot.types.iter().any(|it| it.base != 0);
+        if must_undo {
+            instance.queue("BEGIN")?;
+        }
         instance.send(&request).await?;
-        let mut description = Description::default();
+        let description = Description::read(instance, &oids).await;
+        if must_undo && instance.query("ROLLBACK").await.is_err() {
+            instance.abandon().await;
+        }
+        description
+    }
+}
+
+impl Description {
+    async fn read(instance: &mut Instance, oids: &Oids) -> Result<Self, QueryError> {
+        let mut description = Self::default();
         while let Some(frame) = instance.next_message().await? {
             match frame.tag {
                 Backend::ParameterDescription => {
