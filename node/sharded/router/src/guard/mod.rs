@@ -172,8 +172,9 @@ async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc<Snapshot>>
 /// The caller must keep others from changing the table.
 async fn has_equal_copies(instances: &mut [&mut Instance], table: &Relation) -> Result<bool, QueryError> {
     let hash = "pg_catalog.hashtextextended(pg_catalog.format('%s', copy.*), 0)";
-    let sums =
-        value_on_each(instances, &format!("SELECT pg_catalog.sum({hash}) FROM {} AS copy", table.path))
-            .await?;
+    // The table's policies may run code, which must leave nothing behind.
+    let sum = format!("SELECT pg_catalog.sum({hash}) FROM {} AS copy", table.path);
+    let sql = format!("SAVEPOINT quartet; {sum}; ROLLBACK TO quartet; RELEASE quartet");
+    let sums = value_on_each(instances, &sql).await?;
     Ok(sums.iter().all(|sum| *sum == sums[0]))
 }
