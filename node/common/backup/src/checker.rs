@@ -159,6 +159,17 @@ impl Checker {
                 entry.state = State::Damaged(why.clone(), Some(backup.clone()));
             }
         }
+        // They are not verified any more, but a restore must know if their own parts are damaged.
+        for backup in &good {
+            if backup.verified().is_some() || !progress.lacking.contains_key(&backup.manifest().summary.name)
+            {
+                continue;
+            }
+            match backup.read_back().await {
+                read @ (Ok(()) | Err(Error::Failed(_))) => read?,
+                Err(damage) => backup.mark_damaged(&damage.to_string()).await?,
+            }
+        }
         checked
     }
 
