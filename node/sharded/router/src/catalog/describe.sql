@@ -127,13 +127,16 @@ SELECT json_build_object(
       FROM pg_constraint WHERE conrelid = r.oid AND contype = 'f' AND conparentid = 0 ORDER BY conname),
     'uses', coalesce(uses.list, '[]')) ORDER BY r.oid), '[]')
     FROM relations AS r LEFT JOIN uses ON uses.relation = r.oid),
-  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, E'\n;',
+  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, printed, E'\n;',
       CASE WHEN prosqlbody::text ~ ':commandType [2-5]' THEN 'DELETE;' END, (
       SELECT string_agg(coalesce(
         (SELECT format('TABLE %I;', relname) FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
-        (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid)), ' ')
+        (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid
+          AND (printed IS NULL OR proname <> 'set_config'))), ' ')
       FROM regexp_matches(concat(prosqlbody, proargdefaults), named, 'g') AS matched))) ORDER BY p.oid), '[]')
-    FROM functions AS p),
+    -- Only the printed body shows the name of a setting.
+    FROM functions AS p, LATERAL (SELECT CASE WHEN proargdefaults IS NULL AND prosqlbody::text !~ ':relid [1-9]'
+      AND prosqlbody::text ~ format(':funcid %s ', 'set_config'::regproc::oid) THEN pg_get_function_sqlbody(p.oid) END) AS own (printed)),
   'opaque', ARRAY(SELECT json_build_object('name', proname, 'interpreted', interpreted) FROM opaque ORDER BY oid),
   'implied', ARRAY(SELECT json_build_array(name, proname) FROM implied JOIN pg_proc ON oid = called ORDER BY name, proname),
   'keeps_results', EXISTS (SELECT FROM functions JOIN pg_depend ON refclassid = 'pg_proc'::regclass AND refobjid = functions.oid
