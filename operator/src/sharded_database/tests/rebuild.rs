@@ -88,14 +88,15 @@ fn waits(cluster: &mut Cluster, reason: Reason, words: &str) {
 
 #[test]
 fn the_group_is_replaced_only_if_a_majority_of_its_volumes_is_lost_or_damaged() {
-    for (lost, routers, replaced) in vec![
-        (running(3).wiped(1), 3, false),
-        (running(3).wiped(0).wiped(2), 3, true),
-        (running(3).wiped(0).wiped(1).wiped(2), 3, true),
-        (running(3).wiped(0).damaged(1), 3, true),
-        (running(1).wiped(0), 1, true),
-        (running(1).damaged(0), 1, true),
+    for (lost, routers, replaced) in [
+        (Box::new(running(3).wiped(1)), 3, false),
+        (Box::new(running(3).wiped(0).wiped(2)), 3, true),
+        (Box::new(running(3).wiped(0).wiped(1).wiped(2)), 3, true),
+        (Box::new(running(3).wiped(0).damaged(1)), 3, true),
+        (Box::new(running(1).wiped(0)), 1, true),
+        (Box::new(running(1).damaged(0)), 1, true),
     ] {
+        let lost = *lost;
         let before = lost.identity();
         let cluster = lost.later().settled();
         assert!(cluster.is_of(routers));
