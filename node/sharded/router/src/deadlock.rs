@@ -4,14 +4,12 @@
 //! primaries. It ends only a statement of its own: that of the youngest transaction in a cycle that it has seen twice.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
-
-use crate::broadcast::Message;
-use crate::server::Router;
-use crate::sessions::{Interrupt, ServerProcess};
+use crate::broadcast::{Message, Waiter};
+use crate::interrupts::{Interrupt, ServerProcess, Sessions};
+use crate::shards::Shards;
 
 /// PostgreSQL's default `deadlock_timeout`. By then it has ended a deadlock on one shard.
 const SUSPECT_AFTER: Duration = Duration::from_secs(1);
@@ -21,14 +19,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const KNOWN_FOR: Duration = Duration::from_secs(3);
 
 const WAITS: &str = "SELECT DISTINCT pid, unnest(pg_blocking_pids(pid)) FROM pg_locks WHERE NOT granted";
-
-/// A session that waits for a lock.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Waiter {
-    id: u32,
-    began_us: i64,
-    backends: Vec<ServerProcess>,
-}
 
 #[derive(Default)]
 pub(crate) struct Waiters(Mutex<HashMap<u32, (Instant, Waiter)>>);
@@ -47,25 +37,25 @@ impl Waiters {
 }
 
 /// Runs as long as the router.
-pub(crate) async fn watch(router: Arc<Router>) {
+pub(crate) async fn watch(shards: &Shards, sessions: &Sessions, known: &Waiters) {
     let mut suspects = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (mut busy, earlier) = (router.sessions.busy_for(SUSPECT_AFTER), std::mem::take(&mut suspects));
+        let (mut busy, earlier) = (sessions.busy_for(SUSPECT_AFTER), std::mem::take(&mut suspects));
         if busy.is_empty() {
             continue;
         }
-        let waits = waits(&router).await;
+        let waits = waits(shards).await;
         busy.retain(|(_, activity)| waits.iter().any(|(waiting, _)| activity.backends.contains(waiting)));
         let mut own = Vec::new();
         for (handle, activity) in &busy {
             let waiter =
                 Waiter { id: handle.key.0, began_us: activity.began_us, backends: activity.backends.clone() };
-            router.waiters.record(waiter.clone());
-            router.broadcast(&Message::Waiting(waiter.clone())).await;
+            known.record(waiter.clone());
+            shards.broadcast(&Message::Waiting(waiter.clone())).await;
             own.push(waiter);
         }
-        let waiters = router.waiters.all();
+        let waiters = known.all();
         for ((handle, activity), waiter) in busy.iter().zip(&own) {
             let suspect = (waiter.id, activity.busy_since);
             if !is_youngest_of_cycle(waiter, &waiters, &waits) {
@@ -80,18 +70,22 @@ pub(crate) async fn watch(router: Arc<Router>) {
 }
 
 /// Who waits for whom, on the shards that respond.
-async fn waits(router: &Router) -> Vec<(ServerProcess, ServerProcess)> {
+async fn waits(shards: &Shards) -> Vec<(ServerProcess, ServerProcess)> {
     let of_shard = async |shard: u16| {
-        let target = router.shards.topology.primary(shard)?;
-        let rows = async { router.shards.at("postgres", &target).await?.query(WAITS).await };
+        let target = shards.topology.primary(shard)?;
+        let rows = async { shards.at("postgres", &target).await?.query(WAITS).await };
         let rows = tokio::time::timeout(QUERY_TIMEOUT, rows).await.ok()?.ok()?;
         let wait = |row: &Vec<String>| {
             Some(((shard, row.first()?.parse().ok()?), (shard, row.get(1)?.parse().ok()?)))
         };
         Some(rows.iter().filter_map(wait).collect::<Vec<_>>())
     };
-    let shards = router.settings.borrow().shards;
-    futures::future::join_all((0..shards).map(of_shard)).await.into_iter().flatten().flatten().collect()
+    futures::future::join_all((0..shards.count()).map(of_shard))
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
 }
 
 /// Whether the session waits for itself, through older sessions and processes that belong to no known one.

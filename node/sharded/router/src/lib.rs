@@ -1,38 +1,43 @@
 //! A PostgreSQL proxy that makes many shards look like one server.
 //!
+//! A module imports only those in the rows below it.
+//!
 //! | module | |
 //! |---|---|
-//! | `wire` | reads and writes protocol messages |
-//! | `plan` | decides which shards run a statement, and how their results are combined. Pure |
-//! | `session` | serves one client |
-//! | `instance`, `shards` | a connection to one PostgreSQL; the pool of sessions, and the router's own connections |
-//! | `catalog`, `guard` | what a database contains; what makes its shards reject misplaced rows |
-//! | `commit` | two-phase commit, its recovery, and reads that never see half of it |
 //! | `backup` | backups of all shards, and the points that they are restored to |
-//! | `copy` | the data formats of COPY. Pure |
-//! | `notifications` | listens on the shards for all sessions |
-//! | `deadlock`, `broadcast`, `sessions` | what concerns sessions of several routers |
+//! | `server`, `inputs` | accepts clients and starts the background work; reads the settings |
+//! | `session` | serves one client |
+//! | `recovery`, `deadlock`, `notifications` | work for all sessions: unfinished commits, deadlocks over shards, LISTEN |
+//! | `catalogs` | keeps what each database contains |
+//! | `guard` | makes shards reject rows and code that do not belong there |
+//! | `commit`, `pool`, `broadcast` | two-phase commit and the gate; the connections of sessions; messages between routers |
+//! | `metrics` | |
+//! | `shards` | the router's own connections |
+//! | `instance` | a connection to one PostgreSQL |
+//! | `topology`, `users`, `interrupts`, `frames`, `copy` | the primaries; passwords; canceling; reading messages; the formats of COPY |
 //!
-//! Not in this crate: the choice of a primary, which `quartet_topology` makes.
+//! Not in this crate: the plan of a statement (`quartet_plan`), and the choice of a primary (`quartet_topology`).
 
 mod backup;
 mod broadcast;
-mod catalog;
+mod catalogs;
 mod commit;
 mod copy;
 mod deadlock;
+mod frames;
 mod guard;
 pub mod inputs;
 mod instance;
+mod interrupts;
 mod metrics;
 mod notifications;
-mod plan;
+mod pool;
+mod recovery;
 mod server;
 mod session;
-mod sessions;
 mod shards;
+mod topology;
 mod users;
-mod wire;
 
 pub use backup::{BackupOptions, Coordinator};
 pub use server::{Options, Router};

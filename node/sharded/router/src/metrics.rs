@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use quartet_pgwire::SqlState;
 
-use crate::server::Router;
-use crate::shards::Role;
-use crate::wire::SqlState;
+use crate::shards::Shards;
+use crate::topology::Role;
 
-type Labeled<M> = Family<[(&'static str, String); 1], M>;
+pub(crate) type Labeled<M> = Family<[(&'static str, String); 1], M>;
 
 const ROUTES: [&str; 4] = ["router", "one_shard", "replica", "several_shards"];
 
@@ -81,6 +81,18 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    pub(crate) fn register(&self, registry: &mut Registry, shards: &Shards) {
+        registry.register("statement_seconds", "Duration of statements by route", self.seconds.clone());
+        registry.register("errors", "Errors sent to clients, by SQLSTATE class", self.errors.clone());
+        registry.register("clients", "Connected clients", self.clients.clone());
+        registry.register("commits", "Commits in two phases that were started", shards.commits.clone());
+        registry.register("open_commits", "Commits in two phases in progress", shards.open_commits.clone());
+        let help = "Prepared transactions that wait for recovery";
+        registry.register("unfinished_commits", help, self.unfinished.clone());
+        let help = "Prepared transactions that this router has recovered";
+        registry.register("recovered_commits", help, self.recovered.clone());
+    }
+
     pub(crate) fn record_statement(&self, reach: Reach, took: Duration) {
         let [router, one_shard, replica, several_shards] = &self.routes;
         let route = match reach {
@@ -103,41 +115,6 @@ impl Metrics {
     }
 }
 
-impl Router {
-    /// Adds the current values of the router's metrics.
-    pub fn register_metrics(&self, registry: &mut Registry) {
-        let (metrics, pool) = (&self.metrics, &self.pool);
-        let registry = registry.sub_registry_with_prefix("router");
-        registry.register("statement_seconds", "Duration of statements by route", metrics.seconds.clone());
-        registry.register("errors", "Errors sent to clients, by SQLSTATE class", metrics.errors.clone());
-        registry.register("clients", "Connected clients", metrics.clients.clone());
-        registry.register("commits", "Commits in two phases that were started", self.shards.commits.clone());
-        registry.register(
-            "open_commits",
-            "Commits in two phases in progress",
-            self.shards.open_commits.clone(),
-        );
-        let help = "Prepared transactions that wait for recovery";
-        registry.register("unfinished_commits", help, metrics.unfinished.clone());
-        let help = "Prepared transactions that this router has recovered";
-        registry.register("recovered_commits", help, metrics.recovered.clone());
-
-        let help = "Sessions that can use the shards at the same time";
-        registry.register("pool_size", help, ConstGauge::new(signed(pool.size())));
-        let (sessions, connections) = (Labeled::<Gauge>::default(), Labeled::<Gauge>::default());
-        for (state, count) in pool.sessions() {
-            sessions.get_or_create(&[("state", state.to_owned())]).set(count);
-        }
-        for (shard, count) in pool.connections() {
-            connections.get_or_create(&[("shard", shard.to_string())]).inc_by(signed(count));
-        }
-        registry.register("pool_sessions", "Sessions that have or wait for connections", sessions);
-        registry.register("pool_connections", "Open connections to the instances of a shard", connections);
-        registry.register("pool_wait_seconds", "Waits for a full pool", pool.waits.clone());
-        registry.register("pool_timeouts", "Waits for a full pool that timed out", pool.timeouts.clone());
-    }
-}
-
-fn signed(count: usize) -> i64 {
+pub(crate) fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::select_all;
 use postgres_protocol::escape::escape_identifier;
+use quartet_pgwire::{Backend, Frame, Reader, SqlError, SqlState};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::commit::gate::Gate;
 use crate::instance::{Instance, QueryError};
-use crate::server::Router;
-use crate::sessions::Interrupts;
-use crate::wire::{Backend, Frame, Reader, SqlError, SqlState};
+use crate::interrupts::Interrupts;
+use crate::shards::Shards;
 
 /// Of the notifications that wait for one session.
 const INBOX_BYTES: usize = 16 << 20;
@@ -24,8 +24,10 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
 /// A database, and the only shard of clients with direct access.
 type Source = (String, Option<u16>);
 
-#[derive(Default)]
-pub(crate) struct Notifications(Mutex<HashMap<Source, mpsc::Sender<Request>>>);
+pub(crate) struct Notifications {
+    shards: Arc<Shards>,
+    relays: Mutex<HashMap<Source, mpsc::Sender<Request>>>,
+}
 
 /// The notifications of one channel arrive in the inbox while it exists.
 pub(crate) struct Subscription(Arc<Inbox>);
@@ -83,10 +85,14 @@ impl Inbox {
     }
 }
 
-impl Router {
+impl Notifications {
+    pub(crate) fn new(shards: Arc<Shards>) -> Self {
+        Self { shards, relays: Mutex::default() }
+    }
+
     /// Returns when all shards send the channel's notifications.
     pub(crate) async fn subscribe(
-        self: &Arc<Self>,
+        &self,
         source: Source,
         channel: &str,
         inbox: &Arc<Inbox>,
@@ -104,13 +110,13 @@ impl Router {
             .hint("Try again."))
     }
 
-    fn relay(self: &Arc<Self>, source: &Source) -> mpsc::Sender<Request> {
-        let mut relays = self.notifications.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn relay(&self, source: &Source) -> mpsc::Sender<Request> {
+        let mut relays = self.relays.lock().unwrap_or_else(PoisonError::into_inner);
         relays.retain(|_, relay| !relay.is_closed());
         let start = || {
             let (sender, requests) = mpsc::channel(1);
             // It ends with its last listener.
-            tokio::spawn(Relay::run(self.clone(), source.clone(), requests));
+            tokio::spawn(Relay::run(self.shards.clone(), source.clone(), requests));
             sender
         };
         relays.entry(source.clone()).or_insert_with(start).clone()
@@ -118,7 +124,7 @@ impl Router {
 }
 
 struct Relay<'a> {
-    router: &'a Router,
+    shards: &'a Shards,
     database: &'a str,
     admins: Vec<Instance>,
     channels: HashMap<String, Vec<Weak<Subscription>>>,
@@ -126,9 +132,9 @@ struct Relay<'a> {
 }
 
 impl Relay<'_> {
-    async fn run(router: Arc<Router>, (database, direct): Source, mut requests: mpsc::Receiver<Request>) {
+    async fn run(shards: Arc<Shards>, (database, direct): Source, mut requests: mpsc::Receiver<Request>) {
         let (admins, channels, received) = (Vec::new(), HashMap::new(), Vec::new());
-        let mut relay = Relay { router: &router, database: &database, admins, channels, received };
+        let mut relay = Relay { shards: &shards, database: &database, admins, channels, received };
         if let Err(error) = relay.serve(direct, &mut requests).await {
             tracing::debug!(why = error.describe(), database, "cannot pass on notifications");
         }
@@ -144,9 +150,9 @@ impl Relay<'_> {
         direct: Option<u16>,
         requests: &mut mpsc::Receiver<Request>,
     ) -> Result<(), QueryError> {
-        let count = self.router.settings.borrow().shards;
+        let count = self.shards.count();
         for shard in direct.map_or(0..count, |shard| shard..shard + 1) {
-            self.admins.push(self.router.shards.admin(self.database, shard).await?.detach());
+            self.admins.push(self.shards.admin(self.database, shard).await?.detach());
         }
         let mut prunes =
             tokio::time::interval_at(tokio::time::Instant::now() + PRUNE_INTERVAL, PRUNE_INTERVAL);
@@ -203,7 +209,7 @@ impl Relay<'_> {
         }
         // A notification comes from the shard that commits first. A listener must find the rows on the others, too.
         let targets: Vec<_> = self.admins.iter().map(|admin| admin.target.clone()).collect();
-        Gate::close(self.router, self.database, &targets, &Interrupts::default()).await?.open().await?;
+        Gate::close(self.shards, self.database, &targets, &Interrupts::default()).await?.open().await?;
         for frame in self.received.drain(..) {
             let mut body = Reader::new(frame.body.clone());
             let (_process, channel) = (body.u32()?, body.text()?);

@@ -1,11 +1,11 @@
-//! Accepts clients, and holds the state that their sessions share.
+//! Accepts clients, and runs the router's background work.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use prometheus_client::registry::Registry;
 use quartet_client::sharding::Settings;
 use quartet_security::Security;
 use quartet_topology::view::View;
@@ -14,22 +14,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::broadcast::{self, Message};
-use crate::catalog::{self, Catalogs};
-use crate::commit::{gate, recovery};
 use crate::deadlock::{self, Waiters};
-use crate::metrics::Metrics;
-use crate::notifications::Notifications;
-use crate::plan::Parsed;
-use crate::session::{self, SequenceReaders};
-use crate::sessions::{CancelKey, Sessions};
-use crate::shards::{Pool, Shards, Topology, pool};
+use crate::session::{self, Shared, stopped};
+use crate::shards::Shards;
+use crate::topology::Topology;
 use crate::users::Users;
-
-/// Requests to cancel that are passed on to other routers at the same time. They need no password.
-const CANCELS: usize = 2;
-const CANCEL_WITHIN: Duration = Duration::from_secs(2);
-/// Logins that use one of the router's own connections at the same time.
-const LOGINS: usize = 2;
+use crate::{catalogs, pool, recovery};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -44,28 +34,10 @@ pub struct Options {
 
 /// Serves clients until it is stopped.
 pub struct Router {
-    /// Random.
-    pub(crate) id: u64,
-    pub(crate) settings: watch::Receiver<Arc<Settings>>,
-    pub(crate) shards: Shards,
-    pub(crate) pool: Arc<Pool>,
-    pub(crate) metrics: Metrics,
-    pub(crate) sequence_readers: SequenceReaders,
-    pub(crate) login_turns: Semaphore,
-    pub(crate) parsed: Parsed,
-    pub(crate) catalogs: Catalogs,
-    pub(crate) sessions: Sessions,
-    pub(crate) notifications: Notifications,
-    pub(crate) waiters: Waiters,
-    pub(crate) gate_turns: Semaphore,
-    /// Not all shards have been restored yet.
-    pub(crate) restoring: AtomicBool,
-    cancel_turns: Semaphore,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) shared: Arc<Shared>,
+    waiters: Waiters,
     max_connections: usize,
-}
-
-pub(crate) async fn stopped(stops: &mut watch::Receiver<u32>) {
-    let _ = stops.wait_for(|stops| *stops > 0).await;
 }
 
 impl Router {
@@ -75,26 +47,21 @@ impl Router {
         view: watch::Receiver<View>,
     ) -> Arc<Self> {
         let topology = Topology { view, patience: options.primary_within, security: options.security };
-        let (shards, pool) = (settings.borrow().shards, Pool::default());
-        pool.resize(None, settings.borrow().routers);
+        let shards = Arc::new(Shards::new(topology, Users::new(options.passwords), settings));
+        let shared = Arc::new(Shared::new(shards.clone()));
         Arc::new(Self {
-            id: uuid::Uuid::new_v4().as_u64_pair().1,
-            settings,
-            shards: Shards::new(topology, Users::new(options.passwords), shards),
-            pool: Arc::new(pool),
-            metrics: Metrics::default(),
-            sequence_readers: SequenceReaders::default(),
-            login_turns: Semaphore::new(LOGINS),
-            parsed: Parsed::default(),
-            catalogs: Catalogs::default(),
-            sessions: Sessions::default(),
-            notifications: Notifications::default(),
+            shards,
+            shared,
             waiters: Waiters::default(),
-            gate_turns: Semaphore::new(gate::READERS),
-            restoring: AtomicBool::default(),
-            cancel_turns: Semaphore::new(CANCELS),
             max_connections: options.max_connections,
         })
+    }
+
+    /// Adds the current values of the router's metrics.
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        let registry = registry.sub_registry_with_prefix("router");
+        self.shared.metrics.register(registry, &self.shards);
+        self.shared.pool.register_metrics(registry);
     }
 
     /// Serves the whole database until the first stop signal. Sessions end after their statement or transaction, at the
@@ -105,20 +72,7 @@ impl Router {
         stops: watch::Receiver<u32>,
         drain: Duration,
     ) -> io::Result<()> {
-        let (mut tasks, shards) = (JoinSet::new(), self.settings.borrow().shards);
-        tasks.spawn(catalog::maintain(self.clone()));
-        tasks.spawn(pool::maintain(self.clone()));
-        for shard in 0..shards {
-            tasks.spawn(broadcast::listen(self.clone(), shard));
-        }
-        if shards > 1 {
-            tasks.spawn(deadlock::watch(self.clone()));
-            tasks.spawn(recovery::clean_up(self.clone()));
-        }
-        // Shard 0 is never prepared: it decides whenever it was written.
-        for shard in 1..shards {
-            tasks.spawn(recovery::watch(self.clone(), shard));
-        }
+        let _tasks = self.start_tasks();
         self.accept(listener, None, stops, drain).await;
         Ok(())
     }
@@ -133,6 +87,41 @@ impl Router {
     ) -> io::Result<()> {
         self.accept(listener, Some(shard), stops, drain).await;
         Ok(())
+    }
+
+    /// They end when the set is dropped.
+    fn start_tasks(self: &Arc<Self>) -> JoinSet<()> {
+        let (mut tasks, count, shared) = (JoinSet::new(), self.shards.count(), self.shared.clone());
+        tasks.spawn(async move { catalogs::maintain(&shared.catalogs).await });
+        tasks.spawn(pool::maintain(self.shared.pool.clone(), self.shards.clone()));
+        for shard in 0..count {
+            let router = self.clone();
+            tasks.spawn(broadcast::listen(self.shards.clone(), shard, move |message| router.handle(message)));
+        }
+        if count > 1 {
+            let (router, shared) = (self.clone(), self.shared.clone());
+            tasks.spawn(async move {
+                deadlock::watch(&router.shards, &router.shared.sessions, &router.waiters).await;
+            });
+            tasks.spawn(async move { recovery::clean_up(&shared.shards, &shared.catalogs).await });
+        }
+        // Shard 0 is never prepared: it decides whenever it was written.
+        for shard in 1..count {
+            let shared = self.shared.clone();
+            tasks.spawn(async move {
+                recovery::watch(&shared.shards, &shared.catalogs, &shared.metrics, shard).await;
+            });
+        }
+        tasks
+    }
+
+    fn handle(&self, message: Message) {
+        match message {
+            Message::Cancel(key) => drop(self.shared.sessions.cancel(key)),
+            Message::Definitions(_, from) if from == self.shared.id => {}
+            Message::Definitions(database, _) => self.shared.catalogs.forget(&database),
+            Message::Waiting(waiter) => self.waiters.record(waiter),
+        }
     }
 
     async fn accept(
@@ -157,7 +146,7 @@ impl Router {
                         }
                     };
                     let slot = slots.clone().try_acquire_owned().ok();
-                    sessions.spawn(session::serve(self.clone(), stream, direct, slot, stop.clone()));
+                    sessions.spawn(session::serve(self.shared.clone(), stream, direct, slot, stop.clone()));
                 }
                 Some(_) = sessions.join_next() => {}
                 () = stopped(&mut stops) => break,
@@ -167,15 +156,6 @@ impl Router {
         let ended = async { while sessions.join_next().await.is_some() {} };
         if tokio::time::timeout(drain, ended).await.is_err() {
             tracing::warn!("clients are still connected, closing their connections");
-        }
-    }
-
-    /// A Service sends the request to any router.
-    pub(crate) async fn cancel(&self, key: CancelKey) {
-        if !self.sessions.cancel(key)
-            && let Ok(_turn) = tokio::time::timeout(CANCEL_WITHIN, self.cancel_turns.acquire()).await
-        {
-            self.broadcast(&Message::Cancel(key)).await;
         }
     }
 }

@@ -7,11 +7,10 @@ use std::sync::Mutex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_supervise::files;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-
-use crate::wire::{SqlError, SqlState};
 
 /// The part of a password that a server needs to check it.
 #[derive(Clone)]

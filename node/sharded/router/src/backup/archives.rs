@@ -8,7 +8,7 @@ use quartet_client::database::Lsn;
 use reqwest::Method;
 
 use super::{Coordinator, POLL_INTERVAL};
-use crate::shards::Target;
+use crate::topology::Target;
 
 /// A job or a point is given up if its manager has not answered for this time.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
@@ -44,7 +44,7 @@ impl Coordinator {
                 _ => Err(of_shard(shard, "its primary has not started to archive WAL yet")),
             }
         };
-        let shards = self.router.settings.borrow().shards;
+        let shards = self.router.shards.settings.borrow().shards;
         futures::future::try_join_all((0..shards).map(archive)).await
     }
 

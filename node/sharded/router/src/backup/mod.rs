@@ -68,7 +68,7 @@ struct State {
 impl Coordinator {
     /// If the database is being restored, the router refuses clients until [`Self::run`] has seen all shards.
     pub fn new(router: Arc<Router>, options: BackupOptions) -> Result<Self, TopologyError> {
-        router.restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
+        router.shared.restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
         let security = router.shards.topology.security.clone();
         let topology = TopologyClient::with_security(security.clone())?;
         let http =
@@ -102,7 +102,7 @@ impl Coordinator {
 
     /// Passes the errors of the instances on to the operator.
     async fn wait_for_restore(&self) {
-        let (backups, shards) = (&self.options.backups, self.router.settings.borrow().shards);
+        let (backups, shards) = (&self.options.backups, self.router.shards.settings.borrow().shards);
         let has_all = || (0..shards).all(|shard| self.router.shards.topology.primary(shard).is_some());
         while backups.restore().is_some() && !has_all() {
             let access = self.options.access.borrow().clone();
@@ -116,7 +116,7 @@ impl Coordinator {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         backups.set_restore_error(None);
-        self.router.restoring.store(false, Ordering::Relaxed);
+        self.router.shared.restoring.store(false, Ordering::Relaxed);
     }
 
     /// Returns the time until the next check.

@@ -12,7 +12,7 @@ use quartet_client::database::Lsn;
 
 use super::Coordinator;
 use super::archives::Archive;
-use crate::catalog::DATABASES;
+use crate::catalogs::DATABASES;
 use crate::commit::gate::CLOSE;
 use crate::instance::{Instance, QueryError, on_each, transaction_lost, value_on_each};
 
@@ -46,7 +46,7 @@ impl Coordinator {
             .zip(&shards)
             .map(|(it, mark)| self.wait_until_archived(it, mark.position, patience));
         try_join_all(waits).await?;
-        let settings = self.router.settings.borrow().clone();
+        let settings = self.router.shards.settings.borrow().clone();
         let (sharding, reference_tables) = (settings.tables.clone(), settings.reference_tables.clone());
         Ok(Point { began, at, name, shards, sharding, reference_tables })
     }

@@ -93,7 +93,7 @@ impl Source for Coordinator {
             None if wanted.backup == backup.manifest().summary.name => details.point,
             time => details.last_point(backup, time).await?,
         };
-        point.check_sharding(&self.router.settings.borrow())?;
+        point.check_sharding(&self.router.shards.settings.borrow())?;
         Ok(Some(point.at.to_string()))
     }
 

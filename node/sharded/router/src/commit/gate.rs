@@ -4,16 +4,13 @@
 //! exclude each other. All take it in the order of the shards. Readers hold it on the router's own connections, so they
 //! can release it while their statement still runs.
 
+use quartet_pgwire::SqlState;
 use tokio::sync::SemaphorePermit;
 
 use crate::instance::{QueryError, on_each, transaction_lost};
-use crate::server::Router;
-use crate::sessions::Interrupts;
-use crate::shards::{Admin, Role, Target};
-use crate::wire::SqlState;
-
-/// Readers of one router that hold the gate at the same time. Each needs a connection to each of its shards.
-pub(crate) const READERS: usize = 4;
+use crate::interrupts::Interrupts;
+use crate::shards::{Admin, Shards};
+use crate::topology::{Role, Target};
 
 /// A router that hangs must not block commits.
 pub(crate) const CLOSE: &str =
@@ -28,7 +25,7 @@ pub(crate) struct Gate<'a> {
 impl<'a> Gate<'a> {
     /// `targets` must be in the order of their shards. Replicas have no gate, and one primary needs none.
     pub(crate) async fn close(
-        router: &'a Router,
+        shards: &'a Shards,
         database: &str,
         targets: &[Target],
         interrupts: &Interrupts,
@@ -38,12 +35,12 @@ impl<'a> Gate<'a> {
             return Ok(Self { admins: Vec::new(), _turn: None });
         }
         let turn = tokio::select! {
-            turn = router.gate_turns.acquire() => turn.ok(),
+            turn = shards.gate_turns.acquire() => turn.ok(),
             error = interrupts.raised() => return Err(error.into()),
         };
         let mut admins = Vec::new();
         for target in targets {
-            let mut admin = router.shards.at(database, target).await?;
+            let mut admin = shards.at(database, target).await?;
             admin.interrupts = interrupts.clone();
             admins.push(admin);
         }

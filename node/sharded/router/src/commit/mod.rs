@@ -10,16 +10,16 @@
 //! Each shard holds the `gate` from its first step until it has committed.
 
 pub(crate) mod gate;
-pub(crate) mod recovery;
+pub(crate) mod prepared;
 
 use std::time::Instant;
 
-use recovery::Prepared;
+use prepared::Prepared;
+use quartet_pgwire::SqlState;
 
 use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
 use crate::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
-use crate::wire::SqlState;
 
 /// Runs last in a transaction. Whatever the client has set, the commit then waits for a synchronous replica, and warns
 /// if it stops waiting.
@@ -129,7 +129,7 @@ impl Committer<'_> {
     /// The client is told of success only when every shard shows the transaction.
     async fn finish(self, instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
         let (shard, deadline) = (instance.target.shard, Instant::now() + self.shards.topology.patience);
-        let mut finished = recovery::finish(instance, prepared, true).await;
+        let mut finished = prepared::finish(instance, prepared, true).await;
         while let Err(error) = finished {
             if Instant::now() > deadline || instance.interrupts.reason().is_some() {
                 let why = format!(
@@ -140,7 +140,7 @@ impl Committer<'_> {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             let again = async {
-                recovery::finish(&mut *self.shards.admin(self.database, shard).await?, prepared, true).await
+                prepared::finish(&mut *self.shards.admin(self.database, shard).await?, prepared, true).await
             };
             finished = again.await;
         }
@@ -199,7 +199,7 @@ pub(crate) fn is_sync(instance: &Instance) -> bool {
 }
 
 /// With `mode: async`, a promoted replica has only what it has received. So a step is passed on before the next begins.
-async fn await_replica(instance: &mut Instance) -> Result<(), QueryError> {
+pub(crate) async fn await_replica(instance: &mut Instance) -> Result<(), QueryError> {
     if instance.topology.shard(instance.target.shard, |shard| !shard.sync && !shard.replicas.is_empty()) {
         instance.query("SELECT quartet.await_replica()").await?;
     }

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use bytes::Buf;
 use memchr::memchr2;
+use quartet_pgwire::SqlError;
+use quartet_plan::KeyType;
 
 use super::{Format, Options, Piece};
-use crate::plan::KeyType;
-use crate::wire::SqlError;
 
 pub(crate) struct KeyField {
     options: Options,

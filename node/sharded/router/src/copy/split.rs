@@ -2,9 +2,9 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::memchr3;
+use quartet_pgwire::{SqlError, SqlState};
 
 use super::{Format, Options, SIGNATURE};
-use crate::wire::{SqlError, SqlState};
 
 const ROW_LIMIT: usize = 64 << 20;
 

@@ -5,9 +5,9 @@ use pg_query::NodeEnum;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use quartet_plan::KeyType;
 
 use super::*;
-use crate::plan::KeyType;
 
 const OPTIONS: &[&str] = &[
     "",
@@ -20,7 +20,7 @@ const OPTIONS: &[&str] = &[
 
 fn options() -> impl Strategy<Value = Options> {
     prop::sample::select(OPTIONS).prop_map(|list| {
-        match crate::plan::read(&format!("COPY t TO STDOUT {list}")).unwrap().remove(0).node {
+        match quartet_plan::read(&format!("COPY t TO STDOUT {list}")).unwrap().remove(0).node {
             NodeEnum::CopyStmt(copy) => Options::read(&copy.options),
             other => panic!("{other:?}"),
         }

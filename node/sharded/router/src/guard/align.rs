@@ -9,16 +9,16 @@ use std::sync::Arc;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::{NEW_DATABASE, PROBLEM};
 use quartet_client::sharding::Settings;
+use quartet_pgwire::SqlState;
+use quartet_plan::catalog::snapshot::{Relation, Snapshot};
+use quartet_plan::catalog::{Catalog, Placements};
+use quartet_plan::{Hash, Placement};
 
 use super::statements::{CONSTRAINT, Wanted};
 use super::{has_equal_copies, new_database, pending, snapshots};
-use crate::catalog::snapshot::{Relation, Snapshot};
-use crate::catalog::{Catalog, Placements};
 use crate::commit::Committer;
 use crate::instance::{Instance, QueryError, on_each, value_on_each};
-use crate::plan::{Hash, Placement};
 use crate::shards::Shards;
-use crate::wire::SqlState;
 
 /// Waiting for a lock on a table blocks its other users.
 const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
@@ -128,7 +128,7 @@ impl Alignment<'_, '_> {
         )
         .await?;
         if is_new {
-            let first = Arc::new(Snapshot::read(self.instances[0]).await?);
+            let first = Arc::new(super::snapshot(self.instances[0]).await?);
             let listed =
                 pending(&first, self.settings).filter_map(|(table, listed)| Some((table.oid, listed.ok()?)));
             let mut decision = Decision { placements: listed.collect(), ..Decision::default() };

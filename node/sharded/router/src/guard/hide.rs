@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use pg_query::NodeEnum;
 use pg_query::protobuf::{ScanToken, Token};
-
-use crate::plan::{Statement, tokens};
+use quartet_plan::{Statement, tokens};
 
 const SCHEMA: &str = "'quartet'::pg_catalog.regnamespace";
 const TRIGGERS: &str = "('quartet_copies', 'quartet_truncate')";
@@ -168,9 +167,9 @@ fn clock_call(text: &str) -> Option<(String, &str)> {
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::{Config, RngSeed};
+    use quartet_plan::shared_time;
 
     use super::*;
-    use crate::plan::shared_time;
 
     proptest! {
         #![proptest_config(Config { cases: 300, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]

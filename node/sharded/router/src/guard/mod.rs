@@ -19,13 +19,13 @@ use std::sync::Arc;
 pub(crate) use align::{Effort, align};
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 use quartet_client::sharding::Settings;
+use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
+use quartet_plan::Placement;
+use quartet_plan::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
+use quartet_plan::catalog::{Catalog, Oids, Placements};
 use statements::{CONSTRAINT, Wanted};
 
-use crate::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
-use crate::catalog::{Catalog, Oids, Placements};
 use crate::instance::{Instance, QueryError, value_on_each};
-use crate::plan::Placement;
-use crate::wire::{Field, SqlError, SqlState, code_of, field_of};
 
 /// Whether a shard has rejected a row that does not belong there.
 pub(crate) fn is_violation(error: &QueryError) -> bool {
@@ -161,6 +161,10 @@ fn refused(name: &str, why: &str) -> SqlError {
         format!("\"{name}\" would not work on several shards: {why}"),
         "Nothing was changed.",
     )
+}
+
+pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryError> {
+    Ok(Snapshot::parse(&instance.value(DESCRIBE).await?)?)
 }
 
 /// At least one, in the order of the instances.

@@ -6,11 +6,11 @@ use bytes::BytesMut;
 use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::frontend;
 use quartet_client::database::{NEW_DATABASE, NEW_DATABASE_READY};
+use quartet_pgwire::{Backend, SqlError, SqlState};
+use quartet_plan::catalog::snapshot::{Relation, Snapshot};
+use quartet_plan::catalog::{DESCRIBE_SQL, Placements};
 
-use crate::catalog::snapshot::{Relation, Snapshot};
-use crate::catalog::{DESCRIBE_SQL, Placements};
 use crate::instance::{Instance, QueryError};
-use crate::wire::{Backend, SqlError, SqlState};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-
-use crate::catalog::snapshot::{Relation, Snapshot, Timed};
-use crate::catalog::{Placements, relatives};
-use crate::plan::{Placement, shared_time};
+use quartet_plan::catalog::snapshot::{Relation, Snapshot, Timed};
+use quartet_plan::catalog::{Placements, relatives};
+use quartet_plan::{Placement, shared_time};
 
 /// The name of the constraint that every distributed table has.
 pub(super) const CONSTRAINT: &str = "quartet_shard";

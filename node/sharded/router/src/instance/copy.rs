@@ -1,11 +1,11 @@
 //! Sends the data of COPY FROM.
 
 use bytes::{Buf, BytesMut};
+use quartet_pgwire::{Backend, Frontend};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use super::{CANCEL_TIMEOUT, Instance, NOTICES_LIMIT, QueryError, WATCH_INTERVAL, cancel};
-use crate::wire::{Backend, Frontend};
 
 impl Instance {
     /// Collects notices meanwhile, because PostgreSQL stops reading while they are unread. Returns false if the COPY has

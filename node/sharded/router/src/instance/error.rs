@@ -3,8 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-
-use crate::wire::{Field, SqlError, SqlState, code_of, field_of};
+use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
 
 #[derive(Debug)]
 pub(crate) enum QueryError {

@@ -8,14 +8,15 @@ use bytes::{Bytes, BytesMut};
 use postgres_protocol::authentication::sasl;
 use postgres_protocol::message::frontend;
 use quartet_client::database::INTERNAL_USER;
+use quartet_pgwire::{Backend, Field, Reader, SqlState, authentication, code_of, field_of};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Instance, QueryError};
-use crate::sessions::Interrupts;
-use crate::shards::{Target, Topology};
-use crate::wire::{Backend, Field, Frames, Reader, SqlState, authentication, code_of, field_of};
+use crate::frames::Frames;
+use crate::interrupts::Interrupts;
+use crate::topology::{Target, Topology};
 
 /// A host that is down does not respond at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

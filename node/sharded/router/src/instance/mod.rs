@@ -15,14 +15,15 @@ use bytes::{Bytes, BytesMut};
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
 pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, field_of};
 use quartet_security::{Mode, Peer, ReadHalf, WriteHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::sessions::Interrupts;
-use crate::shards::{Role, Target, Topology};
-use crate::wire::{Backend, Field, Frame, Frames, Reader, Subject, TransactionStatus, field_of};
+use crate::frames::Frames;
+use crate::interrupts::Interrupts;
+use crate::topology::{Role, Target, Topology};
 
 /// How often a wait checks the topology, and repeats a request to cancel.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);

@@ -5,12 +5,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use quartet_pgwire::{Backend, Frame, Frontend, SqlError, SqlState, put_complete, put_text};
 use quartet_security::{Peer, ReadHalf, Stream, WriteHalf};
 use tokio::io::AsyncWriteExt;
 
 use super::filter::Filter;
+use crate::frames::Frames;
 use crate::instance::{QueryError, write_flushed};
-use crate::wire::{Backend, Frame, Frames, Frontend, SqlError, SqlState, put_complete, put_text};
 
 /// Output is sent when it exceeds this size. The session then waits until the client has read it.
 pub(super) const FLUSH_BYTES: usize = 64 << 10;

@@ -1,10 +1,10 @@
 //! Changes the rows of a result on their way to the client, wherever they come from.
 
 use bytes::{BufMut, BytesMut};
+use quartet_pgwire::{Backend, Reader, put_list, put_value};
 
 use crate::copy::Encoder;
 use crate::guard;
-use crate::wire::{Backend, Reader, put_list, put_value};
 
 pub(super) enum Filter {
     Copy(Box<Encoder>),

@@ -1,0 +1,45 @@
+//! Aggregates in two steps: each shard aggregates its own rows, then one PostgreSQL instance combines the results.
+
+use pg_query::protobuf::{self, FuncCall};
+use pg_query::{Node, NodeEnum};
+use quartet_pgwire::{SqlError, Type};
+
+use super::expression::{function_name, multi_shard_error, sql};
+use super::merge::Column;
+
+/// Aggregates that are supported on multiple shards. `final_call` rejects sums of floating-point numbers.
+pub(super) fn is_aggregate(name: &str) -> bool {
+    matches!(
+        name,
+        "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
+    )
+}
+
+/// The calls that each shard runs for an aggregate.
+pub(super) fn partial_calls(call: &FuncCall) -> Result<Vec<String>, SqlError> {
+    let name = function_name(call);
+    if call.agg_distinct && !matches!(&name[..], "min" | "max") {
+        return Err(multi_shard_error(&format!("{name}(DISTINCT …)")));
+    }
+    let named = |name: &str| {
+        let funcname =
+            vec![Node { node: Some(NodeEnum::String(protobuf::String { sval: name.to_owned() })) }];
+        sql(&Node { node: Some(NodeEnum::FuncCall(Box::new(FuncCall { funcname, ..call.clone() }))) })
+    };
+    Ok(if name == "avg" { vec![named("sum")?, named("count")?] } else { vec![named(&name)?] })
+}
+
+/// Combines the results of the shards for an aggregate.
+pub(super) fn final_call(call: &FuncCall, at: usize, partial: &[Column]) -> Result<String, SqlError> {
+    let result = partial.get(at).and_then(|column| Type::from_oid(column.oid));
+    let name = function_name(call);
+    match (&name[..], result) {
+        ("count", _) | ("sum", Some(Type::INT8)) => Ok(format!("sum(c{at})::int8")),
+        ("sum", Some(Type::NUMERIC | Type::INTERVAL | Type::MONEY)) => Ok(format!("sum(c{at})")),
+        ("avg", Some(Type::INT8 | Type::NUMERIC)) => {
+            Ok(format!("sum(c{at})::numeric / nullif(sum(c{})::numeric, 0)", at + 1))
+        }
+        ("sum" | "avg", _) => Err(multi_shard_error("a sum that depends on the order of the rows")),
+        (name, _) => Ok(format!("{name}(c{at})")),
+    }
+}

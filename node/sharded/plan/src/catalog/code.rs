@@ -1,0 +1,123 @@
+//! Finds the effects of stored code. Calls are found by their names, so the result errs on the safe side. Pure.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::snapshot::{Part, Snapshot, Use};
+use crate::words::{own_effects, words};
+use crate::{Body, Effects, RelationEffects, Schema};
+
+const WRITES: [&str; 5] = ["insert", "update", "delete", "merge", "truncate"];
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Code {
+    pub(super) functions: HashMap<String, Effects>,
+    /// By the name of an operator, aggregate, type or field. Only those that have effects.
+    pub(super) implied: HashMap<String, Effects>,
+    pub(super) relations: HashMap<String, RelationEffects>,
+    /// Settings that functions may change.
+    pub(super) settings: BTreeSet<String>,
+}
+
+impl Code {
+    /// `sharded`: the names of relations whose rows are on several shards. `tables` has the shapes.
+    pub(super) fn new(snapshot: &Snapshot, sharded: &BTreeSet<&str>, tables: &Schema) -> Self {
+        let mut code = Self::default();
+        let mut bodies = Vec::new();
+        for function in &snapshot.opaque {
+            let state = if function.interpreted { Effects::HIDDEN_STATE } else { Effects::default() };
+            *code.functions.entry(function.name.clone()).or_default() |= Effects::DYNAMIC | state;
+        }
+        let sequences: BTreeSet<_> =
+            snapshot.relations.iter().filter(|it| it.sequence).map(|it| &it.name).collect();
+        for function in &snapshot.functions {
+            let words = words(&function.body);
+            let body = Body::read(&function.body, None);
+            let mut own = own_effects(&function.body, &mut code.settings);
+            if body.uses_central_default(tables) || body.relations().any(|name| sequences.contains(name)) {
+                own |= Effects::SEQUENCE;
+            }
+            *code.functions.entry(function.name.clone()).or_default() |= own;
+            let relations: BTreeSet<String> = body.relations().cloned().collect();
+            bodies.push((function, BTreeSet::from_iter(words), relations));
+        }
+        // Repeated, because functions and views use each other.
+        loop {
+            let before = code.clone();
+            code.add_implied(snapshot);
+            code.add_relations(snapshot, sharded);
+            let named = code.by_word();
+            for (function, words, relations) in &bodies {
+                let mut found: Effects = words.iter().filter_map(|word| named.get(word).copied()).collect();
+                found |= code.of_operators(&function.body);
+                found |= relations.iter().map(|name| code.of_relation(name, sharded)).collect();
+                if WRITES.iter().any(|word| words.contains(*word)) {
+                    found |= relations.iter().map(|name| code.of_change(name)).collect();
+                }
+                *code.functions.entry(function.name.clone()).or_default() |= found;
+            }
+            if code == before {
+                return code;
+            }
+        }
+    }
+
+    fn add_implied(&mut self, snapshot: &Snapshot) {
+        for (name, function) in &snapshot.implied {
+            let effects = self.of_function(function);
+            if effects != Effects::default() {
+                *self.implied.entry(name.clone()).or_default() |= effects;
+            }
+        }
+    }
+
+    fn add_relations(&mut self, snapshot: &Snapshot, sharded: &BTreeSet<&str>) {
+        for relation in &snapshot.relations {
+            let mut found = self.relations.get(&relation.name).copied().unwrap_or_default();
+            for used in &relation.uses {
+                let part = if used.part == Part::Read { &mut found.read } else { &mut found.write };
+                *part |= self.of_use(used, sharded);
+                if relation.view && !used.function {
+                    found.write |= self.of_change(&used.name);
+                }
+            }
+            self.relations.insert(relation.name.clone(), found);
+            let targets = relation.foreign.iter().filter(|key| key.cascades).map(|key| &key.target);
+            for cause in targets.chain(&relation.parents).filter_map(|oid| snapshot.relation(*oid)) {
+                self.relations.entry(cause.name.clone()).or_default().write |= found.write.on_session();
+            }
+        }
+    }
+
+    pub(super) fn of_use(&self, used: &Use, sharded: &BTreeSet<&str>) -> Effects {
+        if used.function { self.of_function(&used.name) } else { self.of_relation(&used.name, sharded) }
+    }
+
+    fn of_function(&self, name: &str) -> Effects {
+        let known = self.functions.get(name).into_iter().chain(self.implied.get(name));
+        Effects::of_builtin(name) | known.copied().collect()
+    }
+
+    fn of_operators(&self, body: &str) -> Effects {
+        let is_used = |name: &str| !name.contains(char::is_alphanumeric) && body.contains(name);
+        self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| *effects).collect()
+    }
+
+    /// Of the code that a change of the relation runs. Where that code may run is checked with the relation itself.
+    fn of_change(&self, name: &str) -> Effects {
+        self.relations.get(name).map(|it| it.write.on_session()).unwrap_or_default()
+    }
+
+    fn of_relation(&self, name: &str, sharded: &BTreeSet<&str>) -> Effects {
+        let read = self.relations.get(name).map(|it| it.read).unwrap_or_default();
+        if sharded.contains(name) { read | Effects::SHARDED } else { read }
+    }
+
+    /// The effects of the functions, by the first word of their names.
+    fn by_word(&self) -> HashMap<String, Effects> {
+        let mut named: HashMap<String, Effects> = HashMap::new();
+        for (name, effects) in self.functions.iter().chain(&self.implied) {
+            *named.entry(words(name).into_iter().next().unwrap_or_default()).or_default() |= *effects;
+        }
+        named
+    }
+}

@@ -1,0 +1,198 @@
+//! What the router knows about a database. It is read back from shard 0, never predicted from statements.
+
+mod code;
+mod faults;
+mod oids;
+pub mod snapshot;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use code::Code;
+pub use faults::Fault;
+use faults::Survey;
+pub use oids::Oids;
+use snapshot::{Part, Relation, Snapshot};
+
+use crate::shape::Column;
+use crate::words::words;
+use crate::{Effects, Placement, Schema, Shape, Table};
+
+/// Creates the function that [`snapshot::DESCRIBE`] calls, and one that the defaults in its result call.
+pub const DESCRIBE_SQL: &str = concat!(include_str!("describe.sql"), include_str!("identity.sql"));
+
+/// The distributed tables, by their OID on shard 0.
+pub type Placements = BTreeMap<u32, Placement>;
+
+#[derive(Debug, Default)]
+pub struct Catalog {
+    pub snapshot: Arc<Snapshot>,
+    pub placements: Placements,
+    pub schema: Schema,
+    pub faults: Vec<Fault>,
+    pub templates: crate::Templates,
+    /// Settings that stored code may change.
+    pub settings: BTreeSet<String>,
+    /// Stored code reads the time of the transaction.
+    pub timed: bool,
+    /// By shard. Each is read when it is first needed.
+    pub oids: Vec<OnceLock<Arc<Oids>>>,
+}
+
+impl Catalog {
+    pub fn new(snapshot: Arc<Snapshot>, placements: Placements, shards: u16) -> Self {
+        let is_sharded = |it: &Relation| placements.get(&it.oid).is_some_and(|it| it.sharding.is_some());
+        let relatives = relatives(&snapshot, &placements);
+        let spread = snapshot.relations.iter().filter(|it| is_sharded(it) || relatives.contains(&it.oid));
+        let sharded: BTreeSet<&str> = spread.map(|relation| &relation.name[..]).collect();
+        let mut code = Code::new(&snapshot, &sharded, &Schema::default());
+        let mut namesakes: HashMap<&str, usize> = HashMap::new();
+        snapshot.relations.iter().for_each(|relation| *namesakes.entry(&relation.name).or_default() += 1);
+        let (mut schema, mut faults) = (Schema { shards, ..Schema::default() }, Vec::new());
+        let distributed = placements.iter().filter_map(|(oid, it)| Some(table(snapshot.relation(*oid)?, it)));
+        let unique = snapshot.relations.iter().filter(|it| namesakes[&it.name[..]] == 1);
+        let shapes = unique.map(|it| (it.name.clone(), shape(it, placements.get(&it.oid), &code))).collect();
+        let tables = Schema { shards, tables: distributed.collect(), shapes, ..Schema::default() };
+        if tables.shapes.values().any(|shape| !shape.central.is_empty()) {
+            code = Code::new(&snapshot, &sharded, &tables);
+        }
+        let survey = Survey {
+            snapshot: &snapshot,
+            placements: &placements,
+            tables: &tables,
+            code: &code,
+            sharded: &sharded,
+        };
+        for relation in &snapshot.relations {
+            let (name, placement) = (&relation.name, placements.get(&relation.oid));
+            let reads_sharded = code.relations.get(name).is_some_and(|it| it.read.has_any(Effects::SHARDED));
+            let partial = match placement {
+                Some(_) if namesakes[&name[..]] > 1 => {
+                    Some("another schema has a relation with the same name")
+                }
+                None if relatives.contains(&relation.oid) || reads_sharded => {
+                    Some("it would return the rows of only one shard")
+                }
+                _ => None,
+            };
+            if let Some(why) = partial {
+                schema.partial.insert(name.clone());
+                if relation.view && namesakes[&name[..]] == 1 {
+                    schema.views.insert(name.clone());
+                } else {
+                    faults.push(Fault {
+                        relation: relation.oid,
+                        other: None,
+                        why: why.into(),
+                        blocks: false,
+                    });
+                }
+            }
+            for fault in survey.faults(relation) {
+                schema.blocked.extend(fault.blocks.then(|| (name.clone(), fault.why.clone())));
+                faults.push(fault);
+            }
+        }
+        let Code { functions, implied, relations, settings } = code;
+        let timed = reads_time(&snapshot);
+        let oids = (0..shards).map(|_| OnceLock::new()).collect();
+        Self {
+            snapshot,
+            placements,
+            schema: Schema {
+                tables: tables.tables,
+                shapes: tables.shapes,
+                relations,
+                functions,
+                implied,
+                ..schema
+            },
+            faults,
+            templates: crate::Templates::default(),
+            settings,
+            timed,
+            oids,
+        }
+    }
+
+    /// Names of the trigger functions of reference tables.
+    pub fn copied_triggers(&self) -> Vec<String> {
+        let copied = self.placements.iter().filter(|(_, placement)| placement.sharding.is_none());
+        let uses = copied.filter_map(|(oid, _)| self.snapshot.relation(*oid)).flat_map(|table| &table.uses);
+        uses.filter(|used| used.part == Part::Trigger).map(|used| used.name.clone()).collect()
+    }
+
+    /// Whether the database has functions of its own.
+    pub fn has_code(&self) -> bool {
+        !self.schema.functions.is_empty()
+    }
+
+    /// OIDs of the sharded tables on shard 0.
+    pub fn sharded(&self) -> impl Iterator<Item = u32> {
+        self.placements.iter().filter(|(_, placement)| placement.sharding.is_some()).map(|(oid, _)| *oid)
+    }
+}
+
+fn table(relation: &Relation, placement: &Placement) -> Table {
+    let mut triggers = relation.triggers.iter().filter(|it| it.enabled && !it.name.starts_with("quartet_"));
+    Table {
+        name: relation.name.clone(),
+        columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
+        placement: placement.clone(),
+        statement_trigger: triggers.find(|trigger| trigger.once).map(|trigger| trigger.name.clone()),
+        is_guarded: relation.guard.is_some(),
+    }
+}
+
+fn shape(relation: &Relation, placement: Option<&Placement>, code: &Code) -> Shape {
+    let is_copied = placement.is_some_and(|it| it.sharding.is_none());
+    let calls = relation.uses.iter().filter(|used| used.part == Part::Default && used.function);
+    let calls = calls.filter(|used| {
+        (used.volatile && is_copied) || code.of_use(used, &BTreeSet::new()).has_any(Effects::SEQUENCE)
+    });
+    let calls: Vec<String> = calls.filter_map(|used| words(&used.name).into_iter().next()).collect();
+    let is_central = |column: &&Column| {
+        let default = column.default.as_deref().filter(|_| !calls.is_empty());
+        column.identity || default.is_some_and(|it| words(it).iter().any(|word| calls.contains(word)))
+    };
+    let columns = || relation.columns.iter();
+    Shape {
+        path: relation.path.clone(),
+        columns: relation.columns.clone(),
+        primary: columns()
+            .filter(|it| relation.primary.contains(&it.number))
+            .map(|it| it.name.clone())
+            .collect(),
+        central: columns()
+            .filter(|_| placement.is_some())
+            .filter(is_central)
+            .map(|it| it.name.clone())
+            .collect(),
+    }
+}
+
+/// Partitions, children and parents of distributed tables that are not distributed themselves.
+pub fn relatives(snapshot: &Snapshot, placements: &Placements) -> BTreeSet<u32> {
+    let mut family: BTreeSet<u32> = placements.keys().copied().collect();
+    loop {
+        let links =
+            snapshot.relations.iter().flat_map(|it| it.parents.iter().map(|parent| [it.oid, *parent]));
+        let new: Vec<[u32; 2]> =
+            links.filter(|[one, other]| family.contains(one) != family.contains(other)).collect();
+        if new.is_empty() {
+            family.retain(|oid| !placements.contains_key(oid));
+            return family;
+        }
+        family.extend(new.into_iter().flatten());
+    }
+}
+
+/// Errs on the safe side: names in `uses` have no schema.
+fn reads_time(snapshot: &Snapshot) -> bool {
+    let is_clock =
+        |name: &str| name.contains("now") || name.contains("time") || name.contains("current_date");
+    let mut used = snapshot.relations.iter().flat_map(|relation| &relation.uses);
+    !snapshot.timed.is_empty()
+        || used.any(|used| used.function && is_clock(&used.name))
+        || snapshot.functions.iter().any(|function| is_clock(&function.body))
+}

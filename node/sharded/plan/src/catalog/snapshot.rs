@@ -1,0 +1,234 @@
+//! One shard's description of a database, as `describe.sql` returns it.
+
+use std::collections::HashMap;
+
+use quartet_client::sharding::{Settings, bare};
+use quartet_pgwire::{SqlError, SqlState};
+use serde::Deserialize;
+
+use super::Placements;
+use crate::shape::Column;
+use crate::{Hash, KeyType, Method, Placement, Sharding};
+
+pub const DESCRIBE: &str = "SELECT quartet.describe()";
+
+/// Fields with a default are missing until a router has replaced the functions of an earlier version.
+#[derive(Debug, Default, Deserialize)]
+pub struct Snapshot {
+    /// `None` until a router has chosen it.
+    pub hash: Option<Hash>,
+    /// Every distributed table has its constraint. Until then, the spec says which tables are distributed.
+    pub guarded: bool,
+    /// Set with ALTER DATABASE.
+    pub settings: HashMap<String, String>,
+    pub relations: Vec<Relation>,
+    pub functions: Vec<Function>,
+    #[serde(default)]
+    pub opaque: Vec<Opaque>,
+    /// The name of an operator, aggregate, type or field of a row, and a function that runs where it is used.
+    #[serde(default)]
+    pub implied: Vec<(String, String)>,
+    /// A domain or an index calls a function whose first result a connection never forgets.
+    #[serde(default)]
+    pub keeps_results: bool,
+    /// The OIDs that values of `regclass` and similar types may have, by kind and name. Empty if no column has such a type.
+    #[serde(default)]
+    pub objects: HashMap<String, u32>,
+    pub timed: Vec<Timed>,
+    pub types: Vec<Type>,
+    /// OIDs of types and their array types.
+    pub arrays: HashMap<u32, u32>,
+    /// Equal for equal descriptions.
+    #[serde(skip)]
+    pub fingerprint: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "columns of pg_class")]
+pub struct Relation {
+    pub oid: u32,
+    pub name: String,
+    /// The quoted name with its schema. It is the same on all shards.
+    pub path: String,
+    /// False for views, sequences, and tables of extensions.
+    pub table: bool,
+    pub view: bool,
+    #[serde(default)]
+    pub partitioned: bool,
+    #[serde(default)]
+    pub sequence: bool,
+    /// The shard checks each statement of stored code that reads it.
+    #[serde(default)]
+    pub watched: bool,
+    /// The current role can alter it.
+    pub owned: bool,
+    /// Row-level security is enabled, and applies to the owner.
+    pub secured: bool,
+    pub forced: bool,
+    pub parents: Vec<u32>,
+    pub columns: Vec<Column>,
+    /// Numbers of the columns of the primary key, unless it is deferrable.
+    pub primary: Vec<i16>,
+    pub guard: Option<Guard>,
+    pub triggers: Vec<Trigger>,
+    /// Only the router's own.
+    pub policies: Vec<String>,
+    pub unique: Vec<Index>,
+    pub foreign: Vec<ForeignKey>,
+    pub uses: Vec<Use>,
+}
+
+/// The constraint `quartet_shard`. Its comment is the table's [`Placement`].
+#[derive(Debug, Deserialize)]
+pub struct Guard {
+    comment: Option<String>,
+    column: Option<i16>,
+    pub validated: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Trigger {
+    pub name: String,
+    pub enabled: bool,
+    /// Fires once per statement.
+    pub once: bool,
+}
+
+/// A unique index or an exclusion constraint, with the columns that it compares for equality as the router does.
+#[derive(Debug, Deserialize)]
+pub struct Index {
+    pub name: String,
+    pub columns: Vec<i16>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct ForeignKey {
+    pub name: String,
+    pub target: u32,
+    pub columns: Vec<i16>,
+    pub targets: Vec<i16>,
+    /// A change of the target can change this table.
+    #[serde(default)]
+    pub cascades: bool,
+}
+
+/// A function or relation that a part of a relation's definition refers to.
+#[derive(Debug, Deserialize)]
+pub struct Use {
+    pub part: Part,
+    pub name: String,
+    pub function: bool,
+    pub volatile: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Part {
+    Default,
+    Check,
+    Trigger,
+    /// A view's definition, a rule or a policy.
+    Read,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Function {
+    /// The OID of its return type.
+    pub result: u32,
+    pub name: String,
+    pub body: String,
+}
+
+/// A function that may do anything, because its code cannot be read.
+#[derive(Debug, Deserialize)]
+pub struct Opaque {
+    pub name: String,
+    /// Its language has variables that last as long as the connection.
+    pub interpreted: bool,
+}
+
+/// A default, policy or function that may read the shard's own clock.
+#[derive(Debug, Deserialize)]
+pub struct Timed {
+    /// Of its table. Empty if it has none.
+    pub path: String,
+    /// The statement that defines it again.
+    pub sql: String,
+    /// The part of `sql` that is a quoted function body.
+    pub body: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Type {
+    pub oid: u32,
+    pub path: String,
+    /// `A` for arrays, `C` for composite types.
+    pub category: char,
+    /// The underlying type of a domain, otherwise 0.
+    #[serde(default)]
+    pub base: u32,
+}
+
+impl Snapshot {
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let unreadable = |error| {
+            SqlError::new(SqlState::INTERNAL_ERROR, format!("cannot read the database's catalog: {error}"))
+        };
+        let snapshot = serde_json::from_str(text).map_err(unreadable)?;
+        Ok(Self { fingerprint: xxhash_rust::xxh3::xxh3_64(text.as_bytes()), ..snapshot })
+    }
+
+    pub fn relation(&self, oid: u32) -> Option<&Relation> {
+        self.relations.binary_search_by_key(&oid, |relation| relation.oid).ok().map(|at| &self.relations[at])
+    }
+
+    /// The placements that are stored with the tables.
+    pub fn stored(&self) -> Placements {
+        self.relations.iter().filter_map(|relation| Some((relation.oid, relation.placement()?))).collect()
+    }
+
+    /// What the spec says about a table. `None` if it is not listed, an error if it cannot be sharded that way.
+    pub fn listed(&self, relation: &Relation, settings: &Settings) -> Option<Result<Placement, String>> {
+        if !relation.table || settings.shards == 1 {
+            return None;
+        }
+        if settings.reference_tables.iter().any(|name| bare(name) == relation.name) {
+            return Some(Ok(Placement { sharding: None, misplaced: false }));
+        }
+        let rule = settings.tables.iter().find(|rule| bare(&rule.table) == relation.name)?;
+        let method = match (&rule.range, &rule.list) {
+            (Some(ranges), _) => Method::Range(ranges.clone()),
+            (_, Some(lists)) if self.hash == Some(Hash::Md5) => Method::List(lists.clone()),
+            (_, Some(lists)) => Method::TrimmedList(lists.clone()),
+            (None, None) => Method::Hash(self.hash.unwrap_or(Hash::Xxh3)),
+        };
+        let sharding = |key| Sharding { column: rule.column.clone(), key, method, shards: settings.shards };
+        let key = relation.key_type(&rule.column);
+        Some(key.map(|key| Placement { sharding: Some(sharding(key)), misplaced: false }))
+    }
+}
+
+impl Relation {
+    pub fn placement(&self) -> Option<Placement> {
+        let guard = self.guard.as_ref()?;
+        let mut placement: Placement = serde_json::from_str(guard.comment.as_ref()?).ok()?;
+        if let Some(sharding) = &mut placement.sharding {
+            let column = self.columns.iter().find(|column| Some(column.number) == guard.column)?;
+            sharding.column.clone_from(&column.name);
+        }
+        Some(placement)
+    }
+
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    pub fn key_type(&self, name: &str) -> Result<KeyType, String> {
+        let column = self.column(name).ok_or_else(|| format!("column \"{name}\" does not exist"))?;
+        if !column.deterministic {
+            return Err(format!("column \"{name}\" has a nondeterministic collation"));
+        }
+        KeyType::of_oid(column.oid)
+            .ok_or_else(|| format!("the sharding column \"{name}\" must be an integer, text or uuid"))
+    }
+}

@@ -1,0 +1,168 @@
+//! Maps values of sharding columns to shards, when the parameters of a statement are known.
+
+use std::collections::BTreeSet;
+
+use pg_query::protobuf::a_const::Val;
+use pg_query::{Node, NodeEnum};
+use postgres_protocol::types::{int2_from_sql, int4_from_sql, int8_from_sql, uuid_from_sql};
+use quartet_pgwire::{Bind, SqlError, Type};
+
+use super::expression::names;
+use super::placement::KeyType;
+use super::pruning::TableReference;
+use super::schema::Schema;
+
+/// The value of a sharding column in a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Key {
+    Null,
+    Text(String),
+    /// Number of a parameter, starting with 1.
+    Parameter(usize),
+    Cast(Box<Key>, KeyType),
+}
+
+impl Key {
+    /// `None` if it is not a constant, or if PostgreSQL might interpret it differently.
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        match node.node.as_ref()? {
+            NodeEnum::ParamRef(parameter) => Some(Self::Parameter(usize::try_from(parameter.number).ok()?)),
+            NodeEnum::AConst(constant) if constant.isnull => Some(Self::Null),
+            NodeEnum::AConst(constant) => match constant.val.as_ref()? {
+                Val::Ival(number) => Some(Self::Text(number.ival.to_string())),
+                // Integers that need more than 32 bits.
+                Val::Fval(number) => KeyType::Integer.normalize(&number.fval).map(Self::Text),
+                Val::Sval(text) => Some(Self::Text(text.sval.clone())),
+                _ => None,
+            },
+            NodeEnum::TypeCast(cast) => {
+                let type_name = cast.type_name.as_ref()?;
+                let plain = type_name.typmods.is_empty() && type_name.array_bounds.is_empty();
+                let kind = KeyType::of_name(&names(&type_name.names).pop()?).filter(|_| plain)?;
+                Some(Self::Cast(Box::new(Self::of(cast.arg.as_deref()?)?), kind))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A key in one execution.
+enum Value {
+    Null,
+    Text(String),
+    /// PostgreSQL rejects it, or converts it in a way that the router does not know.
+    Unknown,
+}
+
+impl Value {
+    fn cast(self, kind: KeyType) -> Self {
+        match self {
+            Self::Text(text) => kind.normalize(&text).map_or(Self::Unknown, Self::Text),
+            other => other,
+        }
+    }
+}
+
+/// The parameters of one execution, with their types as far as they are known.
+#[derive(Clone, Copy)]
+pub struct Parameters<'a> {
+    pub bind: &'a Bind,
+    pub types: &'a [u32],
+}
+
+impl Parameters<'_> {
+    fn value(&self, key: &Key) -> Value {
+        match key {
+            Key::Null => Value::Null,
+            Key::Text(text) => Value::Text(text.clone()),
+            Key::Cast(key, kind) => self.value(key).cast(*kind),
+            Key::Parameter(number) => self.parameter(number.wrapping_sub(1)),
+        }
+    }
+
+    fn parameter(&self, at: usize) -> Value {
+        let Some(value) = self.bind.values.get(at) else { return Value::Unknown };
+        let Some(value) = value else { return Value::Null };
+        let oid = self.types.get(at).copied().unwrap_or(0);
+        let known = if oid == 0 { Some(Type::UNKNOWN) } else { Type::from_oid(oid) };
+        // Their binary format is their text.
+        let is_text = matches!(known, Some(Type::UNKNOWN | Type::TEXT | Type::VARCHAR | Type::BPCHAR));
+        let text = match known {
+            _ if !self.bind.is_binary(at) || is_text => String::from_utf8(value.to_vec()).ok(),
+            Some(Type::INT2) => int2_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::INT4) => int4_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::INT8) => int8_from_sql(value).ok().map(|number| number.to_string()),
+            Some(Type::UUID) => uuid_from_sql(value).ok().map(|id| uuid::Uuid::from_bytes(id).to_string()),
+            _ => None,
+        };
+        let is_fraction = matches!(known, Some(Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC));
+        let kind = if is_fraction { Some(KeyType::Integer) } else { KeyType::of_oid(oid) };
+        text.map_or(Value::Unknown, Value::Text).cast(kind.unwrap_or(KeyType::Text))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum Keys {
+    /// Keys of each reference to a sharded table.
+    References(Vec<TableReference>),
+    /// The same, for a statement that also needs shard 0.
+    WithFirstShard(Vec<TableReference>),
+    /// No keys are known.
+    All,
+    /// They have been found to be on this shard.
+    Shard(u16),
+    /// Keys of each row of an INSERT.
+    Rows { table: usize, keys: Vec<Key> },
+}
+
+impl Keys {
+    /// The shards to use, in order. At least one.
+    pub fn shards(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<u16> {
+        let every = || (0..schema.shards).collect();
+        let (references, mut shards) = match self {
+            Self::References(references) => (references, BTreeSet::new()),
+            Self::WithFirstShard(references) => (references, BTreeSet::from([0])),
+            Self::All => return every(),
+            Self::Shard(shard) => return vec![*shard],
+            Self::Rows { .. } => {
+                return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
+            }
+        };
+        for TableReference { table, keys, is_inserted } in references {
+            let (Some(sharding), Some(keys)) = (schema.trusted_sharding(*table), keys) else {
+                return every();
+            };
+            for key in keys {
+                match parameters.value(key).cast(sharding.key) {
+                    Value::Text(text) => shards.extend(sharding.shard_of(&text)),
+                    Value::Null => shards.extend(is_inserted.then_some(0)),
+                    Value::Unknown => return every(),
+                }
+            }
+        }
+        // No row can match, so any shard returns the right result.
+        if shards.is_empty() { vec![0] } else { shards.into_iter().collect() }
+    }
+
+    /// The shard of each row. It is 0 for a key that is invalid or has no shard: PostgreSQL then rejects the value, or
+    /// the table's constraint the row.
+    pub fn rows(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<u16> {
+        self.places(schema, parameters).into_iter().map(|place| place.unwrap_or(0)).collect()
+    }
+
+    /// The error for the first row whose key has no shard.
+    pub fn without_shard(&self, schema: &Schema, parameters: Parameters<'_>) -> Option<SqlError> {
+        self.places(schema, parameters).into_iter().find_map(Result::err)
+    }
+
+    fn places(&self, schema: &Schema, parameters: Parameters<'_>) -> Vec<Result<u16, SqlError>> {
+        let Self::Rows { table, keys } = self else { return Vec::new() };
+        let table = &schema.tables[*table];
+        let Some(sharding) = &table.placement.sharding else { return Vec::new() };
+        let place = |key| match parameters.value(key).cast(sharding.key) {
+            Value::Text(text) => table.place(Some(&text)),
+            Value::Null | Value::Unknown => Ok(0),
+        };
+        keys.iter().map(place).collect()
+    }
+}

@@ -1,0 +1,208 @@
+//! Keeps the catalog of each database, and keeps the shards' guards in line with the spec.
+//!
+//! A router that changes definitions tells the others. A check every few seconds finds all other changes.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quartet_client::database::{NEW_DATABASE, PROBLEM};
+use quartet_client::sharding::Settings;
+use quartet_pgwire::SqlState;
+use quartet_plan::catalog::snapshot::Snapshot;
+use quartet_plan::catalog::{Catalog, Oids};
+
+use crate::broadcast::Message;
+use crate::guard::{self, Effort};
+use crate::instance::QueryError;
+use crate::shards::Shards;
+
+/// How often routers look for new databases, and for changes of known ones.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a session waits for another one that reads a catalog.
+const RELOAD_WAIT: Duration = Duration::from_secs(2);
+
+pub(crate) const DATABASES: &str =
+    "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
+
+pub(crate) struct Catalogs {
+    shards: Arc<Shards>,
+    /// The ID of this router.
+    router: u64,
+    known: Mutex<Known>,
+    reloading: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Known {
+    catalogs: HashMap<String, Arc<Catalog>>,
+    /// Counts changes, so that a catalog that was read before one is not kept.
+    changes: u64,
+}
+
+impl Catalogs {
+    pub(crate) fn new(shards: Arc<Shards>, router: u64) -> Self {
+        Self { shards, router, known: Mutex::default(), reloading: tokio::sync::Mutex::default() }
+    }
+
+    fn known(&self) -> std::sync::MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn databases(&self) -> Vec<String> {
+        self.known().catalogs.keys().cloned().collect()
+    }
+
+    pub(crate) fn cached(&self, database: &str) -> Option<Arc<Catalog>> {
+        self.known().catalogs.get(database).cloned()
+    }
+
+    pub(crate) fn forget(&self, database: &str) {
+        let mut known = self.known();
+        known.catalogs.remove(database);
+        known.changes += 1;
+    }
+
+    /// After this router has changed definitions.
+    pub(crate) async fn announce_change(&self, database: &str) {
+        self.forget(database);
+        self.shards.broadcast(&Message::Definitions(database.to_owned(), self.router)).await;
+    }
+
+    pub(crate) async fn get(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+        let known = || self.cached(database);
+        if let Some(catalog) = known() {
+            return Ok(catalog);
+        }
+        // After DDL, all sessions need it at once.
+        let _turn = tokio::time::timeout(RELOAD_WAIT, self.reloading.lock()).await;
+        match known() {
+            Some(catalog) => Ok(catalog),
+            None => Box::pin(self.reload(database)).await,
+        }
+    }
+
+    /// Reads the catalog again. Sets up a database that no router has used yet.
+    pub(crate) async fn reload(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+        let (changes, settings) = (self.known().changes, self.shards.settings.borrow().clone());
+        let snapshot = match self.snapshot(database, 0).await {
+            Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
+                // For example, initSql has created a table. The next check repeats a failed attempt.
+                let is_due = snapshot.guarded && !snapshot.settings.contains_key(PROBLEM);
+                let upgrades =
+                    guard::is_outdated(&snapshot) && self.shards.topology.view.borrow().is_complete();
+                if upgrades || (is_due && guard::has_pending(&snapshot, &settings)) {
+                    self.align(database, &settings, Effort::Quick).await.ok();
+                    self.snapshot(database, 0).await?
+                } else {
+                    snapshot
+                }
+            }
+            // The schema `quartet` may not exist yet.
+            Err(error) if error.code() != SqlState::INVALID_SCHEMA_NAME => return Err(error),
+            _ => {
+                self.align(database, &settings, Effort::Open).await?;
+                self.snapshot(database, 0).await?
+            }
+        };
+        let placements = guard::in_effect(&snapshot, &settings);
+        let is_same = |it: &Arc<Catalog>| {
+            it.snapshot.fingerprint == snapshot.fingerprint && it.placements == placements
+        };
+        let same = self.cached(database).filter(is_same);
+        let catalog =
+            same.unwrap_or_else(|| Arc::new(Catalog::new(Arc::new(snapshot), placements, settings.shards)));
+        let mut known = self.known();
+        if known.changes == changes {
+            known.catalogs.insert(database.to_owned(), catalog.clone());
+        }
+        Ok(catalog)
+    }
+
+    pub(crate) async fn oids(
+        &self,
+        database: &str,
+        catalog: &Catalog,
+        shard: u16,
+    ) -> Result<Arc<Oids>, QueryError> {
+        let Some(place) = catalog.oids.get(usize::from(shard)) else { return Ok(Arc::default()) };
+        if let Some(oids) = place.get() {
+            return Ok(oids.clone());
+        }
+        let oids = match shard {
+            0 => Oids::default(),
+            _ => Oids::new(&catalog.snapshot, &self.snapshot(database, shard).await?),
+        };
+        Ok(place.get_or_init(|| Arc::new(oids)).clone())
+    }
+
+    async fn snapshot(&self, database: &str, shard: u16) -> Result<Snapshot, QueryError> {
+        guard::snapshot(&mut *self.shards.reader(database, shard).await?).await
+    }
+
+    pub(crate) async fn align(
+        &self,
+        database: &str,
+        settings: &Settings,
+        effort: Effort,
+    ) -> Result<(), QueryError> {
+        let mut changed = false;
+        let aligned = guard::align(&self.shards, database, settings, effort, &mut changed).await;
+        if changed {
+            self.announce_change(database).await;
+        }
+        aligned
+    }
+}
+
+/// The last check of a database.
+struct Checked {
+    /// The next one is due then, or when the settings change.
+    next: Instant,
+    settings: Arc<Settings>,
+    /// The catalog's fingerprint and the shards' terms, if nothing was left to do for them.
+    aligned: Option<(u64, Vec<u64>)>,
+}
+
+/// Runs as long as the router.
+pub(crate) async fn maintain(catalogs: &Catalogs) {
+    let mut checked: HashMap<String, Checked> = HashMap::new();
+    loop {
+        let listed = async { catalogs.shards.admin("postgres", 0).await?.query(DATABASES).await };
+        for database in listed.await.into_iter().flatten().flatten() {
+            let (settings, started) = (catalogs.shards.settings.borrow().clone(), Instant::now());
+            let last = checked.get(&database).filter(|last| last.settings == settings);
+            if last.is_some_and(|last| started < last.next) {
+                continue;
+            }
+            let aligned = last.and_then(|last| last.aligned.clone());
+            let (aligned, pause) = match check(catalogs, &database, &settings, aligned).await {
+                Ok(aligned) => (aligned, CHECK_INTERVAL),
+                Err(error) => {
+                    tracing::debug!(why = error.describe(), database, "cannot check the distributed tables");
+                    (None, Duration::ZERO)
+                }
+            };
+            // A check that reads large tables is repeated less often.
+            let pause = pause.max(started.elapsed().saturating_sub(CHECK_INTERVAL) * 10);
+            checked.insert(database, Checked { next: Instant::now() + pause, settings, aligned });
+        }
+        tokio::time::sleep(LIST_INTERVAL).await;
+    }
+}
+
+async fn check(
+    catalogs: &Catalogs,
+    database: &str,
+    settings: &Settings,
+    aligned: Option<(u64, Vec<u64>)>,
+) -> Result<Option<(u64, Vec<u64>)>, QueryError> {
+    let catalog = catalogs.reload(database).await?;
+    let state = Some((catalog.snapshot.fingerprint, catalogs.shards.terms()));
+    if state != aligned {
+        catalogs.align(database, settings, Effort::Thorough).await?;
+    }
+    // A problem may be solved without a change of definitions, by deleting rows.
+    Ok(state.filter(|_| !catalog.snapshot.settings.contains_key(PROBLEM)))
+}

@@ -1,0 +1,125 @@
+//! What other tasks know about the sessions of this router: enough to cancel them, and to find deadlocks.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use quartet_pgwire::{SqlError, SqlState};
+use tokio::sync::watch;
+
+/// The process ID and the secret that a client cancels with.
+pub(crate) type CancelKey = (u32, u32);
+
+/// A server process: its shard and its ID.
+pub(crate) type ServerProcess = (u16, u32);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interrupt {
+    Canceled,
+    Deadlock,
+}
+
+impl Interrupt {
+    pub(crate) fn error(self) -> SqlError {
+        match self {
+            Self::Canceled => {
+                SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to user request")
+            }
+            Self::Deadlock => SqlError::new(SqlState::T_R_DEADLOCK_DETECTED, "deadlock detected").hint(
+                "Transactions on several shards were waiting for each other. Run the transaction again.",
+            ),
+        }
+    }
+}
+
+/// The request to end a session's statement. The session and its connections share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Interrupts(watch::Sender<Option<Interrupt>>);
+
+impl Interrupts {
+    pub(crate) fn raise(&self, reason: Interrupt) {
+        self.0.send_replace(Some(reason));
+    }
+
+    pub(crate) fn reason(&self) -> Option<Interrupt> {
+        *self.0.borrow()
+    }
+
+    /// Withdraws the request, so that it does not affect what the session does next.
+    pub(crate) fn take(&self) -> Option<Interrupt> {
+        self.reason().and_then(|_| self.0.send_replace(None))
+    }
+
+    pub(crate) fn check(&self) -> Result<(), SqlError> {
+        self.reason().map_or(Ok(()), |reason| Err(reason.error()))
+    }
+
+    pub(crate) async fn raised(&self) -> SqlError {
+        let reason = self.0.subscribe().wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
+        reason.unwrap_or(Interrupt::Canceled).error()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Handle {
+    pub(crate) key: CancelKey,
+    pub(crate) interrupts: Interrupts,
+    activity: Mutex<Activity>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Activity {
+    /// When the client's current message arrived.
+    pub(crate) busy_since: Option<Instant>,
+    /// When its transaction began, in microseconds of Unix time.
+    pub(crate) began_us: i64,
+    /// Its connections to primaries.
+    pub(crate) backends: Vec<ServerProcess>,
+}
+
+impl Handle {
+    pub(crate) fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<HashMap<CancelKey, Weak<Handle>>>);
+
+impl Sessions {
+    fn all(&self) -> MutexGuard<'_, HashMap<CancelKey, Weak<Handle>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Also removes the sessions that have ended, before the map would grow.
+    pub(crate) fn register(&self) -> Arc<Handle> {
+        let random = uuid::Uuid::new_v4().into_bytes();
+        let number =
+            |at: usize| u32::from_be_bytes([random[at], random[at + 1], random[at + 2], random[at + 3]]);
+        // The process ID must be positive.
+        let handle = Arc::new(Handle { key: (number(0) >> 1, number(12)), ..Handle::default() });
+        let mut all = self.all();
+        if all.len() == all.capacity() {
+            all.retain(|_, handle| handle.strong_count() > 0);
+        }
+        all.insert(handle.key, Arc::downgrade(&handle));
+        handle
+    }
+
+    /// False if the session is not one of this router.
+    pub(crate) fn cancel(&self, key: CancelKey) -> bool {
+        let handle = self.all().get(&key).and_then(Weak::upgrade);
+        handle.inspect(|handle| handle.interrupts.raise(Interrupt::Canceled)).is_some()
+    }
+
+    /// Sessions on several shards that have been working on one message for this long.
+    pub(crate) fn busy_for(&self, duration: Duration) -> Vec<(Arc<Handle>, Activity)> {
+        let handles: Vec<Arc<Handle>> = self.all().values().filter_map(Weak::upgrade).collect();
+        let busy = handles.into_iter().filter_map(|handle| {
+            let activity = handle.activity();
+            let is_slow = activity.busy_since.is_some_and(|since| since.elapsed() >= duration);
+            (is_slow && activity.backends.len() > 1).then(|| (handle.clone(), activity.clone()))
+        });
+        busy.collect()
+    }
+}

@@ -1,0 +1,313 @@
+//! Chooses the instance for a statement, and takes a connection to it from the pool.
+
+mod defaults;
+pub(super) mod settings;
+mod sharing;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quartet_client::sharding::Source;
+use quartet_pgwire::SqlState;
+
+use self::defaults::Defaults;
+use self::settings::{SessionSettings, check_parameters, locks_lost};
+use self::sharing::{Leftovers, reset_sql};
+use super::context::Context;
+use crate::instance::{Credentials, Instance, QueryError};
+use crate::pool::{LoginId, Pooled, Slot, Usage};
+use crate::shards::{RETRY_INTERVAL, unreachable};
+use crate::topology::{Role, Target};
+
+/// How often an idle session checks that it still has its advisory locks.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// A replica is sufficient.
+    Read,
+    Write,
+}
+
+/// Identifies one of the session's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Connection {
+    pub(super) shard: u16,
+    pub(super) role: Role,
+}
+
+impl Connection {
+    pub(super) fn primary(shard: u16) -> Self {
+        Self { shard, role: Role::Primary }
+    }
+
+    fn to(target: &Target) -> Self {
+        Self { shard: target.shard, role: target.role }
+    }
+}
+
+/// The connections that the session has taken from the pool.
+pub(super) struct Connections {
+    context: Arc<Context>,
+    pub(super) settings: SessionSettings,
+    leftovers: Leftovers,
+    /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
+    written: HashMap<u16, u64>,
+    login: LoginId,
+    /// Those of the session's start.
+    defaults: Option<Defaults>,
+    /// In the order of the shards. Closed before the slot is returned.
+    #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
+    held: Vec<Box<Pooled>>,
+    slot: Option<Slot>,
+}
+
+impl Connections {
+    pub(super) fn new(context: Arc<Context>, application_name: Option<String>) -> Self {
+        Self {
+            context,
+            settings: SessionSettings::new(application_name),
+            leftovers: Leftovers::default(),
+            written: HashMap::new(),
+            login: LoginId::default(),
+            defaults: None,
+            held: Vec::new(),
+            slot: None,
+        }
+    }
+
+    fn position(&self, connection: Connection) -> Option<usize> {
+        self.held.iter().position(|it| Connection::to(&it.instance.target) == connection)
+    }
+
+    pub(super) fn get(&mut self, connection: Connection) -> io::Result<&mut Instance> {
+        self.with_settings(connection).map(|(instance, _)| instance)
+    }
+
+    pub(super) fn with_settings(
+        &mut self,
+        connection: Connection,
+    ) -> io::Result<(&mut Instance, &SessionSettings)> {
+        let closed = || io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
+        let at = self.position(connection).ok_or_else(closed)?;
+        Ok((&mut self.held[at].instance, &self.settings))
+    }
+
+    /// In the order of the shards.
+    pub(super) fn several(&mut self, wanted: &[Connection]) -> Vec<&mut Instance> {
+        self.all().filter(|instance| wanted.contains(&Connection::to(&instance.target))).collect()
+    }
+
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Instance> {
+        self.held.iter_mut().map(|it| &mut it.instance)
+    }
+
+    fn list(&self) -> Vec<Connection> {
+        self.held.iter().map(|it| Connection::to(&it.instance.target)).collect()
+    }
+
+    fn has_slot(&self) -> bool {
+        self.slot.is_some()
+    }
+
+    pub(super) fn set_usage(&mut self, usage: Usage) {
+        if let Some(slot) = &mut self.slot {
+            slot.set(usage);
+        }
+    }
+
+    /// Whether the connection to the shard's primary is closed, or another instance may be the primary.
+    pub(super) fn is_lost(&mut self, shard: u16) -> bool {
+        let instance = self.get(Connection::primary(shard));
+        !instance.is_ok_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
+    }
+
+    pub(super) async fn until_lost(&mut self, shard: u16) {
+        while !self.is_lost(shard) {
+            tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns a connection with the session's settings. It must not be in a transaction.
+    pub(super) async fn connection(&mut self, shard: u16, access: Access) -> Result<Connection, QueryError> {
+        self.context.handle.interrupts.check()?;
+        if access == Access::Read && self.context.direct.is_none() {
+            for target in self.replicas(shard) {
+                self.take_slot().await?;
+                match self.connect(&target).await {
+                    Ok(connection) => return Ok(connection),
+                    Err(error) => {
+                        tracing::debug!(why = error.describe(), target.address, "cannot read from a replica");
+                    }
+                }
+            }
+        }
+        let deadline = Instant::now() + self.context.router.shards.topology.patience;
+        loop {
+            let target = tokio::select! {
+                biased;
+                target = self.context.router.shards.topology.wait_for_primary(shard, deadline) => target?,
+                error = self.context.handle.interrupts.raised() => return Err(error.into()),
+            };
+            self.take_slot().await?;
+            match self.connect(&target).await {
+                // The instance and this router get a new password at different times.
+                Err(error)
+                    if matches!(error.code(), SqlState::CONNECTION_FAILURE | SqlState::INVALID_PASSWORD) =>
+                {
+                    if self.held.is_empty() {
+                        self.slot = None;
+                    }
+                    if Instant::now() >= deadline {
+                        return Err(unreachable(shard, &error.describe()).into());
+                    }
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    self.context.handle.interrupts.check()?;
+                }
+                connected => return connected,
+            }
+        }
+    }
+
+    /// The replicas that are current enough, the preferred one first. None if reads go to primaries.
+    fn replicas(&self, shard: u16) -> Vec<Target> {
+        let reads = self.context.router.shards.settings.borrow().reads.clone();
+        if reads.from != Source::Replica {
+            return Vec::new();
+        }
+        let needed = self.written.get(&shard).copied().unwrap_or(0);
+        let mut targets: Vec<Target> = self.context.router.shards.topology.shard(shard, |known| {
+            let near = known.replicas.iter().filter(|replica| {
+                replica.lag <= Duration::from_millis(reads.max_lag_ms) && replica.replayed >= needed
+            });
+            near.map(|it| Target {
+                shard,
+                role: Role::Replica,
+                term: known.term,
+                address: it.address.clone(),
+            })
+            .collect()
+        });
+        // Prefers the connected replica. New sessions start with different ones, to distribute the load.
+        let connected = self.position(Connection { shard, role: Role::Replica });
+        let connected = connected.map(|at| &self.held[at].instance);
+        let position =
+            connected.and_then(|it| targets.iter().position(|target| target.address == it.target.address));
+        let first = position.unwrap_or(self.context.handle.key.1 as usize % targets.len().max(1));
+        targets.rotate_left(first);
+        targets
+    }
+
+    async fn take_slot(&mut self) -> Result<(), QueryError> {
+        if self.slot.is_none() {
+            let within = self.context.router.shards.topology.patience;
+            self.slot = Some(self.context.router.pool.slot(within, &self.context.handle.interrupts).await?);
+        }
+        Ok(())
+    }
+
+    async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
+        let connection = Connection::to(target);
+        if !self.get(connection).is_ok_and(|it| it.target == *target && it.is_open()) {
+            if self.settings.holds_locks && connection == Connection::primary(self.context.home()) {
+                return Err(locks_lost().into());
+            }
+            self.held.retain(|it| Connection::to(&it.instance.target) != connection);
+            let pooled = match self.reuse(target).await {
+                Some(pooled) => pooled,
+                None => Box::pin(self.open_connection(target)).await?,
+            };
+            let at = self.held.partition_point(|it| it.instance.target.shard < target.shard);
+            self.held.insert(at, pooled);
+            self.publish_processes();
+        }
+        let (instance, settings) = self.with_settings(connection)?;
+        settings.apply(instance).await?;
+        Ok(connection)
+    }
+
+    /// An unused connection, without the state of its last session.
+    async fn reuse(&mut self, target: &Target) -> Option<Box<Pooled>> {
+        let mut pooled = self.context.router.pool.take(target, &self.login, self.settings.values())?;
+        pooled.instance.interrupts = self.context.handle.interrupts.clone();
+        if !pooled.is_clean || pooled.settings != *self.settings.values() {
+            let catalog = self.context.router.catalogs.cached(&self.context.database);
+            if catalog.as_ref().is_some_and(|it| it.snapshot.keeps_results) {
+                return None;
+            }
+            let sql = [reset_sql(catalog.is_none_or(|it| it.has_code()))]
+                .into_iter()
+                .chain(self.settings.sql())
+                .collect::<Vec<_>>()
+                .join("; ");
+            pooled.instance.query(&sql).await.ok()?;
+            pooled.instance.notices.clear();
+        }
+        pooled.instance.settings = self.settings.version();
+        Some(pooled)
+    }
+
+    async fn open_connection(&mut self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+        let open = self.context.router.pool.make_room(target);
+        let mut instance = self.log_in(target, &self.context.credentials).await?;
+        let current = Defaults::read(&mut instance).await?;
+        let own = self.defaults.get_or_insert_with(|| current.clone());
+        if *own != current {
+            instance.abandon().await;
+            let login = own
+                .restoring(
+                    &current,
+                    &self.context.credentials,
+                    &mut *self.context.router.shards.at("postgres", target).await?,
+                )
+                .await?;
+            instance = self.log_in(target, &login).await?;
+        }
+        check_parameters(&instance.parameters)?;
+        instance.interrupts = self.context.handle.interrupts.clone();
+        let (login, settings) = (self.login, self.settings.values().clone());
+        Ok(Box::new(Pooled { instance, login, settings, is_clean: false, _open: open }))
+    }
+
+    /// `is_clean`: the session has left nothing on them but its settings.
+    fn return_connections(&mut self, is_clean: bool) {
+        for mut pooled in self.held.drain(..).filter(|it| it.instance.can_be_shared()) {
+            pooled.is_clean = is_clean && pooled.instance.settings == self.settings.version();
+            pooled.settings.clone_from(self.settings.values());
+            pooled.instance.notices.clear();
+            self.context.router.pool.put(pooled);
+        }
+        self.publish_processes();
+        self.slot = None;
+    }
+
+    /// For the detection of deadlocks.
+    fn publish_processes(&mut self) {
+        let primaries = self.held.iter().map(|it| &it.instance).filter(|it| it.target.role == Role::Primary);
+        let mut activity = self.context.handle.activity();
+        activity.backends.clear();
+        activity.backends.extend(primaries.map(|it| (it.target.shard, it.process.0)));
+    }
+
+    /// As on one server, a session outlives a change of its password.
+    async fn log_in(&self, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
+        let shards = &self.context.router.shards;
+        let connected = Instance::connect(target, &shards.topology, login).await;
+        let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
+        let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
+        let Some(password) = current.filter(|it| *it != login.password) else { return connected };
+        Instance::connect(target, &shards.topology, &Credentials { password, ..login.clone() }).await
+    }
+
+    /// For `readYourWrites`: records the WAL position that a replica must reach before this client reads from it.
+    pub(super) async fn record_position(&mut self, connection: Connection) {
+        if !self.context.router.shards.settings.borrow().reads.read_your_writes {
+            return;
+        }
+        let position = async { self.get(connection)?.value("SELECT pg_current_wal_lsn() - '0/0'").await };
+        let position = position.await.ok().and_then(|position| position.parse().ok());
+        self.written.insert(connection.shard, position.unwrap_or(u64::MAX));
+    }
+}

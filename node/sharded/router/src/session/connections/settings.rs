@@ -1,0 +1,282 @@
+//! The state of a session that must be the same on all its connections: settings, and whether it holds advisory locks.
+//!
+//! It is read back from PostgreSQL after everything that may have changed it, and then applied to other connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use postgres_protocol::escape::escape_literal;
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan::{Effects, is_custom_setting};
+
+use super::{Access, Connection, Connections};
+use crate::instance::{Instance, QueryError};
+use crate::pool::SettingValues as Values;
+use crate::session::client::Client;
+
+/// Always read, because some statements change them without naming them.
+const USUAL: &str = "role search_path timezone datestyle intervalstyle extra_float_digits bytea_output row_security \
+    default_transaction_isolation default_transaction_read_only default_transaction_deferrable statement_timeout \
+    lock_timeout";
+
+pub(in crate::session) const NAMES_MAX: usize = 1000;
+
+const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
+    WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
+
+pub(super) const CHANGED: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings \
+    WHERE source = 'session' AND name !~ '^transaction_(isolation|read_only|deferrable)'";
+const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
+
+/// Not sent when a connection is opened, so that clients with different names can share it.
+pub(in crate::session) const APPLICATION_NAME: &str = "application_name";
+
+#[derive(Default)]
+pub(in crate::session) struct SessionSettings {
+    /// As they were last read outside of a transaction.
+    values: Arc<Values>,
+    /// The name that the client has connected with. RESET returns to it.
+    application_name: Option<String>,
+    /// Increases when the values change.
+    version: u64,
+    /// Increases whenever a setting may have changed, also inside a transaction.
+    epoch: u64,
+    /// The value of `epoch` when the default isolation level was last found to be READ COMMITTED.
+    pub(in crate::session) read_committed_at: Option<u64>,
+    /// It holds advisory locks that last until the end of the session.
+    pub(in crate::session) holds_locks: bool,
+}
+
+/// What must be read back when a transaction ends.
+#[derive(Default)]
+pub(in crate::session) struct Changes {
+    /// Each with the connection of the last statement that has named it.
+    names: BTreeMap<String, Connection>,
+    /// Where settings were changed, the last change last.
+    pub(in crate::session) connections: Vec<Connection>,
+    pub(in crate::session) locks: bool,
+    /// Of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
+    pub(in crate::session) effects: Effects,
+}
+
+impl Changes {
+    pub(in crate::session) fn is_empty(&self) -> bool {
+        self.connections.is_empty()
+    }
+
+    pub(in crate::session) fn add(
+        &mut self,
+        connection: Connection,
+        names: impl IntoIterator<Item = String>,
+    ) {
+        let names = names.into_iter().map(|name| name.to_lowercase());
+        let names =
+            names.filter(|name| name != "seed" && !name.starts_with("quartet.") && !name.contains('\0'));
+        self.names.extend(names.map(|name| (name, connection)));
+        self.connections.retain(|it| *it != connection);
+        self.connections.push(connection);
+    }
+}
+
+impl SessionSettings {
+    pub(in crate::session) fn new(application_name: Option<String>) -> Self {
+        let values: Values =
+            application_name.iter().map(|name| (APPLICATION_NAME.to_owned(), name.clone())).collect();
+        Self { values: Arc::new(values), version: 1, application_name, ..Self::default() }
+    }
+
+    pub(in crate::session) fn values(&self) -> &Arc<Values> {
+        &self.values
+    }
+
+    pub(in crate::session) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    pub(in crate::session) fn note_change(&mut self) {
+        self.epoch += 1;
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The statement that gives a connection the session's settings, if it has any.
+    pub(in crate::session) fn sql(&self) -> Option<String> {
+        (!self.values.is_empty()).then(|| set_sql(&self.values, false))
+    }
+
+    /// Outside of a transaction: gives a connection the session's settings.
+    pub(super) async fn apply(&self, instance: &mut Instance) -> Result<(), QueryError> {
+        if instance.settings != self.version
+            && let Some(sql) = self.sql()
+        {
+            instance.query(&sql).await?;
+        }
+        instance.settings = self.version;
+        Ok(())
+    }
+
+    pub(in crate::session) async fn read(
+        &self,
+        instance: &mut Instance,
+        changes: &Changes,
+    ) -> Result<Values, QueryError> {
+        let names = USUAL
+            .split_whitespace()
+            .chain(self.values.keys().chain(changes.names.keys()).map(String::as_str));
+        let names: BTreeSet<String> = names.map(escape_literal).collect();
+        let unnamed = if changes.effects.has_any(Effects::DYNAMIC) {
+            format!(" || ARRAY({CHANGED})")
+        } else {
+            String::new()
+        };
+        let sql = format!(
+            "SELECT * FROM pg_catalog.unnest(ARRAY[{}]{unnamed}) AS name, pg_catalog.current_setting(name, true) AS value \
+             WHERE value IS NOT NULL",
+            Vec::from_iter(names).join(", ")
+        );
+        let rows = instance.query(&sql).await?;
+        let values: Values =
+            rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok()).map(Into::into).collect();
+        if values.len() > NAMES_MAX {
+            return Err(SqlError::new(
+                SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+                format!("a session can change at most {NAMES_MAX} settings"),
+            )
+            .into());
+        }
+        Ok(values)
+    }
+}
+
+/// The words that may be names of an application's own settings. PostgreSQL cannot list those.
+pub(in crate::session) fn custom_settings(text: &str) -> impl Iterator<Item = String> {
+    let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_.$".contains(letter));
+    words.filter(|word| is_custom_setting(word)).map(str::to_owned)
+}
+
+/// The role is last, because it decides what may be set.
+pub(in crate::session) fn set_sql(values: &Values, local: bool) -> String {
+    let (role, others): (Vec<_>, Vec<_>) = values.iter().partition(|(name, _)| *name == "role");
+    let rows = others
+        .iter()
+        .chain(&role)
+        .map(|(name, value)| format!("({}, {})", escape_literal(name), escape_literal(value)));
+    format!(
+        "SELECT pg_catalog.set_config(name, value, {local}) FROM (VALUES {}) AS wanted (name, value) \
+         WHERE pg_catalog.current_setting(name, true) IS DISTINCT FROM value",
+        rows.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// Rejects settings that change how statements are parsed, because the router's parser supports only the defaults.
+pub(in crate::session) fn check_parameters(parameters: &[(String, String)]) -> Result<(), SqlError> {
+    for (name, value) in parameters {
+        let hint = match (&name[..], &value[..]) {
+            ("client_encoding", "UTF8" | "UNICODE" | "SQL_ASCII") => continue,
+            ("client_encoding", _) => "Use UTF8.",
+            ("standard_conforming_strings", "off") => "Write backslashes with E'…'.",
+            _ => continue,
+        };
+        return Err(SqlError::unsupported(
+            format!("{name} = {value} is not supported by ShardedDatabase"),
+            hint,
+        ));
+    }
+    Ok(())
+}
+
+pub(in crate::session) fn locks_lost() -> SqlError {
+    SqlError::fatal(
+        SqlState::ADMIN_SHUTDOWN,
+        "terminating connection because its advisory locks were lost with a primary",
+    )
+    .hint("Connect again and take the locks again.")
+}
+
+impl Connections {
+    /// Outside of a transaction: finds out what is left of the changes.
+    pub(in crate::session) async fn read_back(
+        &mut self,
+        client: &mut Client,
+        changes: Changes,
+    ) -> Result<(), QueryError> {
+        if changes.locks {
+            let home = Connection::primary(self.context.home());
+            self.settings.holds_locks = self.get(home)?.value(HOLDS_LOCKS).await? == "t";
+        }
+        let Some((last, others)) = changes.connections.split_last() else { return Ok(()) };
+        let (mut values, mut decided) = (Values::clone(&self.settings.values), BTreeSet::new());
+        for connection in &changes.connections {
+            let (instance, settings) = self.with_settings(*connection)?;
+            // One shard's default must not replace another shard's change.
+            let defaults =
+                if others.is_empty() { Vec::new() } else { instance.query(DEFAULTS).await?.concat() };
+            for (name, value) in settings.read(instance, &changes).await? {
+                let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
+                let is_change = self.settings.values.get(&name).map_or(!is_default, |known| *known != value);
+                if decided.contains(&name)
+                    || (name.starts_with("transaction_") && name != "transaction_timeout")
+                {
+                    continue;
+                }
+                if is_change && changes.names.get(&name) == Some(connection) {
+                    decided.insert(name.clone());
+                }
+                if is_change || !values.contains_key(&name) {
+                    values.insert(name, value);
+                }
+            }
+        }
+        self.settings.note_change();
+        let was_reset = values.get(APPLICATION_NAME).is_some_and(String::is_empty);
+        let first_name = self.settings.application_name.clone().filter(|_| was_reset);
+        values.extend(first_name.clone().map(|name| (APPLICATION_NAME.to_owned(), name)));
+        if values != *self.settings.values || first_name.is_some() {
+            (self.settings.values, self.settings.version) = (Arc::new(values), self.settings.version + 1);
+        }
+        let (instance, settings) = self.with_settings(*last)?;
+        if !others.is_empty() || first_name.is_some() {
+            settings.apply(instance).await?;
+        }
+        client.report(&instance.parameters);
+        Ok(())
+    }
+
+    /// Adopts the values that these settings have on a connection.
+    pub(super) async fn read_back_names(
+        &mut self,
+        client: &mut Client,
+        connection: Connection,
+        names: Vec<String>,
+    ) -> Result<(), QueryError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut changes = Changes::default();
+        changes.add(connection, names);
+        self.read_back(client, changes).await
+    }
+
+    pub(in crate::session) async fn discard_state(&mut self, client: &mut Client) -> Result<(), QueryError> {
+        // Taken first, so that it has the names of the session's own settings.
+        let first = self.connection(self.context.any_shard(), Access::Read).await?;
+        for instance in self.all() {
+            instance.prepared.clear();
+            if !instance.topology.has_role(&instance.target) || instance.query("DISCARD ALL").await.is_err() {
+                instance.abandon().await;
+            }
+        }
+        // Custom settings stay defined, with an empty value.
+        let names = Arc::unwrap_or_clone(std::mem::take(&mut self.settings.values)).into_keys();
+        self.settings.holds_locks = false;
+        let mut changes = Changes::default();
+        let is_open = self.get(first)?.is_open();
+        changes.add(
+            if is_open { first } else { self.connection(self.context.any_shard(), Access::Read).await? },
+            names,
+        );
+        self.read_back(client, changes).await
+    }
+}

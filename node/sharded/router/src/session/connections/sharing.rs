@@ -1,0 +1,251 @@
+//! Decides when a session returns its connections to the pool.
+//!
+//! After plain reads, it does so at once. Every other statement may have left state behind, so the session keeps its
+//! connections until another one needs them. Then it asks PostgreSQL what is left: settings follow the session, and other
+//! state pins it. The next session resets the connection in any case.
+//!
+//! State that PostgreSQL does not show in [`HAS_STATE`] is listed in [`Connections::must_stay`].
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use postgres_protocol::escape::escape_literal;
+use quartet_pgwire::Type;
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{Action, Effects, Plan, Statement, only_reads};
+use sha2::{Digest, Sha256};
+
+use super::defaults::Defaults;
+use super::settings::{CHANGED, custom_settings};
+use super::{Connection, Connections};
+use crate::instance::QueryError;
+use crate::pool::Usage;
+use crate::session::client::Client;
+use crate::topology::{Role, Target};
+
+/// Whether the session has state that cannot move, and the number of prepared statements.
+const HAS_STATE: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_listening_channels()) \
+    OR EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable) \
+    OR EXISTS (SELECT FROM pg_catalog.pg_locks WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()) \
+    OR pg_catalog.pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM pg_catalog.pg_depend \
+      WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema()) \
+    OR pg_catalog.bool_or(from_sql) IS TRUE, pg_catalog.count(*) FROM pg_catalog.pg_prepared_statements";
+
+const NAMES_MAX: usize = 500;
+
+/// How long a session has to ask for `currval` after a write, even if others wait.
+const CURRVAL_WAIT: Duration = Duration::from_secs(1);
+/// Only users that have done so within this time get it, because most inserts use a sequence and never ask.
+const SEQUENCE_MEMORY: Duration = Duration::from_mins(10);
+
+/// What the session may have left on its connections.
+#[derive(Default)]
+pub(super) struct Leftovers {
+    cause: Cause,
+    /// PostgreSQL has shown state since the last statement that can change it.
+    is_found: bool,
+    /// It has state that PostgreSQL cannot show.
+    is_hidden: bool,
+    /// Words that may be names of an application's own settings. PostgreSQL cannot list those.
+    names: BTreeSet<String>,
+    /// When it has last used a sequence, unless it has asked for the value since.
+    used_sequence: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    #[default]
+    None,
+    /// Its changes of settings have been read back.
+    KnownCode,
+    AnyCode,
+}
+
+impl Leftovers {
+    fn add(&mut self, cause: Cause) {
+        (self.cause, self.is_found) = (self.cause.max(cause), false);
+    }
+
+    fn add_names(&mut self, text: &str) {
+        let room = NAMES_MAX.saturating_sub(self.names.len());
+        self.names.extend(custom_settings(text).take(room));
+        self.is_hidden |= self.names.len() >= NAMES_MAX;
+    }
+}
+
+impl Connections {
+    /// Whether the session needs its connections for a reason that the router knows without asking.
+    fn must_stay(&self) -> bool {
+        // With direct access, the router does not know what stored code does.
+        self.context.direct.is_some() || self.settings.holds_locks || self.leftovers.is_hidden
+    }
+
+    /// Before every statement. Those with a plan also get [`Self::note_plan`].
+    pub(in crate::session) fn note_statement(&mut self, statement: &Statement) {
+        match &statement.action {
+            Action::Query | Action::Transaction(_) | Action::Deallocate(_) | Action::Refused(_) => {}
+            Action::Set(name) => {
+                self.leftovers.add(Cause::KnownCode);
+                self.leftovers.is_hidden |= name.as_deref() == Some("seed");
+            }
+            Action::AllShards(_) => self.leftovers.add(Cause::AnyCode),
+            _ => {
+                self.leftovers.add(Cause::AnyCode);
+                self.leftovers.add_names(&statement.text);
+            }
+        }
+    }
+
+    /// `is_first`: no earlier statement of its transaction has used a shard.
+    pub(in crate::session) fn note_plan(
+        &mut self,
+        statement: &Statement,
+        catalog: &Catalog,
+        plan: &Plan,
+        is_first: bool,
+    ) {
+        // Views, policies, operators and casts can call any function but those of triggers.
+        let mut functions = catalog.snapshot.functions.iter();
+        if plan.reads && functions.all(|function| function.result == Type::TRIGGER.oid()) {
+            return;
+        }
+        let (leftovers, scan) = (&mut self.leftovers, &statement.scan);
+        let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
+        let is_known = !is_dynamic && scan.functions.iter().all(|name| only_reads(name));
+        leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+        if is_dynamic {
+            leftovers.add_names(&statement.text);
+        }
+        let calls = |names: &[&str]| {
+            scan.functions.iter().any(|it| names.contains(&it.rsplit('.').next().unwrap_or(it)))
+        };
+        leftovers.is_hidden |=
+            scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING | Effects::HIDDEN_STATE);
+        if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
+            leftovers.used_sequence = Some(Instant::now());
+        }
+        if calls(&["currval", "lastval"]) && is_first {
+            leftovers.used_sequence.take_if(|_| scan.changes == 0);
+            let mut readers =
+                self.context.router.sequence_readers.lock().unwrap_or_else(PoisonError::into_inner);
+            readers.insert(self.context.credentials.user.clone(), Instant::now());
+        }
+    }
+
+    /// Between transactions. Returns whether the session keeps connections that it would give to a waiting session.
+    pub(in crate::session) fn become_idle(&mut self) -> bool {
+        if !self.has_slot() {
+            return false;
+        }
+        if self.must_stay() || self.leftovers.is_found {
+            self.set_usage(Usage::Pinned);
+            return false;
+        }
+        if self.leftovers.cause == Cause::None {
+            self.return_connections(true);
+            return false;
+        }
+        self.set_usage(Usage::Idle);
+        true
+    }
+
+    /// The time before which the session keeps its connections for `currval`.
+    pub(in crate::session) fn kept_for_currval_until(&self) -> Option<Instant> {
+        let until = self.leftovers.used_sequence? + CURRVAL_WAIT;
+        let readers = self.context.router.sequence_readers.lock().unwrap_or_else(PoisonError::into_inner);
+        readers
+            .get(&self.context.credentials.user)
+            .filter(|last| last.elapsed() < SEQUENCE_MEMORY)
+            .map(|_| until)
+    }
+
+    /// Returns the connections, unless they have state that the session needs.
+    pub(in crate::session) async fn give_way(&mut self, client: &mut Client) {
+        self.context.handle.interrupts.take();
+        for connection in self.list() {
+            let has_state = match self.has_state(client, connection).await {
+                Ok(has_state) => has_state,
+                // For example, the session has a very short statement_timeout.
+                Err(_) => self.get(connection).is_ok_and(crate::instance::Instance::is_open),
+            };
+            if has_state {
+                self.leftovers.is_found = true;
+                self.context.router.pool.ask_for_slot();
+                return;
+            }
+        }
+        self.leftovers = Leftovers::default();
+        self.return_connections(false);
+    }
+
+    async fn has_state(&mut self, client: &mut Client, connection: Connection) -> Result<bool, QueryError> {
+        let cause = self.leftovers.cause;
+        let (instance, settings) = self.with_settings(connection)?;
+        if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
+            instance.abandon().await;
+        }
+        let found = instance.query(HAS_STATE).await?.concat();
+        let [has_state, prepared] = &found[..] else { return Ok(true) };
+        if has_state != "f" {
+            return Ok(true);
+        }
+        let has_lost_statements = *prepared != instance.prepared.len().to_string();
+        if cause == Cause::AnyCode {
+            settings.apply(instance).await?;
+            let mut names = instance.query(CHANGED).await?.concat();
+            names.extend(self.leftovers.names.iter().cloned());
+            self.read_back_names(client, connection, names).await?;
+        }
+        if has_lost_statements {
+            self.get(connection)?.abandon().await;
+        }
+        Ok(false)
+    }
+
+    /// Finds out which connections the session can share. A connection that was opened before the role or the database
+    /// changed would skip PostgreSQL's checks, and have old defaults.
+    pub(in crate::session) async fn identify(&mut self) {
+        let (router, user) = (&self.context.router, escape_literal(&self.context.credentials.user));
+        let sql = format!(
+            "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
+               (r.oid, d.oid, rolcanlogin, rolsuper, rolvaliduntil < now(), rolconnlimit, datallowconn, datconnlimit, \
+                has_database_privilege(r.oid, d.oid, 'CONNECT'), \
+                ARRAY(SELECT oid FROM pg_roles WHERE pg_has_role(r.oid, oid, 'MEMBER') ORDER BY 1)), ({}) \
+             FROM pg_roles r, pg_database d WHERE rolname = {user} AND datname = {}",
+            Defaults::query("r.oid", "d.oid"),
+            escape_literal(&self.context.database)
+        );
+        let _turn = router.login_turns.acquire().await;
+        let (topology, shard) = (&router.shards.topology, self.context.any_shard());
+        let replica = || {
+            topology.shard(shard, |known| {
+                let address = known.replicas.first()?.address.clone();
+                Some(Target { shard, role: Role::Replica, term: known.term, address })
+            })
+        };
+        let target = topology.primary(shard).or_else(replica);
+        let row = async { router.shards.at("postgres", &target?).await.ok()?.query(&sql).await.ok()?.pop() };
+        let facts = match row.await.as_deref() {
+            Some([limit, facts, defaults]) => {
+                router.pool.resize(limit.parse().ok(), router.shards.settings.borrow().routers);
+                self.defaults = Defaults::parse(defaults).ok();
+                format!("{facts}{defaults}")
+            }
+            // It shares with no other session.
+            _ => uuid::Uuid::new_v4().to_string(),
+        };
+        self.login = Sha256::digest(format!("{:?}", (user, &self.context.credentials.options, facts))).into();
+    }
+}
+
+/// Removes all state but prepared statements. With `has_code`, also the plans: they hold the results of immutable
+/// functions, which may depend on the session all the same.
+pub(super) fn reset_sql(has_code: bool) -> String {
+    let plans = if has_code { "; DISCARD PLANS" } else { "" };
+    let seed = f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX);
+    format!(
+        "SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD SEQUENCES; \
+         SELECT pg_catalog.pg_advisory_unlock_all(), pg_catalog.setseed({seed}){plans}"
+    )
+}

@@ -1,0 +1,52 @@
+//! What never changes in a session. All its parts read it.
+
+use std::sync::Arc;
+
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan::catalog::{Catalog, Oids};
+
+use super::shared::Shared;
+use crate::instance::{Credentials, QueryError};
+use crate::interrupts::Handle;
+
+pub(super) struct Context {
+    pub(super) router: Arc<Shared>,
+    /// The only shard of a client with direct access.
+    pub(super) direct: Option<u16>,
+    pub(super) credentials: Credentials,
+    pub(super) database: String,
+    pub(super) handle: Arc<Handle>,
+}
+
+impl Context {
+    /// The shard that has the unsharded tables, the sequences and the advisory locks.
+    pub(super) fn home(&self) -> u16 {
+        self.direct.unwrap_or(0)
+    }
+
+    /// The first shard that has a primary, for what every shard can answer.
+    pub(super) fn any_shard(&self) -> u16 {
+        let (topology, count) = (&self.router.shards.topology, self.router.shards.count());
+        self.direct.or_else(|| (0..count).find(|shard| topology.primary(*shard).is_some())).unwrap_or(0)
+    }
+
+    /// For a statement that adds data: fails if the volume of one of the shards is nearly full.
+    pub(super) fn check_space(&self, shards: &[u16]) -> Result<(), SqlError> {
+        let topology = &self.router.shards.topology;
+        let is_full =
+            |shard: &&u16| topology.shard(**shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
+        match shards.iter().find(is_full) {
+            None => Ok(()),
+            Some(shard) => {
+                Err(SqlError::new(SqlState::DISK_FULL, format!("the volume of shard {shard} is nearly full"))
+                    .hint(
+                        "Free space with DELETE and VACUUM, TRUNCATE or DROP, or increase spec.storage.size.",
+                    ))
+            }
+        }
+    }
+
+    pub(super) async fn oids(&self, catalog: &Catalog, shard: u16) -> Result<Arc<Oids>, QueryError> {
+        self.router.catalogs.oids(&self.database, catalog, shard).await
+    }
+}

@@ -1,0 +1,158 @@
+//! COPY TO. Rows of several shards are read as for a SELECT, and the router writes them in the requested format.
+
+use postgres_protocol::escape::escape_identifier;
+use quartet_pgwire::{Backend, Bind, Reader, SqlError, SqlState};
+use quartet_plan::{Action, Effects, Outline, Route, Statement, read_part};
+
+use super::{Job, list};
+use crate::copy::{Encoder, Format, Options};
+use crate::instance::QueryError;
+use crate::session::client::FLUSH_BYTES;
+use crate::session::connections::Access;
+use crate::session::execute::prepared::Prepared;
+use crate::session::execute::response::{Describe, rows_of, without_position};
+use crate::session::execute::{Execution, Executor};
+use crate::session::filter::Filter;
+use crate::session::transaction::Kind;
+use crate::session::transaction::participants::Needs;
+
+impl Executor<'_> {
+    pub(super) async fn export_table(&mut self, job: Job<'_>) -> Result<String, QueryError> {
+        let Some(table) = job.target.table.filter(|table| table.placement.sharding.is_some()) else {
+            if job.target.effects.changes_session() {
+                self.transaction.begin(Kind::Statement);
+                let home = self
+                    .transaction
+                    .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time: false })
+                    .await?;
+                self.transaction.before_code(
+                    &home,
+                    job.execution.statement,
+                    job.execution.bind,
+                    job.catalog,
+                    job.target.effects,
+                );
+            }
+            return self.export_from_home(job.execution.statement, job.catalog.timed).await;
+        };
+        let oid = job.relation(table)?.oid;
+        if job.catalog.snapshot.relations.iter().any(|relation| relation.parents.contains(&oid)) {
+            let why = format!("cannot copy from \"{}\", which has partitions or child tables", table.name);
+            return Err(SqlError::unsupported(why, "Use COPY (SELECT …) TO.").into());
+        }
+        let sql = format!("SELECT {} FROM ONLY {}", list(&job.columns(table)?), job.target.path);
+        self.export(read_part(Some(&sql))?, job.options).await
+    }
+
+    pub(super) async fn export_query(
+        &mut self,
+        statement: &Statement,
+        options: &Options,
+    ) -> Result<String, QueryError> {
+        let query = read_part(Outline::of(&statement.text).enclosed())?;
+        if options.encoding().is_some() && query.action == Action::Query && !query.scan.writes {
+            let prepared = Prepared::new(None, Vec::new(), false);
+            let (catalog, plan) = self.plan(&prepared, &query).await?;
+            if matches!(plan.route, Route::FirstShard)
+                && plan.effects == Effects::default()
+                && !query.scan.timed
+            {
+                return self.export_from_home(statement, catalog.timed).await;
+            }
+        }
+        self.export(query, options).await
+    }
+
+    async fn export_from_home(&mut self, statement: &Statement, time: bool) -> Result<String, QueryError> {
+        let connection = self
+            .transaction
+            .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time })
+            .await?[0];
+        let (instance, mut tag) = (self.transaction.connections.get(connection)?, String::new());
+        instance.begin_query(&statement.text).await?;
+        while let Some(frame) = instance.next_message().await? {
+            match frame.tag {
+                Backend::CommandComplete => tag = Reader::new(frame.body).text()?,
+                Backend::CopyOutResponse
+                | Backend::CopyData
+                | Backend::CopyDone
+                | Backend::NoticeResponse => {
+                    frame.write(&mut self.client.out);
+                }
+                _ => {}
+            }
+            if self.client.out.len() > FLUSH_BYTES {
+                self.client.flush().await?;
+            }
+        }
+        self.transaction.share_settings_of_code(self.client, connection).await?;
+        Ok(tag)
+    }
+
+    async fn export(&mut self, query: Statement, options: &Options) -> Result<String, QueryError> {
+        match &query.action {
+            Action::Query => {}
+            Action::Refused(error) => return Err(error.clone().into()),
+            _ => {
+                return Err(
+                    SqlError::unsupported("COPY needs a query that returns rows", "Use SELECT.").into()
+                );
+            }
+        }
+        let prepared = Prepared::new(Some(query.clone()), Vec::new(), false);
+        let description = self.describe(&prepared).await.map_err(without_position)?;
+        if description.rows.is_none() {
+            return Err(SqlError::unsupported("COPY query must have a RETURNING clause", "").into());
+        }
+        if !description.parameters.is_empty() {
+            return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1").into());
+        }
+        let columns: Vec<String> = description.columns.iter().map(|column| column.name.clone()).collect();
+        let (mut start, mut end) = (self.check_options(&columns, options).await?, &[][..]);
+        if options.encoding().is_some() {
+            let why = "COPY TO from several shards supports only the encoding UTF8";
+            return Err(
+                SqlError::unsupported(why, "Convert the data afterwards, for example with iconv.").into()
+            );
+        }
+        let is_binary = options.format == Format::Binary;
+        if is_binary {
+            (start, end) = Encoder::binary_frame();
+        }
+        self.announce_copy(Backend::CopyOutResponse, options, columns.len());
+        self.send_copy_data(&start);
+        self.client.begin_filter(Filter::Copy(Box::new(Encoder::new(options, &columns))));
+        let bind = Bind::default().with_results(vec![is_binary.into()]);
+        let execution =
+            Execution { prepared: &prepared, statement: &query, bind: &bind, describe: Describe::Nothing };
+        let tag = Box::pin(self.run_query(execution)).await;
+        self.client.end_filter();
+        let rows = rows_of(&tag.map_err(without_position)?);
+        self.transaction.end_statement(self.client).await?;
+        self.send_copy_data(end);
+        Backend::CopyDone.write(&mut self.client.out);
+        Ok(format!("COPY {rows}"))
+    }
+
+    /// Lets PostgreSQL copy no rows with these columns and options. Returns what it sends: the header.
+    async fn check_options(&mut self, columns: &[String], options: &Options) -> Result<Vec<u8>, QueryError> {
+        let columns: Vec<_> =
+            columns.iter().map(|name| format!("NULL AS {}", escape_identifier(name))).collect();
+        let sql = format!("COPY (SELECT {} WHERE false) TO STDOUT {}", columns.join(", "), options.sql());
+        let connection = self.transaction.nearest().await?;
+        let (instance, mut header) = (self.transaction.connections.get(connection)?, Vec::new());
+        instance.begin_query(&sql).await?;
+        while let Some(frame) = instance.next_message().await.map_err(without_position)? {
+            if frame.tag == Backend::CopyData {
+                header.extend_from_slice(&frame.body);
+            }
+        }
+        Ok(header)
+    }
+
+    fn send_copy_data(&mut self, data: &[u8]) {
+        if !data.is_empty() {
+            Backend::CopyData.write_with(&mut self.client.out, |out| out.extend_from_slice(data));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! One COPY FROM that is running on each of some shards.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::join_all;
+use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Field, Frame, SqlState, field_of, put_text};
+
+use crate::copy::Lines;
+use crate::instance::QueryError;
+use crate::session::client::FLUSH_BYTES;
+use crate::session::connections::Connection;
+use crate::session::execute::Executor;
+use crate::session::execute::response::rows_of;
+
+/// Data is sent when one shard has this much.
+const SEND_BYTES: usize = 64 << 10;
+
+pub(super) struct Streams {
+    /// In the order of the shards.
+    pub(super) all: Vec<Stream>,
+    /// Its name in the context of errors.
+    table: String,
+    /// All get the same rows.
+    are_copies: bool,
+}
+
+pub(super) struct Stream {
+    connection: Connection,
+    /// Not sent yet.
+    pub(super) data: BytesMut,
+    /// Empty if it gets the client's data unchanged.
+    pub(super) lines: Option<Lines>,
+}
+
+impl Streams {
+    pub(in crate::session) fn new(table: &str, are_copies: bool) -> Self {
+        Self { all: Vec::new(), table: table.to_owned(), are_copies }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.all.iter().any(|stream| stream.data.len() >= SEND_BYTES)
+    }
+
+    /// The body of an error or notice with the client's line number, and that number.
+    fn translate(&self, stream: &Stream, body: Bytes) -> (Bytes, Option<u64>) {
+        let context = field_of(&body, Field::Where);
+        match stream.lines.as_ref().and_then(|lines| lines.translate(&context, &self.table)) {
+            Some((context, line)) => (with_context(&body, &context), line),
+            None => (body, None),
+        }
+    }
+
+    /// Of equal notices, the client gets those of the first shard.
+    fn forward(&self, at: usize, notices: impl IntoIterator<Item = Frame>, out: &mut BytesMut) {
+        for Frame { tag, body } in notices.into_iter().filter(|_| at == 0 || !self.are_copies) {
+            Frame { tag, body: self.translate(&self.all[at], body).0 }.write(out);
+        }
+    }
+}
+
+impl Executor<'_> {
+    /// Starts the COPY on one shard after the other, as DDL takes its locks. Returns the first CopyInResponse.
+    /// Whatever it returns, the caller must close the streams.
+    pub(super) async fn open_streams(
+        &mut self,
+        streams: &mut Streams,
+        connections: &[Connection],
+        sql: &str,
+    ) -> Result<Option<Frame>, QueryError> {
+        let mut response = None;
+        for connection in connections {
+            let instance = self.transaction.connections.get(*connection)?;
+            instance.notices.clear();
+            instance.begin_query(sql).await?;
+            while let Some(frame) = instance.next_message().await? {
+                if frame.tag == Backend::CopyInResponse {
+                    streams.all.push(Stream { connection: *connection, data: BytesMut::new(), lines: None });
+                    response.get_or_insert(frame);
+                    break;
+                }
+            }
+        }
+        Ok(response)
+    }
+
+    /// Waits until the shards have taken the data. False if one has failed: closing the streams returns its error.
+    pub(super) async fn feed_streams(&mut self, streams: &mut Streams) -> Result<bool, QueryError> {
+        let connections: Vec<Connection> = streams.all.iter().map(|stream| stream.connection).collect();
+        let mut instances = self.transaction.connections.several(&connections);
+        let pairs = instances.iter_mut().zip(&streams.all).filter(|(_, stream)| !stream.data.is_empty());
+        let fed = join_all(pairs.map(|(instance, stream)| instance.feed(&stream.data))).await;
+        streams.all.iter_mut().for_each(|stream| stream.data.clear());
+        for (at, instance) in instances.into_iter().enumerate() {
+            streams.forward(at, instance.notices.drain(..), &mut self.client.out);
+        }
+        if self.client.out.len() > FLUSH_BYTES {
+            self.client.flush().await?;
+        }
+        Ok(fed.into_iter().collect::<Result<Vec<bool>, _>>()?.iter().all(|it| *it))
+    }
+
+    /// Ends the COPY, and returns each shard's number of rows. `sent`: false or an error if the data is not complete.
+    /// Of several errors, it returns the one in the earliest line.
+    pub(super) async fn close_streams(
+        &mut self,
+        mut streams: Streams,
+        sent: Result<bool, QueryError>,
+    ) -> Result<Vec<u64>, QueryError> {
+        let sent = match (sent, self.feed_streams(&mut streams).await) {
+            (Ok(complete), rest) => rest.map(|rest| complete && rest),
+            (error, _) => error,
+        };
+        let (is_complete, mut end) = (matches!(sent, Ok(true)), BytesMut::new());
+        if is_complete {
+            frontend::copy_done(&mut end);
+        } else {
+            frontend::copy_fail("canceled by the router", &mut end)?;
+        }
+        for stream in &streams.all {
+            // Reading the response reports a lost connection.
+            self.transaction.connections.get(stream.connection)?.write(&end).await.ok();
+        }
+        let (mut counts, mut errors) = (Vec::new(), Vec::new());
+        for (at, stream) in streams.all.iter().enumerate() {
+            let instance = self.transaction.connections.get(stream.connection)?;
+            match instance.rows().await {
+                Ok((_, tag)) => counts.push(rows_of(&tag)),
+                Err(error) if !is_complete && is_caused_by_router(&error) => {}
+                Err(QueryError::Postgres(body)) => {
+                    let (body, line) = streams.translate(stream, body);
+                    errors.push((line.unwrap_or(u64::MAX), QueryError::Postgres(body)));
+                }
+                Err(other) => errors.push((u64::MAX, other)),
+            }
+            streams.forward(at, instance.notices.drain(..), &mut self.client.out);
+        }
+        match (errors.into_iter().min_by_key(|(line, _)| *line), sent) {
+            (_, Err(lost @ QueryError::Client(_))) => Err(lost),
+            (_, Err(QueryError::Router(error))) if error.fatal => Err(error.into()),
+            (Some((_, error)), _) | (None, Err(error)) => Err(error),
+            (None, Ok(true)) => Ok(counts),
+            (None, Ok(false)) => Err(std::io::Error::other("a shard has ended the COPY").into()),
+        }
+    }
+}
+
+fn is_caused_by_router(error: &QueryError) -> bool {
+    let is_in_input =
+        matches!(error, QueryError::Postgres(body) if field_of(body, Field::Routine) == "CopyGetData");
+    is_in_input && error.code() == SqlState::QUERY_CANCELED
+}
+
+/// The body of an error or notice with another context.
+pub(super) fn with_context(body: &[u8], context: &str) -> Bytes {
+    let (mut out, code) = (BytesMut::new(), u8::from(Field::Where));
+    let fields = body.split_inclusive(|byte| *byte == 0);
+    fields.filter(|field| field.len() > 1 && field[0] != code).for_each(|field| out.put_slice(field));
+    out.put_u8(code);
+    put_text(&mut out, context);
+    out.put_u8(0);
+    out.freeze()
+}

@@ -1,0 +1,244 @@
+//! Runs DDL and other commands on all shards.
+
+use std::sync::Arc;
+
+use pg_query::NodeEnum;
+use postgres_protocol::escape::escape_literal;
+use quartet_pgwire::{Bind, SqlError, SqlState};
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{Command, Creation, Statement, shared_time};
+
+use super::prepared::Prepared;
+use super::response::{Describe, rows_of, without_position};
+use super::{Execution, Executor};
+use crate::commit::confirmed;
+use crate::guard::{Definition, Effort};
+use crate::instance::{Instance, QueryError, value_on_each};
+use crate::session::connections::{Access, Connection};
+use crate::session::transaction::Kind;
+use crate::session::transaction::participants::Needs;
+
+/// The guards accept the statement, because it runs on all shards.
+const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
+const END_SCOPE: &str = "SET LOCAL quartet.scope = ''; SET LOCAL quartet.repeated = ''";
+/// Code may use the shard's empty unsharded tables.
+const REPEATED: &str = "SET LOCAL quartet.repeated = on";
+/// What a trigger inserts into unsharded tables counts only on shard 0.
+const REPEATED_INSERTS: &str = "SET LOCAL quartet.repeated = inserts";
+/// A restore turns `row_security` off. The guards' policies would then fail the check of a new foreign key.
+const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security', \
+    pg_catalog.current_setting('row_security'), true); SET LOCAL row_security = on";
+const RESTORE_POLICIES: &str =
+    "SELECT pg_catalog.set_config('row_security', pg_catalog.current_setting('quartet.row_security'), true)";
+/// Keeps routers from updating the guards at the same time.
+const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
+
+impl Executor<'_> {
+    pub(in crate::session) async fn command(
+        &mut self,
+        statement: &Statement,
+        command: Command,
+    ) -> Result<String, QueryError> {
+        let settings = self.context.router.shards.settings.borrow().clone();
+        let mut before = self.catalog().await?;
+        let only = self.context.direct.or(statement.truncates_only_first_shard(&before.schema).then_some(0));
+        let shards = only.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
+        if statement.adds_data() {
+            self.context.check_space(&shards)?;
+        }
+        if self.may_use_temporary(statement)
+            && let Some(tag) = self.temporary_command(&before.schema, statement, command).await?
+        {
+            return Ok(tag);
+        }
+        if let Some(creation) = Creation::of(statement)? {
+            return Box::pin(self.create_with_rows(creation)).await.map_err(without_position);
+        }
+        statement.check_definition(&before.schema)?;
+        // PostgreSQL rejects LOCK outside of a transaction.
+        if command == Command::Maintenance || (command == Command::Lock && !self.transaction.is_open()) {
+            return self.maintain(statement, &shards).await;
+        }
+        let is_checked = command == Command::Definition && self.context.direct.is_none();
+        if is_checked && !before.snapshot.guarded {
+            self.context.router.catalogs.align(&self.context.database, &settings, Effort::Quick).await?;
+            before = self.context.router.catalogs.reload(&self.context.database).await?;
+        }
+        if is_checked {
+            statement.check_foreign_keys(&before.schema)?;
+        }
+        self.transaction.begin(Kind::Statement);
+        self.transaction.connections.settings.note_change();
+        let time = matches!(statement.node, NodeEnum::AlterTableStmt(_) | NodeEnum::DoStmt(_))
+            && (statement.scan.timed || before.timed);
+        let connections = self
+            .transaction
+            .enter(&shards, Access::Write, Needs { snapshot: command != Command::Lock, time })
+            .await?;
+        if is_checked {
+            self.transaction.connections.get(connections[0])?.queue(LOCK_DEFINITIONS)?;
+        }
+        self.transaction.note_effects(
+            &connections[..1],
+            statement,
+            &Bind::default(),
+            &before,
+            statement.effects_of_command(&before.schema),
+        );
+        let mut tag = String::new();
+        for connection in &connections {
+            if only.is_none() {
+                begin_scope(self.transaction.connections.get(*connection)?, statement, &before)?;
+            }
+            let has_policies = is_checked && connection.shard > 0;
+            if has_policies {
+                self.transaction.connections.get(*connection)?.queue(ALLOW_POLICIES)?;
+            }
+            tag = self
+                .command_at(*connection, statement, time && !self.transaction.has_own_time(*connection))
+                .await?;
+            if has_policies {
+                self.transaction.connections.get(*connection)?.queue(RESTORE_POLICIES)?;
+            }
+        }
+        if is_checked {
+            let mut instances = self.transaction.connections.several(&connections);
+            let names = statement.scan.relations.iter().map(|(_, name)| &name[..]).collect();
+            let created = if let NodeEnum::CreateStmt(create) = &statement.node {
+                create.relation.as_ref()
+            } else {
+                None
+            };
+            let definition = Definition {
+                before: &before,
+                settings: &settings,
+                names,
+                created: created.map(|it| &it.relname[..]),
+            };
+            let after = Arc::new(definition.finish(&mut instances).await?);
+            check_new_columns(&before, &after, &mut instances[1..]).await?;
+            self.transaction.note_definition(after);
+        }
+        self.transaction
+            .connections
+            .several(&connections)
+            .into_iter()
+            .try_for_each(|instance| instance.queue(END_SCOPE))?;
+        self.transaction.share_settings_of_code(self.client, connections[0]).await?;
+        Ok(tag)
+    }
+
+    async fn create_with_rows(&mut self, creation: Creation) -> Result<String, QueryError> {
+        let Creation { create, insert, if_missing } = creation;
+        self.transaction.begin(Kind::Statement);
+        if let Some((schema, name)) = if_missing {
+            let home = self.transaction.enter_for_more(&[self.context.home()], false).await?[0];
+            let exists = format!(
+                "SELECT pg_catalog.to_regclass(pg_catalog.format('%I.%I', coalesce(nullif({}, ''), current_schema), {})) IS NOT NULL",
+                escape_literal(&schema),
+                escape_literal(&name)
+            );
+            if self.transaction.connections.get(home)?.value(&exists).await? == "t" {
+                return self.command(&create, Command::Definition).await;
+            }
+        }
+        self.command(&create, Command::Definition).await?;
+        let prepared = Prepared::new(Some(insert.clone()), Vec::new(), false);
+        let execution = Execution {
+            prepared: &prepared,
+            statement: &insert,
+            bind: &Bind::default(),
+            describe: Describe::Nothing,
+        };
+        Ok(format!("SELECT {}", rows_of(&self.query(execution).await?)))
+    }
+
+    /// Only the first shard's notices are forwarded, because all have the same.
+    pub(super) async fn command_at(
+        &mut self,
+        connection: Connection,
+        statement: &Statement,
+        share_time: bool,
+    ) -> Result<String, QueryError> {
+        self.context.handle.interrupts.check()?;
+        let is_first = connection.shard == self.context.home();
+        let mut sql = if is_first { statement.text.clone() } else { statement.lenient_text()? };
+        if share_time {
+            sql = shared_time(&sql, None).unwrap_or(sql);
+        }
+        let instance = self.transaction.connections.get(connection)?;
+        instance.notices.clear();
+        let tag = instance.command(&sql).await;
+        if is_first {
+            self.client.forward(&instance.notices);
+        }
+        tag.map_err(|error| if sql == statement.text { error } else { without_position(error) })
+    }
+
+    /// Runs a command that PostgreSQL may not allow in a transaction on one shard after the other.
+    async fn maintain(&mut self, statement: &Statement, shards: &[u16]) -> Result<String, QueryError> {
+        let mut tag = String::new();
+        for shard in shards {
+            let needs = Needs { snapshot: true, time: false };
+            let connection = self.transaction.enter(&[*shard], Access::Write, needs).await?[0];
+            if self.context.direct.is_none() {
+                let catalog = self.catalog().await?;
+                self.transaction.connections.get(connection)?.forget_old_plans(catalog.snapshot.fingerprint);
+            }
+            let mut done = self.command_at(connection, statement, false).await;
+            if !self.transaction.is_open() {
+                done = confirmed(self.transaction.connections.get(connection)?, done).await;
+                if done.is_err() && *shard != shards[0] {
+                    let why = format!("the command has run on the shards before shard {shard}");
+                    self.client.warn(SqlState::WARNING, &why);
+                }
+            }
+            tag = done?;
+        }
+        if matches!(statement.node, NodeEnum::IndexStmt(_) | NodeEnum::DropStmt(_)) {
+            self.context.router.catalogs.announce_change(&self.context.database).await;
+        }
+        Ok(tag)
+    }
+}
+
+fn begin_scope(instance: &mut Instance, statement: &Statement, catalog: &Catalog) -> std::io::Result<()> {
+    instance.forget_old_plans(catalog.snapshot.fingerprint);
+    if instance.target.shard > 0 && statement.computes_only_on_first_shard(&catalog.schema) {
+        instance.queue(REPEATED)?;
+        instance.distrust_plans();
+    } else if matches!(statement.node, NodeEnum::TruncateStmt(_)) {
+        instance.queue(REPEATED_INSERTS)?;
+    }
+    instance.queue(BEGIN_SCOPE)
+}
+
+/// Each shard fills a new column from its own sequence. That is right only if the `others` than shard 0 have no rows.
+async fn check_new_columns(
+    before: &Catalog,
+    after: &Catalog,
+    others: &mut [&mut Instance],
+) -> Result<(), QueryError> {
+    for table in after.sharded().filter_map(|oid| after.snapshot.relation(oid)) {
+        let (Some(earlier), Some(shape)) =
+            (before.snapshot.relation(table.oid), after.schema.shapes.get(&table.name))
+        else {
+            continue;
+        };
+        let mut new =
+            table.columns.iter().filter(|new| earlier.columns.iter().all(|it| it.number != new.number));
+        let Some(column) = new.find(|column| shape.central.contains(&column.name)) else { continue };
+        // The table was written anew, so its size also shows rows that row security hides.
+        let size = format!("pg_catalog.pg_relation_size({})", escape_literal(&table.path));
+        let has_rows = format!("SELECT {size} > 0 OR EXISTS (SELECT FROM {})", table.path);
+        if value_on_each(others, &has_rows).await?.contains(&"t".into()) {
+            let why = format!(
+                "the rows of \"{}\" cannot be numbered in the new column \"{}\"",
+                table.name, column.name
+            );
+            let hint = "Add the column without a default and set the default afterwards, or copy the rows to a new table.";
+            return Err(SqlError::unsupported(why, hint).into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! EXPLAIN of a statement on a distributed table begins with the route.
+
+use bytes::Bytes;
+use quartet_pgwire::{Backend, SqlError, put_list, put_value};
+use quartet_plan as plan;
+use quartet_plan::{Fetch, Site, Strategy};
+
+use super::response::Describe;
+use super::{Execution, Executor, Planned};
+use crate::instance::QueryError;
+
+impl Executor<'_> {
+    /// `strategy` is `None` for one shard.
+    pub(super) async fn explain(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: Option<&Strategy>,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        let options = plan::explain_options(planned.execution.statement);
+        if matches!(strategy, None | Some(Strategy::Identical)) && !options.is_text {
+            return self.on_one_shard(planned, shards[0]).await;
+        }
+        if strategy.is_some() && (options.runs || !options.is_text) {
+            let why = "EXPLAIN with ANALYZE or FORMAT is not supported in a statement on multiple shards";
+            return Err(SqlError::unsupported(why, "Use EXPLAIN without these options.").into());
+        }
+        let parameters = self.describe_to_client(planned.execution).await?.parameters.len();
+        let list = shards.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+        let how = match strategy {
+            None => "",
+            Some(Strategy::Rows) => "each returns its rows",
+            Some(Strategy::Merged(_)) => "each sorts or groups its rows, and the results are merged",
+            Some(Strategy::Modify | Strategy::Split(_)) => "each changes its rows",
+            Some(Strategy::Identical) => "each makes the same change",
+            Some(Strategy::Fetched) => "rows are fetched, and shard 0 runs the statement",
+            Some(Strategy::Broadcast) => "rows are fetched, and each shard changes its rows",
+            Some(Strategy::Evaluated) => "shard 0 computes the rows, and each shard inserts its own",
+        };
+        self.line(if how.is_empty() {
+            format!("Route: shard {list}")
+        } else {
+            format!("Route: shards {list}: {how}")
+        });
+        if !matches!(strategy, Some(Strategy::Fetched | Strategy::Broadcast | Strategy::Evaluated)) {
+            let execution = Execution { describe: Describe::Nothing, ..planned.execution };
+            return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
+        }
+        let has_snapshot = self.transaction.has_snapshot();
+        let sees_first_shard = has_snapshot && !matches!(strategy, Some(Strategy::Broadcast));
+        let site = Site { parameters, sees_first_shard, temporary: self.temporary };
+        for source in Fetch::new(&planned.catalog.schema, &planned.execution.statement.text, site)?.sources {
+            let from = if source.is_sharded { "each shard" } else { "one shard" };
+            self.line(format!("  Fetch from {from}: {}", source.shown()));
+        }
+        Ok("EXPLAIN".into())
+    }
+
+    pub(super) fn line(&mut self, text: String) {
+        let values = [Bytes::from(text)];
+        Backend::DataRow.write_with(&mut self.client.out, |out| {
+            put_list(out, &values, |out, value| put_value(out, Some(value)));
+        });
+    }
+}

@@ -1,0 +1,285 @@
+//! Runs a SELECT on multiple shards.
+
+use std::sync::Arc;
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_pgwire::{Backend, Frame, SqlError, SqlState};
+use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::{Column, Merge, Statement, Strategy, shared_time};
+
+use super::arrays::arrays;
+use super::prepared::Description;
+use super::response::{
+    BUFFER_LIMIT, Describe, Request, buffer, put_columns, relay, rows_of, without_position,
+};
+use super::{Execution, Executor, Planned};
+use crate::commit::gate::Gate;
+use crate::instance::QueryError;
+use crate::session::connections::{Access, Connection};
+use crate::session::shared::Shared;
+use crate::session::transaction::Kind;
+
+impl Executor<'_> {
+    /// A read outside of a transaction is repeated on the primaries if an instance fails.
+    pub(super) async fn gather(
+        &mut self,
+        planned: Planned<'_>,
+        mut strategy: &Strategy,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        let description = self.describe_to_client(planned.execution).await?;
+        let (is_own, mark) = (!self.transaction.is_open(), self.client.mark());
+        let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
+        let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
+        let cannot_merge =
+            matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type);
+        if cannot_merge
+            || (matches!(strategy, Strategy::Rows)
+                && self.opening.as_ref().is_some_and(|(_, cursor)| cursor.scroll))
+        {
+            strategy = &Strategy::Fetched;
+        }
+        if planned.execution.statement.adds_data() {
+            self.context.check_space(&[0])?;
+        }
+        loop {
+            let is_fetched = matches!(strategy, Strategy::Fetched);
+            let may_write = is_fetched && !planned.plan.reads;
+            self.transaction.begin(if may_write { Kind::Statement } else { Kind::Read(access) });
+            let first = (is_fetched && shards.first() != Some(&0)).then_some(0);
+            let shards: Vec<u16> = first.into_iter().chain(shards.iter().copied()).collect();
+            let read = async {
+                let connections = self.transaction.enter(&shards, access, planned.needs()).await?;
+                self.transaction.before_code(
+                    &connections,
+                    planned.execution.statement,
+                    planned.execution.bind,
+                    planned.catalog,
+                    planned.plan.effects,
+                );
+                let settings = self.transaction.settings_before(&connections, planned.plan.effects).await?;
+                let tag = match strategy {
+                    Strategy::Merged(merge) => self.merge(planned, merge, &description, &connections).await?,
+                    Strategy::Fetched => {
+                        self.run_fetched(planned, &description.parameters, &connections).await?
+                    }
+                    _ => self.stream(planned, &description, &connections).await?,
+                };
+                if planned.plan.effects.changes_session() {
+                    self.transaction.share_changes(self.client, &connections, &settings).await?;
+                }
+                Ok(tag)
+            };
+            let error = match read.await {
+                // The results cannot be merged. None of them was sent.
+                Err(QueryError::Router(error))
+                    if error.code == SqlState::FEATURE_NOT_SUPPORTED
+                        && matches!(strategy, Strategy::Merged(_)) =>
+                {
+                    if is_own {
+                        self.transaction.roll_back(self.client).await;
+                    }
+                    strategy = &Strategy::Fetched;
+                    continue;
+                }
+                Err(error) if is_own && !may_write => without_position(error),
+                read => return read.map_err(without_position),
+            };
+            tries += 1;
+            let again = match &error {
+                QueryError::ConnectionLost(_) => tries < 3,
+                QueryError::Postgres(_) => {
+                    self.transaction.uses_replica() && self.context.handle.interrupts.reason().is_none()
+                }
+                QueryError::Router(_) | QueryError::Client(_) => false,
+            };
+            if !again || !self.client.withdraw(mark) {
+                return Err(error);
+            }
+            self.transaction.roll_back(self.client).await;
+            access = Access::Write;
+        }
+    }
+
+    /// Sends the columns of a statement on multiple shards, if the client expects them.
+    pub(super) async fn describe_to_client(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<Arc<Description>, QueryError> {
+        let description = self.describe(execution.prepared).await?;
+        let Execution { describe, bind, .. } = execution;
+        if describe == Describe::All || (describe == Describe::RowsOnly && description.rows.is_some()) {
+            put_columns(&mut self.client.out, description.rows.as_ref(), &bind.results)?;
+        }
+        Ok(description)
+    }
+
+    /// A function that makes SQL for a shard read the same time on all shards.
+    pub(super) fn with_shared_time(&self, statement: &Statement) -> impl Fn(String) -> String + use<> {
+        let is_alone = self.transaction.is_single_statement();
+        let sent =
+            escape_literal(&if is_alone { "-infinity".into() } else { jiff::Timestamp::now().to_string() });
+        let timed = statement.scan.timed;
+        move |sql| timed.then(|| shared_time(&sql, Some(&sent))).flatten().unwrap_or(sql)
+    }
+
+    /// Starts the statement on all connections. One that locks rows waits for [`Self::take_turn`].
+    async fn start(
+        &mut self,
+        planned: Planned<'_>,
+        request: Request<'_>,
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
+        self.bind_together(planned.catalog, &vec![request; connections.len()], connections).await?;
+        for connection in connections.iter().filter(|_| !planned.execution.statement.scan.locks) {
+            Request::execute(self.transaction.connections.get(*connection)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Rows are locked in the order of the shards, so that equal statements do not deadlock.
+    async fn take_turn(&mut self, planned: Planned<'_>, connection: Connection) -> Result<(), QueryError> {
+        if planned.execution.statement.scan.locks {
+            Request::execute(self.transaction.connections.get(connection)?).await?;
+        }
+        Ok(())
+    }
+
+    /// Binds one request on each connection. On primaries, their snapshots contain the same commits.
+    pub(super) async fn bind_together(
+        &mut self,
+        catalog: &Catalog,
+        requests: &[Request<'_>],
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
+        let router = self.context.router.clone();
+        let (gate, oids) = self.parse_and_close_gate(&router, catalog, requests, connections).await?;
+        let mut instances = self.transaction.connections.several(connections);
+        let binds = instances
+            .iter_mut()
+            .zip(requests)
+            .zip(&oids)
+            .map(|((instance, request), oids)| request.bind(instance, oids));
+        let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
+        gate.open().await?;
+        bound.into_iter().collect()
+    }
+
+    /// The caller then takes the snapshots, and opens the gate.
+    pub(super) async fn parse_and_close_gate<'a>(
+        &mut self,
+        router: &'a Shared,
+        catalog: &Catalog,
+        requests: &[Request<'_>],
+        connections: &[Connection],
+    ) -> Result<(Gate<'a>, Vec<Arc<Oids>>), QueryError> {
+        let mut all = Vec::new();
+        // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
+        for (request, connection) in requests.iter().zip(connections) {
+            let oids = self.context.oids(catalog, connection.shard).await?;
+            let instance = self.transaction.connections.get(*connection)?;
+            instance.forget_old_plans(catalog.snapshot.fingerprint);
+            request.parse(instance, &oids).await?;
+            all.push(oids);
+        }
+        let has_snapshot = self.transaction.has_snapshot();
+        let instances = self.transaction.connections.several(connections);
+        let targets: Vec<_> =
+            instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
+        Ok((
+            Gate::close(&router.shards, &self.context.database, &targets, &self.context.handle.interrupts)
+                .await?,
+            all,
+        ))
+    }
+
+    async fn stream(
+        &mut self,
+        planned: Planned<'_>,
+        description: &Description,
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        let Execution { statement, bind, .. } = planned.execution;
+        let sql = self.with_shared_time(statement)(statement.text.clone());
+        let request = Request { number: None, sql: &sql, types: &description.parameters, bind };
+        if self.opening.is_some() {
+            return self.open_cursor(planned.catalog, request, connections).await;
+        }
+        if self.is_in_parts(planned) {
+            return self.open_parts(planned, request, connections).await;
+        }
+        for connection in &connections[1..] {
+            // Its rows wait unread for as long as those of the shards before it take.
+            self.transaction.connections.get(*connection)?.queue("SET LOCAL tcp_user_timeout = 0")?;
+        }
+        self.start(planned, request, connections).await?;
+        let mut count = 0;
+        for connection in connections {
+            self.take_turn(planned, *connection).await?;
+            let oids = self.context.oids(planned.catalog, connection.shard).await?;
+            let instance = self.transaction.connections.get(*connection)?;
+            count += rows_of(&relay(self.client, instance, &oids, None, Describe::Nothing).await?);
+        }
+        Ok(format!("SELECT {count}"))
+    }
+
+    /// Lets one PostgreSQL instance combine the rows of all shards.
+    async fn merge(
+        &mut self,
+        planned: Planned<'_>,
+        merge: &Merge,
+        description: &Description,
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
+        let (timed, mut types) = (self.with_shared_time(statement), description.parameters.clone());
+        let sql = timed(statement.depth.with_stack(|| merge.partial(&description.columns))?);
+        let binary = bind.with_results(vec![1]);
+        self.start(planned, Request { number: None, sql: &sql, types: &types, bind: &binary }, connections)
+            .await?;
+        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
+        for connection in connections {
+            self.take_turn(planned, *connection).await?;
+            let instance = self.transaction.connections.get(*connection)?;
+            responses.push(buffer(&mut self.client.out, instance, &Oids::default(), &mut space_left).await?);
+        }
+        let (Some(connection), Some(first)) = (connections.first(), responses.first()) else {
+            return Ok(String::new());
+        };
+        let (columns, oids) = (first.columns.clone(), self.context.oids(catalog, connection.shard).await?);
+        let sql = timed(
+            statement.depth.with_stack(|| merge.combined(&description.columns, &columns, types.len() + 1))?,
+        );
+        for column in &columns {
+            if catalog.snapshot.may_refer(column.oid) {
+                return Err(SqlError::unsupported("a column refers to objects of its shard", "").into());
+            }
+            let unknown = || SqlError::unsupported("the type of a column has no arrays", "");
+            types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
+        }
+        let bind = bind.and(arrays(responses, &columns)?);
+        let request = Request { number: None, sql: &sql, types: &types, bind: &bind };
+        let check = |found: &[Column]| {
+            let is_same = found.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid));
+            let why = "an expression has a different result type on multiple shards";
+            is_same
+                .then_some(())
+                .ok_or_else(|| SqlError::unsupported(why, "Cast it to the type that you need."))
+        };
+        if self.opening.is_some() {
+            check(&self.ask_at(*connection, &sql, &types, catalog).await?.columns)?;
+            let names: Vec<_> = description.columns.iter().map(|it| escape_identifier(&it.name)).collect();
+            let sql = format!("SELECT * FROM ({sql}) AS merged ({})", names.join(", "));
+            return self.open_cursor(catalog, Request { sql: &sql, ..request }, &[*connection]).await;
+        }
+        let instance = self.transaction.connections.get(*connection)?;
+        request.send(instance, &oids, false).await?;
+        space_left = BUFFER_LIMIT;
+        let combined = buffer(&mut self.client.out, instance, &oids, &mut space_left).await?;
+        check(&combined.columns)?;
+        for body in combined.rows {
+            Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
+        }
+        Ok(combined.tag)
+    }
+}

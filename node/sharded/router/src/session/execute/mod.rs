@@ -1,0 +1,286 @@
+//! Executes one statement: plans it, sends it to the shards and returns the result.
+
+mod arguments;
+mod arrays;
+mod copy;
+mod cursors;
+mod define;
+mod explain;
+mod fetch;
+mod gather;
+mod insert;
+mod introspect;
+mod modify;
+mod now;
+pub(super) mod parts;
+pub(super) mod prepared;
+pub(super) mod response;
+mod temporary;
+mod views;
+
+use std::collections::BTreeSet;
+
+use pg_query::NodeEnum;
+use quartet_pgwire::{Bind, SqlState};
+use quartet_plan as plan;
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{Action, Effects, Parameters, Plan, Route, Statement, Strategy, shared_time};
+
+use self::parts::Source;
+use self::prepared::Prepared;
+use self::response::{Describe, Request, is_undefined, relay, without_position};
+use super::client::Client;
+use super::connections::{Access, Connection};
+use super::context::Context;
+use super::transaction::cursors::Cursor;
+use super::transaction::participants::Needs;
+use super::transaction::{Kind, Transaction};
+use crate::commit::{confirmed, is_sync};
+use crate::guard;
+use crate::instance::QueryError;
+use crate::topology::Role;
+
+/// Exists for one request of the client.
+pub(super) struct Executor<'a> {
+    context: &'a Context,
+    client: &'a mut Client,
+    transaction: &'a mut Transaction,
+    /// Names of the temporary relations that the session may have on shard 0.
+    temporary: &'a mut BTreeSet<String>,
+    /// Gets the portals that stay open on the shards.
+    opened: &'a mut Vec<Source>,
+    /// While the query of a DECLARE is routed: the text before the query, and the cursor.
+    opening: Option<(String, Cursor)>,
+}
+
+/// One execution of a prepared statement.
+#[derive(Clone, Copy)]
+pub(super) struct Execution<'a> {
+    pub(super) prepared: &'a Prepared,
+    pub(super) statement: &'a Statement,
+    pub(super) bind: &'a Bind,
+    pub(super) describe: Describe,
+}
+
+/// An execution with its plan.
+#[derive(Clone, Copy)]
+struct Planned<'a> {
+    pub(super) execution: Execution<'a>,
+    catalog: &'a Catalog,
+    plan: &'a Plan,
+}
+
+impl Planned<'_> {
+    fn needs(self) -> Needs {
+        Needs { snapshot: true, time: self.execution.statement.scan.timed || self.catalog.timed }
+    }
+}
+
+impl<'a> Executor<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        client: &'a mut Client,
+        transaction: &'a mut Transaction,
+        temporary: &'a mut BTreeSet<String>,
+        opened: &'a mut Vec<Source>,
+    ) -> Self {
+        Self { context, client, transaction, temporary, opened, opening: None }
+    }
+
+    /// Runs a statement that needs a plan.
+    pub(super) async fn run_query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        match self.query(execution).await {
+            // PostgreSQL's own objections come first.
+            Err(QueryError::Router(error))
+                if error.code == SqlState::FEATURE_NOT_SUPPORTED && !execution.prepared.is_described() =>
+            {
+                self.describe(execution.prepared).await?;
+                Err(error.into())
+            }
+            done => done,
+        }
+    }
+
+    /// Runs a statement that needs none.
+    pub(super) async fn run_at_home(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        let plan = Plan { route: Route::FirstShard, reads: false, effects: Effects::default() };
+        let planned = Planned { execution, catalog: &Catalog::default(), plan: &plan };
+        self.on_one_shard(planned, self.context.home()).await
+    }
+
+    async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        if self.reads_catalog(execution.statement).await? {
+            return Box::pin(self.introspect(execution)).await;
+        }
+        let replaced = self.without_now(execution).await?;
+        let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
+            replaced.as_ref().map(|(it, bind)| (&**it, bind))
+        else {
+            return self.route(execution).await;
+        };
+        Box::pin(self.route(Execution { prepared, statement, bind, ..execution }))
+            .await
+            .map_err(without_position)
+    }
+
+    async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        let (catalog, plan) = self.plan(execution.prepared, execution.statement).await?;
+        let planned = Planned { execution, catalog: &catalog, plan: &plan };
+        if self.may_use_temporary(execution.statement) {
+            Box::pin(self.check_temporary(&catalog.schema, execution.statement)).await?;
+            // The catalog does not say which code a temporary relation runs.
+            let unknown = if catalog.has_code() { Effects::DYNAMIC } else { Effects::default() };
+            let plan = Plan { reads: false, effects: plan.effects | unknown, route: plan.route.clone() };
+            return Box::pin(self.run_planned(Planned { plan: &plan, ..planned })).await;
+        }
+        let tag = self.run_planned(planned).await?;
+        if plan.effects.has_any(Effects::DYNAMIC) || matches!(execution.statement.node, NodeEnum::CallStmt(_))
+        {
+            Box::pin(self.read_temporary()).await?;
+        }
+        Ok(tag)
+    }
+
+    async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
+        let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+        let schema = &catalog.schema;
+        if plan.effects.changes_session() {
+            self.transaction.begin(Kind::Statement);
+        }
+        let (keys, colocated) = match &plan.route {
+            Route::FirstShard => return self.on_one_shard(planned, self.context.home()).await,
+            Route::Views => return Box::pin(self.through_views(planned)).await,
+            Route::AllShards(strategy) => {
+                let shards: Vec<u16> = (0..schema.shards).collect();
+                return Box::pin(self.on_several_shards(planned, strategy, &shards)).await;
+            }
+            Route::Sharded { keys, colocated } => (keys, *colocated),
+        };
+        let mut types = prepared.types();
+        if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
+            types.clone_from(&self.describe(prepared).await?.parameters);
+        }
+        let parameters = Parameters { bind, types: &types };
+        let shards = keys.shards(schema, parameters);
+        let done = match shards[..] {
+            [_] if statement.action == Action::Explain => {
+                Box::pin(self.explain(planned, None, &shards)).await
+            }
+            [shard] => self.on_one_shard(planned, shard).await,
+            _ => {
+                let strategy = plan::several(schema, statement, colocated)?;
+                let is_split = matches!(strategy, Strategy::Split(_)) && statement.action != Action::Explain;
+                let shards = if is_split { keys.rows(schema, parameters) } else { shards };
+                Box::pin(self.on_several_shards(planned, &strategy, &shards)).await
+            }
+        };
+        done.map_err(|error| {
+            let cause = guard::is_violation(&error).then(|| keys.without_shard(schema, parameters));
+            cause.flatten().map_or(error, Into::into)
+        })
+    }
+
+    async fn on_several_shards(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        match strategy {
+            _ if planned.execution.statement.action == Action::Explain => {
+                Box::pin(self.explain(planned, Some(strategy), shards)).await
+            }
+            Strategy::Rows | Strategy::Merged(_) | Strategy::Fetched => {
+                Box::pin(self.gather(planned, strategy, shards)).await
+            }
+            Strategy::Evaluated => Box::pin(self.insert_evaluated(planned)).await,
+            Strategy::Modify | Strategy::Identical | Strategy::Split(_) | Strategy::Broadcast => {
+                Box::pin(self.modify(planned, strategy, shards)).await
+            }
+        }
+    }
+
+    /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
+    async fn on_one_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String, QueryError> {
+        let Planned { execution, catalog, plan } = planned;
+        if execution.statement.adds_data() {
+            self.context.check_space(&[shard])?;
+        }
+        let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
+        let mut needs = planned.needs();
+        needs.snapshot = execution.statement.action != Action::FirstShard;
+        // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
+        let draws = plan.effects.has_any(Effects::SEQUENCE)
+            && matches!(execution.statement.node, NodeEnum::SelectStmt(_))
+            && catalog.schema.shards > 1;
+        if draws {
+            self.transaction.begin(Kind::Statement);
+        }
+        loop {
+            let connection = self.transaction.enter(&[shard], access, needs).await?[0];
+            if draws {
+                self.secure_sequences(plan.effects, connection)?;
+            }
+            self.transaction.before_code(
+                &[connection],
+                execution.statement,
+                execution.bind,
+                catalog,
+                plan.effects,
+            );
+            let mark = self.client.mark();
+            let error = match self.run_at(planned, connection).await {
+                Err(error) if plan.reads && !self.transaction.is_open() => error,
+                done => return done,
+            };
+            tries += 1;
+            // Replicas receive new tables with a delay.
+            let is_late = connection.role == Role::Replica && is_undefined(&error);
+            let is_lost = matches!(error, QueryError::ConnectionLost(_)) && tries < 3;
+            if !(is_late || is_lost) || !self.client.withdraw(mark) {
+                return Err(error);
+            }
+            if is_late {
+                access = Access::Write;
+            }
+        }
+    }
+
+    async fn run_at(&mut self, planned: Planned<'_>, connection: Connection) -> Result<String, QueryError> {
+        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
+        let is_late = statement.scan.timed && !self.transaction.has_own_time(connection);
+        let rewritten = is_late.then(|| shared_time(&statement.text, None)).flatten();
+        let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
+        // PostgreSQL checks the columns only of statements that it has prepared itself.
+        let is_prepared = number.is_some_and(|number| {
+            self.transaction.connections.get(connection).is_ok_and(|it| it.prepared.contains(&number))
+        });
+        if prepared.is_described() && !is_prepared {
+            self.describe(prepared).await?;
+        }
+        let (oids, types) = (self.context.oids(catalog, connection.shard).await?, prepared.types());
+        let request =
+            Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
+        if self.opening.is_some() {
+            return Box::pin(self.open_cursor(catalog, request, &[connection])).await;
+        }
+        if self.is_in_parts(planned) {
+            return Box::pin(self.open_parts(planned, request, &[connection])).await;
+        }
+        let commits = !plan.reads && !self.transaction.is_open();
+        let instance = self.transaction.connections.get(connection)?;
+        request.send(instance, &oids, commits && is_sync(instance)).await?;
+        let mut tag = relay(self.client, instance, &oids, number, describe).await;
+        if commits {
+            tag = confirmed(instance, tag).await;
+        }
+        let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
+        if commits && (statement.scan.writes || !statement.scan.functions.is_empty()) {
+            self.transaction.connections.record_position(connection).await;
+        }
+        if plan.effects.changes_session() {
+            self.transaction.share_settings(self.client, connection).await?;
+        }
+        Ok(tag)
+    }
+}

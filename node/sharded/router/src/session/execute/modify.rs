@@ -1,0 +1,147 @@
+//! Runs INSERT, UPDATE or DELETE on multiple shards.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use quartet_pgwire::{Backend, Frame, SqlError, SqlState};
+use quartet_plan::{Route, Strategy};
+
+use super::fetch::{Filled, not_rewritable};
+use super::response::{BUFFER_LIMIT, Buffered, buffer, rows_of, with_rows, without_position};
+use super::{Execution, Executor, Planned};
+use crate::instance::QueryError;
+use crate::session::connections::Access;
+use crate::session::transaction::Kind;
+
+/// The triggers of reference tables accept changes, and add them to the digest.
+pub(super) const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
+pub(super) const END_COPIES: &str = "SET LOCAL quartet.scope = ''; SHOW quartet.digest";
+
+/// What one shard runs.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub(super) shard: u16,
+    pub(super) filled: Filled,
+    /// For INSERT: the original position of each of its rows.
+    pub(super) rows: Vec<usize>,
+}
+
+impl Executor<'_> {
+    /// `shards`: the shards to use; for INSERT, the shard of each row.
+    pub(super) async fn modify(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        let Execution { statement, bind, .. } = planned.execution;
+        let types = &self.describe_to_client(planned.execution).await?.parameters;
+        self.transaction.begin(Kind::Statement);
+        let timed = self.with_shared_time(statement);
+        if let Strategy::Split(insert) = strategy {
+            let mut by_shard: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
+            shards.iter().enumerate().for_each(|(row, shard)| by_shard.entry(*shard).or_default().push(row));
+            let part = |(shard, rows): (u16, Vec<usize>)| {
+                let sql = timed(statement.depth.with_stack(|| insert.with_rows(&rows))?);
+                Ok(Part { shard, filled: Filled::new(sql, types, bind, Vec::new()), rows })
+            };
+            let parts = by_shard.into_iter().map(part).collect::<Result<_, SqlError>>()?;
+            return self.change(planned, parts).await;
+        }
+        let mut filled = Filled::new(timed(statement.text.clone()), types, bind, Vec::new());
+        if matches!(strategy, Strategy::Broadcast) && statement.scan.relations.len() > 1 {
+            if statement.scan.relations.iter().any(|(_, name)| self.temporary.contains(name)) {
+                let why = "a temporary table cannot be used in UPDATE or DELETE on multiple shards";
+                return Err(SqlError::unsupported(why, "Use a regular table.").into());
+            }
+            // Shard 0 is among them if the statement reads a table there.
+            let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+            filled = self.fetch(planned, &filled.sql, types, &connections, false).await?;
+        }
+        let parts =
+            shards.iter().map(|shard| Part { shard: *shard, filled: filled.clone(), rows: Vec::new() });
+        self.change(planned, parts.collect()).await.map_err(not_rewritable)
+    }
+
+    /// Runs the parts, which must be in the order of their shards, in the current transaction.
+    pub(super) async fn change(
+        &mut self,
+        planned: Planned<'_>,
+        parts: Vec<Part>,
+    ) -> Result<String, QueryError> {
+        let Planned { execution, catalog, plan } = planned;
+        let shards: Vec<u16> = parts.iter().map(|part| part.shard).collect();
+        if execution.statement.adds_data() {
+            self.context.check_space(&shards)?;
+        }
+        let connections = self.transaction.enter(&shards, Access::Write, planned.needs()).await?;
+        self.transaction.before_code(
+            &connections,
+            execution.statement,
+            execution.bind,
+            catalog,
+            plan.effects,
+        );
+        let settings = self.transaction.settings_before(&connections, plan.effects).await?;
+        let is_copied = matches!(plan.route, Route::AllShards(_));
+        if is_copied {
+            self.transaction.note_change_of_copies(catalog);
+        }
+        let (mut space_left, mut responses, mut digests) = (BUFFER_LIMIT, Vec::new(), Vec::new());
+        // In the order of the shards, so that a deadlock occurs on one shard, where PostgreSQL detects it.
+        for (connection, part) in connections.iter().zip(&parts) {
+            let oids = self.context.oids(catalog, connection.shard).await?;
+            self.context.handle.interrupts.check()?;
+            let instance = self.transaction.connections.get(*connection)?;
+            let repeated = &mut BytesMut::new();
+            let notices = if is_copied && !responses.is_empty() { repeated } else { &mut self.client.out };
+            if is_copied {
+                instance.queue(BEGIN_COPIES)?;
+                space_left = BUFFER_LIMIT;
+            }
+            part.filled.request().send(instance, &oids, false).await?;
+            let response =
+                buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
+            if is_copied {
+                digests.push((response.tag.clone(), instance.value(END_COPIES).await?));
+            }
+            responses.extend((!is_copied || responses.is_empty()).then_some(response));
+        }
+        if digests.iter().any(|digest| *digest != digests[0]) {
+            return Err(copies_differ(digests.iter().all(|(tag, _)| *tag == digests[0].0)).into());
+        }
+        if plan.effects.changes_session() {
+            self.transaction.share_changes(self.client, &connections, &settings).await?;
+        }
+        Ok(self.send_rows(responses, parts.into_iter().flat_map(|part| part.rows).collect()))
+    }
+
+    /// Returns the tag with the sum of the row counts. `positions`: the original position of each row.
+    fn send_rows(&mut self, responses: Vec<Buffered>, positions: Vec<usize>) -> String {
+        let count = responses.iter().map(|response| rows_of(&response.tag)).sum();
+        let tag = with_rows(responses.first().map_or("", |response| &response.tag), count);
+        let mut rows: Vec<Bytes> = responses.into_iter().flat_map(|response| response.rows).collect();
+        if positions.len() == rows.len() {
+            let mut sorted: Vec<_> = positions.into_iter().zip(rows).collect();
+            sorted.sort_by_key(|(position, _)| *position);
+            rows = sorted.into_iter().map(|(_, row)| row).collect();
+        }
+        for body in rows {
+            Frame { tag: Backend::DataRow, body }.write(&mut self.client.out);
+        }
+        tag
+    }
+}
+
+/// Another number of rows comes from a concurrent transaction, other values from the statement itself.
+pub(super) fn copies_differ(same_count: bool) -> SqlError {
+    let why = "the statement would change this reference table differently on different shards";
+    if same_count {
+        return SqlError::unsupported(
+            why,
+            "The statement and its triggers must compute the same values on each shard.",
+        );
+    }
+    SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why)
+        .hint("Another transaction may have changed the table at the same time. Try again.")
+}

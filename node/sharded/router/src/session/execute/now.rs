@@ -1,0 +1,79 @@
+//! Replaces the input `'now'` with the time of the transaction. PostgreSQL would read each shard's own clock for it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use quartet_pgwire::{Bind, SqlError, SqlState, Type};
+use quartet_plan as plan;
+use quartet_plan::{is_now_input, now_literals};
+
+use super::prepared::Prepared;
+use super::{Execution, Executor};
+use crate::instance::QueryError;
+use crate::session::connections::{Access, Connection};
+use crate::session::transaction::Kind;
+use crate::session::transaction::participants::Needs;
+
+const TIME_TYPES: [Type; 5] = [Type::DATE, Type::TIME, Type::TIMESTAMP, Type::TIMESTAMPTZ, Type::TIMETZ];
+/// Each literal needs a request to a shard.
+const LITERALS_MAX: usize = 100;
+
+impl Executor<'_> {
+    /// `None` if the statement can run as it is.
+    pub(super) async fn without_now(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<Option<(Arc<Prepared>, Bind)>, QueryError> {
+        let Execution { prepared, statement, bind, .. } = execution;
+        let says_now =
+            |at: &usize| !bind.is_binary(*at) && bind.values[*at].as_deref().is_some_and(is_now_input);
+        let parameters: Vec<usize> = (0..bind.values.len()).filter(says_now).collect();
+        if (!statement.scan.says_now && parameters.is_empty()) || self.catalog().await?.schema.shards < 2 {
+            return Ok(None);
+        }
+        let literals = now_literals(&statement.text);
+        if literals.len() > LITERALS_MAX {
+            let why = format!("a statement can contain the literal 'now' at most {LITERALS_MAX} times");
+            return Err(SqlError::unsupported(why, "Use now(), or a parameter.").into());
+        }
+        let types = self.describe(prepared).await?.parameters.clone();
+        self.transaction.begin(Kind::Statement);
+        let shard = if self.may_use_temporary(statement) {
+            self.context.home()
+        } else {
+            self.transaction.any_participant().await?.shard
+        };
+        let connection =
+            self.transaction.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
+        let time = self.transaction.transaction_time().await?.replace('T', " ");
+        let (mut text, mut bind) = (statement.text.clone(), bind.clone());
+        for literal in literals.into_iter().rev() {
+            if self.is_time(connection, &text, &literal, &types).await? {
+                text.replace_range(literal, &format!("'{time}'"));
+            }
+        }
+        for at in parameters
+            .into_iter()
+            .filter(|at| types.get(*at).is_some_and(|oid| TIME_TYPES.iter().any(|it| it.oid() == *oid)))
+        {
+            bind.values[at] = Some(time.clone().into());
+        }
+        Ok(Some((Prepared::new(plan::read(&text)?.pop(), types, false), bind)))
+    }
+
+    /// A literal is a time if PostgreSQL rejects another word in its place as one.
+    async fn is_time(
+        &mut self,
+        connection: Connection,
+        text: &str,
+        literal: &Range<usize>,
+        types: &[u32],
+    ) -> Result<bool, QueryError> {
+        let (mut probe, catalog) = (text.to_owned(), self.catalog().await?);
+        probe.replace_range(literal.clone(), "'quartet'");
+        self.transaction.connections.get(connection)?.queue("SAVEPOINT quartet")?;
+        let parsed = self.ask_at(connection, &probe, types, &catalog).await;
+        self.transaction.connections.get(connection)?.query("ROLLBACK TO quartet; RELEASE quartet").await?;
+        Ok(parsed.is_err_and(|error| error.code() == SqlState::INVALID_DATETIME_FORMAT))
+    }
+}

@@ -1,0 +1,320 @@
+//! Statements of a session, with their plans and PostgreSQL's descriptions of them.
+
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Bytes, BytesMut};
+use pg_query::NodeEnum;
+use pg_query::protobuf::Token;
+use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Field, Reader, SqlError, SqlState, Subject, field_of};
+use quartet_plan as plan;
+use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::{Column, Plan, Statement};
+
+use super::Executor;
+use super::response::{columns, is_undefined};
+use crate::instance::{Instance, QueryError};
+use crate::session::connections::{Access, Connection};
+use crate::session::transaction::participants::Needs;
+use crate::topology::Role;
+
+/// Set in the numbers of statements that sessions share.
+const SHARED: u64 = 1 << 63;
+
+pub(in crate::session) struct Prepared {
+    /// Statements with the same number are the same to PostgreSQL, in all sessions.
+    pub(in crate::session) number: u64,
+    /// Also prepared on the instances, under its number.
+    pub(in crate::session) named: bool,
+    /// `None` for an empty statement.
+    pub(in crate::session) statement: Option<Statement>,
+    /// As the client has declared them.
+    types: Vec<u32>,
+    description: Mutex<Option<Described>>,
+    plan: Mutex<Option<(Arc<Catalog>, Arc<Plan>)>>,
+    /// It has no syntax tree, and runs once with the plan of its template.
+    is_from_template: bool,
+}
+
+/// A description, and the catalog and the settings for which it was last confirmed.
+#[derive(Clone)]
+struct Described {
+    description: Arc<Description>,
+    catalog: Arc<Catalog>,
+    settings: u64,
+}
+
+/// With the OIDs of shard 0.
+#[derive(Debug, Default)]
+pub(in crate::session) struct Description {
+    pub(in crate::session) parameters: Vec<u32>,
+    /// The body of RowDescription. `None` if the statement returns no rows.
+    pub(in crate::session) rows: Option<Bytes>,
+    pub(in crate::session) columns: Vec<Column>,
+}
+
+impl Prepared {
+    pub(in crate::session) fn new(statement: Option<Statement>, types: Vec<u32>, named: bool) -> Arc<Self> {
+        static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = if named { LAST_NUMBER.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
+        let (description, plan) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { number, named, statement, types, description, plan, is_from_template: false })
+    }
+
+    /// Its number, if no other session uses the statement that the instances have prepared.
+    pub(in crate::session) fn own_number(&self) -> Option<u64> {
+        (self.named && self.number & SHARED == 0).then_some(self.number)
+    }
+
+    fn described(&self) -> Option<Described> {
+        self.description.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The types of the parameters. They are fixed by the first description.
+    pub(in crate::session) fn types(&self) -> Vec<u32> {
+        self.described().map_or_else(|| self.types.clone(), |it| it.description.parameters.clone())
+    }
+
+    pub(super) fn is_described(&self) -> bool {
+        self.described().is_some()
+    }
+}
+
+impl Executor<'_> {
+    /// Parses a text. For a syntax error, PostgreSQL gives the message, because it knows the position.
+    pub(in crate::session) async fn read(&mut self, text: &str) -> Result<Vec<Statement>, QueryError> {
+        let error = match self.context.router.parsed.read(text) {
+            Err(error) if error.code == SqlState::SYNTAX_ERROR => error,
+            read => return Ok(read?),
+        };
+        let connection = match self.transaction.first_participant() {
+            Some(first) => first,
+            None => self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?,
+        };
+        match self.ask_at(connection, text, &[], &Catalog::default()).await {
+            Err(QueryError::Postgres(body)) if !field_of(&body, Field::Position).is_empty() => {
+                Err(QueryError::Postgres(body))
+            }
+            _ => Err(error.into()),
+        }
+    }
+
+    /// `None` if the text must be parsed.
+    pub(in crate::session) async fn prepare_by_template(
+        &mut self,
+        text: &str,
+    ) -> Result<Option<Prepared>, QueryError> {
+        if self.context.direct.is_some() || !self.temporary.is_empty() || !plan::may_have_template(text) {
+            return Ok(None);
+        }
+        let catalog = self.catalog().await?;
+        Ok(catalog.templates.plan(&catalog.schema, text).map(|(statement, plan)| Prepared {
+            number: 0,
+            named: false,
+            statement: Some(statement),
+            types: Vec::new(),
+            description: Mutex::default(),
+            plan: Mutex::new(Some((catalog, Arc::new(plan)))),
+            is_from_template: true,
+        }))
+    }
+
+    /// Gives a described statement the number that it has in other sessions, so that a connection prepares it only once.
+    pub(in crate::session) fn share_number(&self, prepared: &mut Arc<Prepared>) {
+        let Some(prepared) = Arc::get_mut(prepared).filter(|it| it.named) else { return };
+        let (Some(statement), Some(Described { description, catalog, .. })) =
+            (&prepared.statement, prepared.described())
+        else {
+            return;
+        };
+        if !depends_on_session(&statement.text) {
+            let mut hasher = std::hash::DefaultHasher::new();
+            (
+                self.context.router.id,
+                catalog.snapshot.fingerprint,
+                &statement.text,
+                &description.parameters,
+                &description.rows,
+            )
+                .hash(&mut hasher);
+            prepared.number = hasher.finish() | SHARED;
+        }
+    }
+
+    /// The catalog as the session sees it. Direct access to a shard needs none.
+    pub(super) async fn catalog(&self) -> Result<Arc<Catalog>, QueryError> {
+        if self.context.direct.is_some() {
+            static EMPTY: std::sync::LazyLock<Arc<Catalog>> = std::sync::LazyLock::new(Arc::default);
+            return Ok(EMPTY.clone());
+        }
+        match self.transaction.uncommitted_catalog() {
+            Some(own) => Ok(own),
+            None => self.context.router.catalogs.get(&self.context.database).await,
+        }
+    }
+
+    /// Returns the cached plan if the catalog has not changed.
+    pub(super) async fn plan(
+        &mut self,
+        prepared: &Prepared,
+        statement: &Statement,
+    ) -> Result<(Arc<Catalog>, Arc<Plan>), QueryError> {
+        let catalog = self.catalog().await?;
+        let known = prepared.plan.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(known) =
+            known.filter(|(known, _)| prepared.is_from_template || Arc::ptr_eq(known, &catalog))
+        {
+            let is_first = self.transaction.first_participant().is_none();
+            self.transaction.connections.note_plan(statement, &known.0, &known.1, is_first);
+            return Ok(known);
+        }
+        let catalog = self.catalog_for(statement).await?;
+        let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
+        *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
+        let is_first = self.transaction.first_participant().is_none();
+        self.transaction.connections.note_plan(statement, &planned.0, &planned.1, is_first);
+        Ok(planned)
+    }
+
+    /// Reads the catalog again if it lacks a relation of the statement.
+    pub(super) async fn catalog_for(&self, statement: &Statement) -> Result<Arc<Catalog>, QueryError> {
+        let catalog = self.catalog().await?;
+        let is_shared = self.context.direct.is_none() && self.transaction.uncommitted_catalog().is_none();
+        if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
+            return self.context.router.catalogs.reload(&self.context.database).await;
+        }
+        Ok(catalog)
+    }
+
+    /// The statement's parameters and columns. As in PostgreSQL, it is an error if the columns have changed.
+    pub(in crate::session) async fn describe(
+        &mut self,
+        prepared: &Prepared,
+    ) -> Result<Arc<Description>, QueryError> {
+        let Some(statement) = prepared.statement.as_ref().filter(|statement| statement.returns_result())
+        else {
+            return Ok(Arc::new(Description { parameters: prepared.types(), ..Description::default() }));
+        };
+        if let NodeEnum::FetchStmt(fetch) = &statement.node {
+            return Box::pin(self.describe_fetch(&fetch.portalname, &statement.text)).await.map(Arc::new);
+        }
+        let (catalog, settings, known) =
+            (self.catalog().await?, self.transaction.connections.settings.epoch(), prepared.described());
+        if let Some(known) =
+            known.as_ref().filter(|it| Arc::ptr_eq(&it.catalog, &catalog) && it.settings == settings)
+        {
+            return Ok(known.description.clone());
+        }
+        let description = Arc::new(if self.may_use_temporary(statement) {
+            let home = self
+                .transaction
+                .enter(&[self.context.home()], Access::Write, Needs { snapshot: true, time: false })
+                .await?[0];
+            self.ask_at(home, &statement.text, &prepared.types(), &catalog).await?
+        } else {
+            self.ask(&statement.text, &prepared.types(), &catalog).await?
+        });
+        if known.is_some_and(|known| known.description.columns != description.columns) {
+            let error =
+                SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
+            return Err(SqlError { routine: "RevalidateCachedQuery", ..error }.into());
+        }
+        let described = Described { description: description.clone(), catalog, settings };
+        *prepared.description.lock().unwrap_or_else(PoisonError::into_inner) = Some(described);
+        Ok(description)
+    }
+
+    /// Asks a shard that the transaction already uses, so that it does not spread to another one.
+    async fn ask(&mut self, sql: &str, types: &[u32], catalog: &Catalog) -> Result<Description, QueryError> {
+        if let Some(first) = self.transaction.first_participant() {
+            let needs = Needs { snapshot: true, time: false };
+            let connections = self.transaction.enter(&[first.shard], Access::Write, needs).await?;
+            return self.ask_at(connections[0], sql, types, catalog).await;
+        }
+        let mut access = if self.transaction.is_open() { Access::Write } else { Access::Read };
+        let mut tries = 0;
+        loop {
+            let connection =
+                self.transaction.connections.connection(self.context.any_shard(), access).await?;
+            match self.ask_at(connection, sql, types, catalog).await {
+                // Replicas receive new tables with a delay.
+                Err(error) if connection.role == Role::Replica && is_undefined(&error) => {
+                    access = Access::Write;
+                }
+                Err(QueryError::ConnectionLost(_)) if tries < 2 => tries += 1,
+                described => return described,
+            }
+        }
+    }
+
+    pub(super) async fn ask_at(
+        &mut self,
+        connection: Connection,
+        sql: &str,
+        types: &[u32],
+        catalog: &Catalog,
+    ) -> Result<Description, QueryError> {
+        let (oids, mut request) = (self.context.oids(catalog, connection.shard).await?, BytesMut::new());
+        frontend::parse("", sql, types.iter().map(|oid| oids.to_shard(*oid)), &mut request)?;
+        frontend::describe(Subject::Statement.into(), "", &mut request)?;
+        frontend::sync(&mut request);
+        let instance = self.transaction.connections.get(connection)?;
+        // Reading a literal can run the check of a domain. The statement may still be rejected, so that must have no effect.
+        let must_undo =
+            !instance.is_busy() && catalog.has_code() && catalog.snapshot.types.iter().any(|it| it.base != 0);
+        if must_undo {
+            instance.queue("BEGIN")?;
+        }
+        instance.send(&request).await?;
+        let description = Description::read(instance, &oids).await;
+        if must_undo && instance.query("ROLLBACK").await.is_err() {
+            instance.abandon().await;
+        }
+        description
+    }
+}
+
+impl Description {
+    pub(in crate::session) async fn read(instance: &mut Instance, oids: &Oids) -> Result<Self, QueryError> {
+        let mut description = Self::default();
+        while let Some(frame) = instance.next_message().await? {
+            match frame.tag {
+                Backend::ParameterDescription => {
+                    description.parameters =
+                        Reader::new(frame.body).list(|it| Ok(oids.to_client(it.u32()?)))?;
+                }
+                Backend::RowDescription => {
+                    let (body, _) = oids.columns(frame.body)?;
+                    description.columns = columns(&body)?;
+                    description.rows = Some(body);
+                }
+                _ => {}
+            }
+        }
+        Ok(description)
+    }
+}
+
+/// Whether PostgreSQL may use the time or a setting while it parses the text: for a literal such as `'today'` or
+/// `'1/2/2030'`, or for `= NULL`.
+fn depends_on_session(text: &str) -> bool {
+    let tokens = plan::tokens(text);
+    let varies = |literal: &str| {
+        let literal = literal.to_lowercase();
+        literal.contains(|letter: char| letter.is_ascii_digit())
+            || ["now", "today", "tomorrow", "yesterday", "null", "<"]
+                .iter()
+                .any(|word| literal.contains(word))
+    };
+    tokens.windows(2).any(|pair| match (pair[0].token(), pair[1].token()) {
+        (Token::Sconst | Token::Usconst, _) => text
+            .get(
+                pair[0].start.unsigned_abs() as usize
+                    ..(pair[1].start.unsigned_abs() as usize).min(text.len()),
+            )
+            .is_none_or(varies),
+        both => matches!(both, (Token::Ascii61, Token::NullP) | (Token::NullP, Token::Ascii61)),
+    })
+}

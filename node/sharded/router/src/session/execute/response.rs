@@ -1,0 +1,261 @@
+//! Sends statements to an instance and forwards or buffers the response.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Bind, Delivery, Reader, SqlError, SqlState, Subject, put_text, with_position};
+use quartet_plan::Column;
+use quartet_plan::catalog::Oids;
+
+use crate::commit::DURABLE;
+use crate::instance::{Instance, QueryError};
+use crate::session::client::{Client, FLUSH_BYTES};
+
+/// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
+pub(super) const BUFFER_LIMIT: usize = 64 << 20;
+
+/// The number under which [`DURABLE`] is prepared. Those of clients start with 1.
+const DURABLE_NUMBER: u64 = 0;
+
+/// One execution of one statement.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    /// Number of the prepared statement, if PostgreSQL keeps it.
+    pub(in crate::session) number: Option<u64>,
+    pub(super) sql: &'a str,
+    /// With the OIDs of shard 0.
+    pub(in crate::session) types: &'a [u32],
+    pub(in crate::session) bind: &'a Bind,
+}
+
+impl Request<'_> {
+    fn name(&self) -> String {
+        self.number.map(|number| format!("q{number}")).unwrap_or_default()
+    }
+
+    /// Sends it whole. With `durable`, it is its own transaction, whose commit must wait for a replica.
+    pub(super) async fn send(
+        &self,
+        instance: &mut Instance,
+        oids: &Oids,
+        durable: bool,
+    ) -> Result<(), QueryError> {
+        if self.bind.delivery == Delivery::Simple && !durable {
+            return Ok(instance.begin_query(self.sql).await?);
+        }
+        let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
+        if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
+            last.parse(instance, oids).await?;
+            instance.prepared.insert(DURABLE_NUMBER);
+        }
+        let mut out = BytesMut::new();
+        if self.number.is_none_or(|number| !instance.prepared.contains(&number)) {
+            instance.make_room();
+            self.put_parse(oids, &mut out)?;
+        }
+        oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
+        match self.bind.server_portal() {
+            "" => put_execute(&mut out)?,
+            name => frontend::describe(Subject::Portal.into(), name, &mut out)?,
+        }
+        if durable {
+            last.bind.write(&mut out, &last.name());
+            frontend::execute("", 0, &mut out)?;
+        }
+        frontend::sync(&mut out);
+        Ok(instance.send(&out).await?)
+    }
+
+    /// The first of three steps in a transaction. It takes the locks on the tables.
+    pub(super) async fn parse(&self, instance: &mut Instance, oids: &Oids) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        self.put_parse(oids, &mut out)?;
+        exchange(instance, out).await
+    }
+
+    /// The second step. It takes the snapshot of a SELECT.
+    pub(in crate::session) async fn bind(
+        &self,
+        instance: &mut Instance,
+        oids: &Oids,
+    ) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
+        exchange(instance, out).await
+    }
+
+    /// The last step. The caller reads the response.
+    pub(super) async fn execute(instance: &mut Instance) -> Result<(), QueryError> {
+        let mut out = BytesMut::new();
+        put_execute(&mut out)?;
+        frontend::sync(&mut out);
+        Ok(instance.send(&out).await?)
+    }
+
+    fn put_parse(&self, oids: &Oids, out: &mut BytesMut) -> std::io::Result<()> {
+        frontend::parse(&self.name(), self.sql, self.types.iter().map(|oid| oids.to_shard(*oid)), out)
+    }
+}
+
+fn put_execute(out: &mut BytesMut) -> std::io::Result<()> {
+    frontend::describe(Subject::Portal.into(), "", out)?;
+    frontend::execute("", 0, out)
+}
+
+async fn exchange(instance: &mut Instance, mut request: BytesMut) -> Result<(), QueryError> {
+    frontend::sync(&mut request);
+    instance.send(&request).await?;
+    instance.rows().await.map(drop)
+}
+
+/// Which column descriptions the client gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) enum Describe {
+    Nothing,
+    /// As the extended protocol responds to Describe.
+    All,
+    /// The simple protocol describes only statements that return rows.
+    RowsOnly,
+}
+
+/// Forwards rows to the client, and returns the command tag.
+pub(super) async fn relay(
+    client: &mut Client,
+    instance: &mut Instance,
+    oids: &Oids,
+    number: Option<u64>,
+    describe: Describe,
+) -> Result<String, QueryError> {
+    let (mut tag, mut types, mut fits) = (None, Vec::new(), true);
+    while let Some(mut frame) = instance.next_message().await? {
+        match frame.tag {
+            Backend::NoticeResponse => {}
+            // The response to DURABLE follows.
+            _ if tag.is_some() => continue,
+            Backend::DataRow if fits => frame.body = oids.row(frame.body, &types),
+            Backend::RowDescription => (frame.body, types) = oids.columns(frame.body)?,
+            Backend::NoData if describe == Describe::All => {}
+            other => {
+                instance.prepared.extend(number.filter(|_| other == Backend::ParseComplete));
+                tag = (other == Backend::CommandComplete)
+                    .then(|| Reader::new(frame.body).text())
+                    .transpose()?;
+                continue;
+            }
+        }
+        if fits && (frame.tag != Backend::RowDescription || describe != Describe::Nothing) {
+            frame.write(&mut client.out);
+        }
+        if client.in_parts {
+            fits = client.out.len() <= BUFFER_LIMIT;
+        } else if client.out.len() > FLUSH_BYTES {
+            client.flush().await?;
+        }
+    }
+    if fits { Ok(tag.unwrap_or_default()) } else { Err(too_large().into()) }
+}
+
+/// A buffered response that is combined with others.
+#[derive(Debug, Default)]
+pub(super) struct Buffered {
+    pub(in crate::session) columns: Vec<Column>,
+    /// Bodies of DataRow.
+    pub(in crate::session) rows: Vec<Bytes>,
+    pub(in crate::session) tag: String,
+}
+
+/// Reads a whole response. `space_left`: remaining bytes of [`BUFFER_LIMIT`], which applies to all responses together.
+pub(super) async fn buffer(
+    notices: &mut BytesMut,
+    instance: &mut Instance,
+    oids: &Oids,
+    space_left: &mut usize,
+) -> Result<Buffered, QueryError> {
+    let (mut buffered, mut types, mut fits) = (Buffered::default(), Vec::new(), true);
+    while let Some(frame) = instance.next_message().await? {
+        let size = frame.body.len() + size_of::<Bytes>();
+        fits &= size <= *space_left;
+        *space_left = space_left.saturating_sub(size);
+        match frame.tag {
+            Backend::RowDescription => {
+                let body;
+                (body, types) = oids.columns(frame.body)?;
+                buffered.columns = columns(&body)?;
+            }
+            Backend::DataRow if fits => buffered.rows.push(oids.row(frame.body, &types)),
+            Backend::NoticeResponse if fits => frame.write(notices),
+            Backend::CommandComplete => buffered.tag = Reader::new(frame.body).text()?,
+            _ => {}
+        }
+    }
+    if fits { Ok(buffered) } else { Err(too_large().into()) }
+}
+
+fn too_large() -> SqlError {
+    let why =
+        format!("the result is larger than {} MiB, the most that the router buffers", BUFFER_LIMIT >> 20);
+    SqlError::unsupported(why, "Add a WHERE or LIMIT.")
+}
+
+/// The class of syntax errors and undefined objects.
+pub(super) fn is_undefined(error: &QueryError) -> bool {
+    error.code().code().get(..2) == SqlState::SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION.code().get(..2)
+}
+
+/// For an error of a statement that the router has rewritten.
+pub(in crate::session) fn without_position(error: QueryError) -> QueryError {
+    match error {
+        QueryError::Postgres(body) => QueryError::Postgres(with_position(&body, None)),
+        other => other,
+    }
+}
+
+/// The row count at the end of a tag such as `INSERT 0 5`.
+pub(super) fn rows_of(tag: &str) -> u64 {
+    tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// The tag with another row count, if it has one.
+pub(in crate::session) fn with_rows(tag: &str, count: u64) -> String {
+    match tag.rsplit_once(' ').filter(|(_, last)| last.parse::<u64>().is_ok()) {
+        Some((words, _)) => format!("{words} {count}"),
+        None => tag.to_owned(),
+    }
+}
+
+/// Column names and types of a RowDescription.
+pub(in crate::session) fn columns(body: &Bytes) -> Result<Vec<Column>, SqlError> {
+    Reader::new(body.clone()).list(|body| {
+        let name = body.text()?;
+        body.take(6)?;
+        let oid = body.u32()?;
+        body.take(2)?;
+        let modifier = body.u32()?;
+        body.take(2)?;
+        Ok(Column { name, oid, modifier })
+    })
+}
+
+/// Sends a RowDescription with the result formats that the client has requested.
+pub(in crate::session) fn put_columns(
+    out: &mut BytesMut,
+    body: Option<&Bytes>,
+    formats: &[u16],
+) -> Result<(), SqlError> {
+    let Some(body) = body else {
+        Backend::NoData.write(out);
+        return Ok(());
+    };
+    let mut reader = Reader::new(body.clone());
+    let mut described = BytesMut::with_capacity(body.len());
+    let count = reader.u16()?;
+    described.put_u16(count);
+    for at in 0..usize::from(count) {
+        put_text(&mut described, &reader.text()?);
+        described.extend_from_slice(&reader.take(16)?);
+        reader.take(2)?;
+        let format = if formats.len() == 1 { formats.first() } else { formats.get(at) };
+        described.put_u16(format.copied().unwrap_or(0));
+    }
+    Backend::RowDescription.write_with(out, |out| out.extend_from_slice(&described));
+    Ok(())
+}

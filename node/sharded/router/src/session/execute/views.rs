@@ -1,0 +1,106 @@
+//! Runs a statement that reads views of sharded tables.
+//!
+//! If each shard can compute its own rows of a view, the view is read like a sharded table. Any other view is replaced
+//! with its query, which then runs with the client's rights instead of those of the view's owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan as plan;
+use quartet_plan::Statement;
+use quartet_plan::catalog::Catalog;
+
+use super::prepared::Prepared;
+use super::response::{Describe, without_position};
+use super::{Execution, Executor, Planned};
+use crate::instance::QueryError;
+use crate::session::transaction::Kind;
+
+/// Each round replaces one level of views.
+const LEVELS_MAX: usize = 16;
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
+impl Executor<'_> {
+    pub(super) async fn through_views(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
+        let Planned { execution, catalog, .. } = planned;
+        let types = self.describe_to_client(execution).await?.parameters.clone();
+        self.transaction.begin(Kind::Statement);
+        let (mut statement, mut kept) = (execution.statement.clone(), BTreeSet::new());
+        for _ in 0..LEVELS_MAX {
+            let mut queries = BTreeMap::new();
+            for (schema, name) in &statement.scan.relations {
+                if catalog.schema.is_view(schema, name) && !kept.contains(name) && !queries.contains_key(name)
+                {
+                    match self.query_of(catalog, &statement, schema, name).await? {
+                        Some(query) => queries.extend([(name.clone(), query)]),
+                        None => kept.extend([name.clone()]),
+                    }
+                }
+            }
+            if queries.is_empty() {
+                let plan = plan::with_views_as_tables(&catalog.schema, &statement)?;
+                let prepared = Prepared::new(Some(statement.clone()), types, false);
+                let execution = Execution {
+                    prepared: &prepared,
+                    statement: &statement,
+                    describe: Describe::Nothing,
+                    ..execution
+                };
+                let planned = Planned { execution, catalog, plan: &plan };
+                return Box::pin(self.run_planned(planned)).await.map_err(without_position);
+            }
+            let text = plan::inline(&statement.text, &queries)?;
+            if text.len() > statement.text.len() + TEXT_BYTES_MAX {
+                break;
+            }
+            statement = plan::read_one(&text)?;
+        }
+        let why =
+            format!("views of sharded tables can be nested {LEVELS_MAX} levels deep, with 1 MiB of text");
+        Err(SqlError::unsupported(why, "Query the tables themselves.").into())
+    }
+
+    /// `None` if the view can stay.
+    async fn query_of(
+        &mut self,
+        catalog: &Catalog,
+        statement: &Statement,
+        schema: &str,
+        name: &str,
+    ) -> Result<Option<String>, QueryError> {
+        let parts = [schema, name].into_iter().filter(|part| !part.is_empty()).map(escape_identifier);
+        let view = format!("{}::regclass", escape_literal(&parts.collect::<Vec<_>>().join(".")));
+        // Printed with this connection's search path and settings, so it is read back with the same meaning.
+        let sql = format!(
+            "SELECT pg_catalog.pg_get_viewdef(oid), pg_catalog.has_table_privilege(oid, 'SELECT'), \
+             pg_catalog.pg_get_userbyid(relowner) = current_user OR EXISTS (SELECT FROM \
+               pg_catalog.pg_options_to_table(reloptions) WHERE CASE option_name WHEN 'security_invoker' THEN option_value::bool END) \
+             FROM pg_catalog.pg_class WHERE oid = {view}"
+        );
+        let first = self.transaction.enter_for_more(&[0], false).await?[0];
+        let row = self.transaction.connections.get(first)?.query(&sql).await?.concat();
+        let [query, may_read, has_same_rights] = &row[..] else { return Ok(None) };
+        let query = plan::read_one(query)?;
+        if plan::is_computed_by_each_shard(&catalog.schema, &query) {
+            return Ok(None);
+        }
+        if may_read != "t" {
+            let why = format!("permission denied for view {name}");
+            return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, why).into());
+        }
+        let used = || query.scan.relations.iter().map(|(_, name)| name);
+        let is_secured =
+            catalog.snapshot.relations.iter().any(|it| it.secured && used().any(|name| *name == it.name));
+        if is_secured && has_same_rights != "t" {
+            let why =
+                format!("view \"{name}\" needs rows of several shards, and the row security of its owner");
+            return Err(SqlError::unsupported(why, "Create the view WITH (security_invoker).").into());
+        }
+        if let Some(hidden) = used().find(|name| statement.scan.queries.contains(*name)) {
+            let why = format!("WITH query \"{hidden}\" has the same name as a table in view \"{name}\"");
+            return Err(SqlError::unsupported(why, "Give the WITH query another name.").into());
+        }
+        Ok(Some(query.text.trim_end().trim_end_matches(';').to_owned()))
+    }
+}

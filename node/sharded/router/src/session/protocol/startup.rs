@@ -1,0 +1,255 @@
+//! The start of a connection: protocol version, options and authentication.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::{BufMut, Bytes};
+use quartet_pgwire::{
+    Backend, Frame, Frontend, NO_ENCRYPTION, Reader, SqlError, SqlState, authentication, put_text,
+};
+use quartet_security::Port;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::Session;
+use crate::instance::{Credentials, QueryError, keep_alive};
+use crate::session::client::Client;
+use crate::session::connections::Access;
+use crate::session::connections::settings::APPLICATION_NAME;
+use crate::session::context::Context;
+use crate::session::shared::Shared;
+use crate::session::transaction::Transaction;
+use crate::shards::RETRY_INTERVAL;
+use crate::users::Login;
+
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
+const PROTOCOL: u32 = 3;
+const CANCEL: u32 = 80_877_102;
+const TLS: u32 = 80_877_103;
+const GSS: u32 = 80_877_104;
+
+/// Returns `None` after a cancel request or if the client was rejected.
+pub(super) async fn start_session(
+    router: Arc<Shared>,
+    stream: TcpStream,
+    direct: Option<u16>,
+    has_slot: bool,
+) -> io::Result<Option<Session>> {
+    keep_alive(&stream)?;
+    let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let accepted = timeout(LOGIN_TIMEOUT, router.shards.topology.security.accept_postgres(stream));
+    let mut client = Client::new(accepted.await.map_err(late)??);
+    let mut credentials =
+        match timeout(LOGIN_TIMEOUT, client.log_in(&router, has_slot)).await.map_err(late)? {
+            Ok(Some(credentials)) => credentials,
+            Ok(None) => return Ok(None),
+            Err(error) => return client.refuse(error).await,
+        };
+    client.frames.trust();
+    // The last value of an option counts, also in PostgreSQL.
+    let database = credentials.options.iter().rfind(|(name, _)| name == "database").map(|(_, name)| name);
+    let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
+    let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
+    let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
+    let own = [
+        ("quartet.session", if direct.is_some() { "direct" } else { "routed" }),
+        ("quartet.scope", ""),
+        ("quartet.repeated", ""),
+        ("quartet.now", ""),
+    ];
+    credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let context =
+        Arc::new(Context { handle: router.sessions.register(), router, direct, credentials, database });
+    let mut session = Session {
+        transaction: Transaction::new(context.clone(), application_name),
+        context,
+        client,
+        statements: HashMap::new(),
+        portals: HashMap::new(),
+        opened: Vec::new(),
+        temporary: BTreeSet::new(),
+        skipping: false,
+    };
+    match session.open().await {
+        Ok(()) => Ok(Some(session)),
+        Err(error) => session.client.refuse(error).await,
+    }
+}
+
+impl Session {
+    /// Connects to a shard, which checks the database and the options, and returns its settings.
+    async fn open(&mut self) -> Result<(), QueryError> {
+        let topology = self.context.router.shards.topology.clone();
+        let deadline = Instant::now() + topology.patience;
+        // Direct access does not depend on shard 0. It needs the catalog only to open a new database.
+        while self.context.direct.is_none() || topology.view.borrow().is_complete() {
+            match self.context.router.catalogs.get(&self.context.database).await {
+                Err(error) if error.code() == SqlState::CANNOT_CONNECT_NOW && Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                Err(error) if self.context.direct.is_none() => return Err(error),
+                _ => break,
+            }
+        }
+        self.transaction.connections.identify().await;
+        let connection =
+            self.transaction.connections.connection(self.context.any_shard(), Access::Read).await?;
+        self.client.report(&self.transaction.connections.get(connection)?.parameters);
+        Backend::KeyData.write_with(&mut self.client.out, |out| {
+            out.put_u32(self.context.handle.key.0);
+            out.put_u32(self.context.handle.key.1);
+        });
+        self.ready().await
+    }
+}
+
+impl Client {
+    async fn log_in(&mut self, router: &Shared, has_slot: bool) -> Result<Option<Credentials>, QueryError> {
+        let Some(mut options) = self.first_message(router).await? else { return Ok(None) };
+        let refused = |code, why: &str| Err(SqlError::fatal(code, why).into());
+        if !router.shards.topology.security.admits(self.peer, Port::Clients) {
+            let why = "this database requires TLS; use sslmode=verify-full or sslmode=require";
+            return refused(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why);
+        }
+        if router.restoring.load(Ordering::Relaxed) {
+            return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being restored from a backup");
+        }
+        if !has_slot {
+            return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
+        }
+        let user = options.extract_if(.., |(name, _)| name == "user").map(|(_, user)| user).next();
+        let Some(user) = user.filter(|user| !user.is_empty()) else {
+            return refused(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                "no PostgreSQL user name specified in startup packet",
+            );
+        };
+        let replicates = |(name, value): &(String, String)| {
+            name == "replication" && !matches!(&value[..], "false" | "off" | "no" | "0")
+        };
+        if options.iter().any(replicates) {
+            return refused(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "replication connections are not supported by the router",
+            );
+        }
+        let password = self.authenticate(router, &user).await?;
+        Ok(Some(Credentials { user, password, options }))
+    }
+
+    async fn first_message(&mut self, router: &Shared) -> Result<Option<Vec<(String, String)>>, QueryError> {
+        loop {
+            let Some(body) = self.frames.startup_message().await.map_err(QueryError::Client)? else {
+                return Ok(None);
+            };
+            let mut body = Reader::new(body);
+            match body.u32()? {
+                // It has arrived in pieces, or inside of TLS.
+                TLS | GSS => {
+                    self.out.put_u8(NO_ENCRYPTION);
+                    self.flush().await?;
+                }
+                CANCEL => {
+                    router.cancel((body.u32()?, body.u32()?)).await;
+                    return Ok(None);
+                }
+                version if version >> 16 == PROTOCOL => {
+                    let mut options = Vec::new();
+                    loop {
+                        let name = body.text()?;
+                        if name.is_empty() {
+                            break;
+                        }
+                        options.push((name, body.text()?));
+                    }
+                    self.negotiate(version & 0xffff, &mut options);
+                    return Ok(Some(options));
+                }
+                _ => {
+                    let why = "unsupported frontend protocol: use version 3";
+                    return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
+                }
+            }
+        }
+    }
+
+    /// Reports protocol version 3.0 to clients that request a newer version or unknown options.
+    fn negotiate(&mut self, minor: u32, options: &mut Vec<(String, String)>) {
+        let unknown: Vec<String> =
+            options.extract_if(.., |(name, _)| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
+        if minor > 0 || !unknown.is_empty() {
+            Backend::NegotiateProtocolVersion.write_with(&mut self.out, |out| {
+                out.put_u32(PROTOCOL << 16);
+                out.put_u32(u32::try_from(unknown.len()).unwrap_or(0));
+                for name in &unknown {
+                    put_text(out, name);
+                }
+            });
+        }
+    }
+
+    /// Authenticates the client and returns its password, which the router needs for the instances.
+    async fn authenticate(&mut self, router: &Shared, user: &str) -> Result<String, QueryError> {
+        Backend::Authentication.write_with(&mut self.out, |out| {
+            out.put_u32(authentication::SASL);
+            put_text(out, "SCRAM-SHA-256");
+            out.put_u8(0);
+        });
+        let mut first = Reader::new(self.response().await?);
+        let mechanism = first.text()?;
+        if mechanism != "SCRAM-SHA-256" {
+            let why = "client selected an invalid SASL authentication mechanism";
+            return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
+        }
+        let message = first.value()?.unwrap_or_default();
+        // Only users listed in the settings, because the directory may also contain passwords of internal users.
+        let listed = router.shards.settings.borrow().users.iter().any(|listed| listed == user);
+        let password = router.shards.users.password(user).filter(|_| listed);
+        let (login, challenge) =
+            Login::start(&router.shards.users, user, password.as_deref(), &text(&message)?)?;
+        self.sasl(authentication::SASL_CONTINUE, &challenge);
+        let proof = self.response().await?;
+        let signature = login.finish(&text(&proof)?)?;
+        self.sasl(authentication::SASL_FINAL, &signature);
+        Backend::Authentication.write_with(&mut self.out, |out| out.put_u32(authentication::OK));
+        Ok(password.unwrap_or_default())
+    }
+
+    fn sasl(&mut self, kind: u32, message: &str) {
+        Backend::Authentication.write_with(&mut self.out, |out| {
+            out.put_u32(kind);
+            out.extend_from_slice(message.as_bytes());
+        });
+    }
+
+    async fn response(&mut self) -> Result<Bytes, QueryError> {
+        self.flush().await?;
+        let gone = || QueryError::Client(io::ErrorKind::UnexpectedEof.into());
+        let frame = self.frames.next().await.map_err(QueryError::Client)?.ok_or_else(gone)?;
+        if frame.tag != Frontend::SaslResponse {
+            return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "expected a SASL response").into());
+        }
+        Ok(frame.body)
+    }
+
+    async fn refuse(mut self, error: QueryError) -> io::Result<Option<Session>> {
+        match error {
+            QueryError::Router(error) => SqlError { fatal: true, ..error }.write(&mut self.out),
+            QueryError::Postgres(body) => Frame { tag: Backend::ErrorResponse, body }.write(&mut self.out),
+            QueryError::ConnectionLost(error) => {
+                SqlError::fatal(SqlState::CONNECTION_FAILURE, error.to_string()).write(&mut self.out);
+            }
+            QueryError::Client(error) => return Err(error),
+        }
+        self.close().await?;
+        Ok(None)
+    }
+}
+
+fn text(bytes: &[u8]) -> Result<String, SqlError> {
+    String::from_utf8(bytes.to_vec())
+        .map_err(|_| SqlError::fatal(SqlState::PROTOCOL_VIOLATION, "malformed SCRAM message"))
+}

@@ -1,0 +1,71 @@
+//! What all sessions of a router share.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use quartet_plan::Parsed;
+use tokio::sync::Semaphore;
+
+use crate::broadcast::Message;
+use crate::catalogs::Catalogs;
+use crate::interrupts::{CancelKey, Sessions};
+use crate::metrics::Metrics;
+use crate::notifications::Notifications;
+use crate::pool::Pool;
+use crate::shards::Shards;
+
+/// Requests to cancel that are passed on to other routers at the same time. They need no password.
+const CANCELS: usize = 2;
+const CANCEL_WITHIN: Duration = Duration::from_secs(2);
+/// Logins that use one of the router's own connections at the same time.
+const LOGINS: usize = 2;
+
+pub(crate) struct Shared {
+    /// Of the router. Random.
+    pub(crate) id: u64,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) catalogs: Catalogs,
+    pub(crate) sessions: Sessions,
+    pub(crate) metrics: Metrics,
+    /// Not all shards have been restored yet.
+    pub(crate) restoring: AtomicBool,
+    pub(super) notifications: Notifications,
+    pub(super) parsed: Parsed,
+    /// When each user has last asked for `currval` or `lastval` of an earlier transaction.
+    pub(super) sequence_readers: Mutex<HashMap<String, Instant>>,
+    pub(super) login_turns: Semaphore,
+    cancel_turns: Semaphore,
+}
+
+impl Shared {
+    pub(crate) fn new(shards: Arc<Shards>) -> Self {
+        let (id, pool) = (uuid::Uuid::new_v4().as_u64_pair().1, Pool::default());
+        pool.resize(None, shards.settings.borrow().routers);
+        Self {
+            id,
+            pool: Arc::new(pool),
+            catalogs: Catalogs::new(shards.clone(), id),
+            sessions: Sessions::default(),
+            metrics: Metrics::default(),
+            restoring: AtomicBool::default(),
+            notifications: Notifications::new(shards.clone()),
+            parsed: Parsed::default(),
+            sequence_readers: Mutex::default(),
+            login_turns: Semaphore::new(LOGINS),
+            cancel_turns: Semaphore::new(CANCELS),
+            shards,
+        }
+    }
+
+    /// A Service sends the request to any router.
+    pub(super) async fn cancel(&self, key: CancelKey) {
+        if !self.sessions.cancel(key)
+            && let Ok(_turn) = tokio::time::timeout(CANCEL_WITHIN, self.cancel_turns.acquire()).await
+        {
+            self.shards.broadcast(&Message::Cancel(key)).await;
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! The start and the end of transactions, and their savepoints.
+
+pub(super) mod cursors;
+mod listen;
+pub(super) mod participants;
+mod settings;
+mod status;
+
+use std::sync::Arc;
+
+use quartet_pgwire::{Field, Frame, SqlError, SqlState, field_of};
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{Statement, Step};
+
+use self::cursors::Cursors;
+use self::listen::Listening;
+use self::participants::{Isolation, Participant};
+use super::client::Client;
+use super::connections::settings::Changes;
+use super::connections::{Access, Connection, Connections};
+use super::context::Context;
+use crate::commit::Committer;
+use crate::instance::QueryError;
+use crate::metrics::Reach;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Started by the client with BEGIN.
+    Block,
+    /// The statements of one Query message.
+    Message,
+    /// The statements up to Sync.
+    Pipeline,
+    /// One statement that needs several requests.
+    Statement,
+    /// One statement that only reads, maybe from replicas.
+    Read(Access),
+}
+
+/// The state that begins, ends or is rolled back with a session's transactions.
+pub(super) struct Transaction {
+    context: Arc<Context>,
+    pub(super) connections: Connections,
+    pub(super) cursors: Cursors,
+    pub(super) listening: Listening,
+    /// Of the current statement.
+    pub(super) reach: Reach,
+    open: Option<Open>,
+    /// The number of the session's last savepoint.
+    counter: u64,
+    /// The session has lost a part of its state, and ends with this error.
+    fatal_error: Option<SqlError>,
+}
+
+/// A transaction that has begun.
+struct Open {
+    kind: Kind,
+    failed: bool,
+    /// The BEGIN statement for each shard.
+    begin: String,
+    /// In the order in which they joined.
+    participants: Vec<Participant>,
+    /// Savepoints and settings, repeated on shards that join later.
+    steps: Vec<Repeated>,
+    /// Known when a shard has joined.
+    isolation: Isolation,
+    /// It has one snapshot for all its statements, so no more shards can join.
+    has_snapshot: bool,
+    /// On one server, its first query would have run. The router may have answered that without a shard.
+    has_queried: bool,
+    /// The connection whose `now()` counts, and that time once another shard has needed it.
+    clock: Option<(Connection, Option<String>)>,
+    changes: Changes,
+    /// Trigger functions of reference tables, if it has changed one.
+    copied_triggers: Vec<String>,
+    /// The catalog with uncommitted definitions.
+    catalog: Option<Arc<Catalog>>,
+}
+
+struct Repeated {
+    sql: String,
+    savepoint: Option<Savepoint>,
+}
+
+struct Savepoint {
+    name: String,
+    /// From the session's counter.
+    number: u64,
+    catalog: Option<Arc<Catalog>>,
+}
+
+impl Open {
+    pub(super) fn is_single_statement(&self) -> bool {
+        matches!(self.kind, Kind::Statement | Kind::Read(_))
+    }
+
+    fn connections(&self, which: impl Fn(&Participant) -> bool) -> Vec<Connection> {
+        self.participants.iter().filter(|it| which(it)).map(|participant| participant.connection).collect()
+    }
+
+    fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
+        let at =
+            self.steps.iter().rposition(|step| step.savepoint.as_ref().is_some_and(|it| it.name == name));
+        at.ok_or_else(|| {
+            SqlError::new(SqlState::S_E_INVALID_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
+    }
+}
+
+impl Transaction {
+    pub(super) fn new(context: Arc<Context>, application_name: Option<String>) -> Self {
+        Self {
+            connections: Connections::new(context.clone(), application_name),
+            context,
+            cursors: Cursors::default(),
+            listening: Listening::default(),
+            reach: Reach::default(),
+            open: None,
+            counter: 0,
+            fatal_error: None,
+        }
+    }
+
+    pub(super) async fn discard_all(&mut self, client: &mut Client) -> Result<(), QueryError> {
+        if self.open.is_some() {
+            return Err(SqlError::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "DISCARD ALL cannot run inside a transaction block",
+            )
+            .into());
+        }
+        self.connections.discard_state(client).await?;
+        (self.cursors, self.listening) = Default::default();
+        Ok(())
+    }
+
+    /// Commits a transaction that the router has begun for one statement.
+    pub(super) async fn end_statement(&mut self, client: &mut Client) -> Result<(), QueryError> {
+        if self.is_single_statement() { self.commit(client).await } else { Ok(()) }
+    }
+
+    /// Starts a transaction unless there is one. Shards join it when they are needed.
+    pub(super) fn begin(&mut self, kind: Kind) {
+        if self.open.is_some() {
+            return;
+        }
+        self.context.handle.activity().began_us = jiff::Timestamp::now().as_microsecond();
+        self.open = Some(Open {
+            kind,
+            failed: false,
+            begin: "BEGIN".into(),
+            participants: Vec::new(),
+            steps: Vec::new(),
+            isolation: Isolation::ReadCommitted,
+            has_snapshot: false,
+            has_queried: false,
+            clock: None,
+            changes: Changes::default(),
+            copied_triggers: Vec::new(),
+            catalog: None,
+        });
+    }
+
+    pub(super) async fn step(
+        &mut self,
+        client: &mut Client,
+        step: &Step,
+        statement: &Statement,
+    ) -> Result<String, QueryError> {
+        let in_block = self.open.as_ref().is_some_and(|it| it.kind == Kind::Block);
+        let tag = match step {
+            Step::Begin => {
+                if in_block {
+                    client
+                        .warn(SqlState::ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
+                }
+                self.begin_block(&statement.text).await?;
+                if statement.is_start_transaction() { "START TRANSACTION" } else { "BEGIN" }
+            }
+            Step::Commit | Step::Rollback => {
+                if !in_block {
+                    client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
+                }
+                if *step == Step::Rollback || self.open.as_ref().is_some_and(|it| it.failed) {
+                    self.roll_back(client).await;
+                    "ROLLBACK"
+                } else {
+                    self.commit(client).await?;
+                    "COMMIT"
+                }
+            }
+            Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
+                return Err(SqlError::new(
+                    SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                    "savepoints can only be used in transaction blocks",
+                )
+                .into());
+            }
+            Step::Savepoint(name) => {
+                self.on_participants(&statement.text, None).await?;
+                self.counter += 1;
+                if let Some(transaction) = &mut self.open {
+                    let savepoint = Some(Savepoint {
+                        name: name.clone(),
+                        number: self.counter,
+                        catalog: transaction.catalog.clone(),
+                    });
+                    transaction.steps.push(Repeated { sql: statement.text.clone(), savepoint });
+                }
+                "SAVEPOINT"
+            }
+            Step::Release(name) => {
+                let Some(transaction) = &mut self.open else { return Ok(String::new()) };
+                let later = transaction.steps.split_off(transaction.savepoint(name)?);
+                transaction.steps.extend(later.into_iter().filter(|step| step.savepoint.is_none()));
+                self.on_participants(&statement.text, None).await?;
+                "RELEASE"
+            }
+            Step::RollbackTo(name) => {
+                self.roll_back_to(client, name).await?;
+                self.open.iter_mut().for_each(|transaction| transaction.failed = false);
+                "ROLLBACK"
+            }
+        };
+        Ok(tag.to_owned())
+    }
+
+    async fn begin_block(&mut self, sql: &str) -> Result<(), QueryError> {
+        let is_new = self
+            .open
+            .as_ref()
+            .is_none_or(|it| it.kind != Kind::Block && it.participants.is_empty() && !it.has_queried);
+        self.begin(Kind::Block);
+        if !is_new {
+            // PostgreSQL applies its options to the open transaction.
+            let first = self.for_options().await?;
+            self.connections.get(first)?.query(sql).await?;
+            self.repeat(sql, first).await?;
+        }
+        if let Some(transaction) = &mut self.open {
+            transaction.kind = Kind::Block;
+            if is_new {
+                sql.clone_into(&mut transaction.begin);
+            }
+        }
+        Ok(())
+    }
+
+    async fn roll_back_to(&mut self, client: &mut Client, name: &str) -> Result<(), QueryError> {
+        let Some(transaction) = &mut self.open else { return Ok(()) };
+        let at = transaction.savepoint(name)?;
+        transaction.steps.truncate(at + 1);
+        let savepoint = transaction.steps[at].savepoint.as_ref();
+        let number = savepoint.map_or(0, |it| it.number);
+        transaction.catalog = savepoint.and_then(|it| it.catalog.clone());
+        transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
+        let first = transaction.participants.first().map(|participant| participant.connection);
+        self.connections.settings.note_change();
+        self.cursors.roll_back_to(number);
+        self.listening.roll_back_to(number);
+        let name = postgres_protocol::escape::escape_identifier(name);
+        self.on_participants(&format!("ROLLBACK TO {name}"), None).await?;
+        if let Some(first) = first {
+            client.report(&self.connections.get(first)?.parameters);
+        }
+        Ok(())
+    }
+
+    /// After an error. As PostgreSQL does, it undoes the work since the last savepoint at once, to release its locks.
+    pub(super) async fn abort(&mut self, client: &mut Client) {
+        let Some(transaction) = self.open.as_ref().filter(|it| !it.failed) else { return };
+        let is_block = transaction.kind == Kind::Block;
+        let last =
+            transaction.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.name.clone()));
+        if let Some(name) = last {
+            // The client's own ROLLBACK TO reports a lost shard.
+            self.roll_back_to(client, &name).await.ok();
+        } else {
+            self.roll_back(client).await;
+        }
+        if is_block {
+            self.begin(Kind::Block);
+            self.open.iter_mut().for_each(|transaction| transaction.failed = true);
+        }
+    }
+
+    /// Commits a transaction that was not started with BEGIN.
+    pub(super) async fn end_implicit(&mut self, client: &mut Client) -> Result<(), QueryError> {
+        match &self.open {
+            Some(transaction) if transaction.kind != Kind::Block => self.commit(client).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn commit(&mut self, client: &mut Client) -> Result<(), QueryError> {
+        let Some(transaction) = &self.open else { return Ok(()) };
+        let used = transaction.connections(|participant| participant.is_used);
+        for connection in &used {
+            self.reach.add(connection.shard, connection.role);
+        }
+        let (mut instances, mut outcome) = (self.connections.several(&used), Ok(()));
+        if !matches!(transaction.kind, Kind::Read(_)) {
+            for instance in &mut instances {
+                instance.notices.clear();
+            }
+            let committer =
+                Committer { shards: &self.context.router.shards, database: &self.context.database };
+            outcome =
+                committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
+            // Of deferred triggers. Those of a reference table fire on every shard.
+            for instance in &mut instances {
+                let is_repeated = |notice: &Frame| {
+                    let caller = field_of(&notice.body, Field::Where);
+                    transaction
+                        .copied_triggers
+                        .iter()
+                        .any(|function| caller.contains(&format!("{function}()")))
+                };
+                let is_first = instance.target.shard == 0;
+                instance.notices.retain(|notice| is_first || !is_repeated(notice));
+                client.forward(&instance.notices);
+            }
+            for connection in if outcome.is_ok() { used } else { Vec::new() } {
+                self.connections.record_position(connection).await;
+            }
+        }
+        let is_definition = self.open.as_ref().is_some_and(|it| it.catalog.is_some());
+        if is_definition {
+            self.context.router.catalogs.announce_change(&self.context.database).await;
+        }
+        // Shards that only have its settings are left.
+        let interrupt = self.context.handle.interrupts.take();
+        self.end(client, if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
+        if let Some(interrupt) = interrupt.filter(|_| outcome.is_err()) {
+            self.context.handle.interrupts.raise(interrupt);
+        }
+        outcome
+    }
+
+    pub(super) async fn roll_back(&mut self, client: &mut Client) {
+        self.end(client, "ROLLBACK").await;
+    }
+
+    /// Ends the transaction on the shards where it is still open.
+    async fn end(&mut self, client: &mut Client, sql: &str) {
+        let Some(transaction) = self.open.take() else { return };
+        self.cursors.end_transaction(sql == "COMMIT");
+        self.listening.end_transaction(sql == "COMMIT");
+        let mut instances = self.connections.several(&transaction.connections(|_| true));
+        if instances.len() > 1 && !transaction.changes.is_empty() {
+            // Its settings may have ended differently, for example on a shard that was prepared.
+            for instance in &mut instances {
+                instance.settings = 0;
+            }
+        }
+        let ends = instances.into_iter().filter(|instance| instance.is_busy()).map(async |instance| {
+            // PostgreSQL rolls back the transaction of a closed connection.
+            if !instance.topology.has_role(&instance.target) || instance.query(sql).await.is_err() {
+                instance.abandon().await;
+            }
+        });
+        futures::future::join_all(ends.collect::<Vec<_>>()).await;
+        if let Err(error) = self.connections.read_back(client, transaction.changes).await
+            && sql == "COMMIT"
+        {
+            let why = format!("terminating connection because its settings were lost: {}", error.describe());
+            self.fatal_error = Some(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why));
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Brings shards into a transaction, so that all have its savepoints, settings, snapshot and time.
+
+use postgres_protocol::escape::escape_literal;
+
+use super::{Kind, Open, Repeated, Transaction};
+use crate::commit::gate::Gate;
+use crate::instance::{QueryError, on_each, transaction_lost};
+use crate::session::connections::{Access, Connection};
+
+const ISOLATION: &str = "SHOW transaction_isolation";
+
+pub(super) struct Participant {
+    pub(in crate::session) connection: Connection,
+    /// It has run a statement, not only settings.
+    pub(super) is_used: bool,
+    /// `quartet.now` is set there.
+    pub(super) has_time: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Isolation {
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    fn of(name: &str) -> Self {
+        match name {
+            "serializable" => Self::Serializable,
+            "repeatable read" => Self::RepeatableRead,
+            _ => Self::ReadCommitted,
+        }
+    }
+}
+
+/// What a statement needs from its transaction.
+#[derive(Clone, Copy)]
+pub(in crate::session) struct Needs {
+    /// LOCK does not, so that a snapshot can be taken after it.
+    pub(in crate::session) snapshot: bool,
+    pub(in crate::session) time: bool,
+}
+
+impl Transaction {
+    /// Returns a connection to each shard, inside the transaction if there is one.
+    pub(in crate::session) async fn enter(
+        &mut self,
+        shards: &[u16],
+        access: Access,
+        needs: Needs,
+    ) -> Result<Vec<Connection>, QueryError> {
+        let mut connections = Vec::new();
+        for shard in shards {
+            connections.push(match self.open {
+                Some(_) => self.join(*shard).await?,
+                None => self.connections.connection(*shard, access).await?,
+            });
+        }
+        for connection in &connections {
+            self.reach.add(connection.shard, connection.role);
+        }
+        let Some(transaction) = &mut self.open else { return Ok(connections) };
+        for participant in &mut transaction.participants {
+            participant.is_used |= connections.contains(&participant.connection);
+        }
+        if let Some(first) = connections.first() {
+            transaction.clock.get_or_insert((*first, None));
+        }
+        let is_alone = transaction.is_single_statement() && shards.len() == 1;
+        if needs.snapshot && !is_alone {
+            self.take_snapshot().await?;
+        }
+        if needs.time {
+            self.share_time(&connections).await?;
+        }
+        Ok(connections)
+    }
+
+    /// The first participant. One joins if there is none.
+    pub(in crate::session) async fn any_participant(&mut self) -> Result<Connection, QueryError> {
+        let first = self.open.as_ref().and_then(|it| it.participants.first());
+        self.join(first.map_or(self.context.any_shard(), |participant| participant.connection.shard)).await
+    }
+
+    /// Records a statement that fixes the options of its transaction, such as the isolation level.
+    pub(in crate::session) fn note_query(&mut self) {
+        self.open.iter_mut().for_each(|transaction| transaction.has_queried = true);
+    }
+
+    /// A participant that knows whether the options of the transaction can still be changed.
+    pub(super) async fn for_options(&mut self) -> Result<Connection, QueryError> {
+        let first = self.any_participant().await?;
+        if self.open.as_ref().is_some_and(|transaction| transaction.has_queried) {
+            self.enter(&[first.shard], Access::Write, Needs { snapshot: true, time: false }).await?;
+            self.connections.get(first)?.queue("SELECT")?;
+        }
+        Ok(first)
+    }
+
+    async fn join(&mut self, shard: u16) -> Result<Connection, QueryError> {
+        self.context.handle.interrupts.check()?;
+        let Some(transaction) = &self.open else {
+            return self.connections.connection(shard, Access::Write).await;
+        };
+        if let Some(known) = transaction.participants.iter().find(|it| it.connection.shard == shard) {
+            let (connection, is_read) = (known.connection, matches!(transaction.kind, Kind::Read(_)));
+            if !is_read && !self.connections.get(connection)?.is_still_primary().await {
+                return Err(transaction_lost(&format!("shard {shard} has lost its primary")).into());
+            }
+            return Ok(connection);
+        }
+        if transaction.has_snapshot {
+            return Err(transaction_lost(&format!(
+                "shard {shard} had no primary when the snapshot was taken"
+            ))
+            .into());
+        }
+        let access = if let Kind::Read(access) = transaction.kind { access } else { Access::Write };
+        let connection = self.connections.connection(shard, access).await?;
+        let Some(transaction) = &mut self.open else { return Ok(connection) };
+        transaction.participants.push(Participant { connection, is_used: false, has_time: false });
+        let (instance, settings) = self.connections.with_settings(connection)?;
+        let is_read = matches!(transaction.kind, Kind::Read(_));
+        if is_read && settings.read_committed_at == Some(settings.epoch()) {
+            instance.queue(&transaction.begin)?;
+            return Ok(connection);
+        }
+        // A statement may end with a comment.
+        let steps = transaction.steps.iter().map(|step| &step.sql[..]);
+        let sql: Vec<&str> = [&transaction.begin[..]].into_iter().chain(steps).chain([ISOLATION]).collect();
+        match instance.value(&sql.join("\n;")).await {
+            Ok(isolation) => transaction.isolation = Isolation::of(&isolation),
+            Err(error) => {
+                // It may lack savepoints, so the transaction cannot continue there.
+                transaction.participants.pop();
+                instance.abandon().await;
+                return Err(error);
+            }
+        }
+        if is_read && transaction.isolation == Isolation::ReadCommitted {
+            self.connections.settings.read_committed_at = Some(self.connections.settings.epoch());
+        }
+        Ok(connection)
+    }
+
+    /// Runs a statement that has changed the transaction on one shard on the others, too, and on those that join later.
+    pub(super) async fn repeat(&mut self, sql: &str, done: Connection) -> Result<(), QueryError> {
+        self.on_participants(sql, Some(done)).await?;
+        let Some(transaction) = &mut self.open else { return Ok(()) };
+        if transaction.steps.last().is_none_or(|last| last.sql != sql) {
+            transaction.steps.push(Repeated { sql: sql.to_owned(), savepoint: None });
+        }
+        // It may have been RESET ALL or SET TRANSACTION.
+        transaction.participants.iter_mut().for_each(|participant| participant.has_time = false);
+        if transaction.clock.is_none() {
+            transaction.isolation = Isolation::of(&self.connections.get(done)?.value(ISOLATION).await?);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn on_participants(
+        &mut self,
+        sql: &str,
+        except: Option<Connection>,
+    ) -> Result<(), QueryError> {
+        let participants = self.open.iter().flat_map(|it| &it.participants).map(|it| it.connection);
+        let connections: Vec<_> = participants.filter(|connection| Some(*connection) != except).collect();
+        on_each(&mut self.connections.several(&connections), sql).await
+    }
+
+    /// For REPEATABLE READ and SERIALIZABLE: takes the snapshot on all shards at once, because any may be used later.
+    async fn take_snapshot(&mut self) -> Result<(), QueryError> {
+        let (router, shards) = (self.context.router.clone(), self.context.router.shards.count());
+        let is_due =
+            self.open.as_ref().is_some_and(|it| !it.has_snapshot && it.isolation != Isolation::ReadCommitted);
+        if !is_due || self.context.direct.is_some() || shards == 1 {
+            return Ok(());
+        }
+        let may_spread = self.open.as_ref().is_some_and(|it| !it.is_single_statement());
+        let mut connections = Vec::new();
+        for shard in 0..shards {
+            let has_joined =
+                self.open.iter().flat_map(|it| &it.participants).any(|it| it.connection.shard == shard);
+            if has_joined || (may_spread && router.shards.topology.primary(shard).is_some()) {
+                connections.push(self.join(shard).await?);
+            }
+        }
+        let mut instances = self.connections.several(&connections);
+        let targets: Vec<_> = instances.iter().map(|instance| instance.target.clone()).collect();
+        let gate =
+            Gate::close(&router.shards, &self.context.database, &targets, &self.context.handle.interrupts)
+                .await?;
+        let taken = on_each(&mut instances, "SELECT").await.and(gate.open().await);
+        if let Some(transaction) = &mut self.open {
+            transaction.has_snapshot = true;
+            if taken.is_err() {
+                // A savepoint must not bring back snapshots that may not belong together.
+                transaction.steps.clear();
+            }
+        }
+        taken
+    }
+
+    async fn share_time(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+        for connection in connections {
+            let mut participants = self.open.iter().flat_map(|it| &it.participants);
+            if self.has_own_time(*connection)
+                || participants.any(|it| it.connection == *connection && it.has_time)
+            {
+                continue;
+            }
+            let time = escape_literal(&self.transaction_time().await?);
+            self.connections.get(*connection)?.queue(&format!("SET LOCAL quartet.now = {time}"))?;
+            for participant in self.open.iter_mut().flat_map(|it| &mut it.participants) {
+                participant.has_time |= participant.connection == *connection;
+            }
+        }
+        Ok(())
+    }
+
+    /// In the format of ISO 8601. Empty before the first statement.
+    pub(in crate::session) async fn transaction_time(&mut self) -> Result<String, QueryError> {
+        let Some((clock, time)) = self.open.as_mut().and_then(|it| it.clock.as_mut()) else {
+            return Ok(String::new());
+        };
+        let now = "SELECT pg_catalog.to_json(pg_catalog.now()) OPERATOR(pg_catalog.#>>) '{}'";
+        match time {
+            Some(time) => Ok(time.clone()),
+            None => Ok(time.insert(self.connections.get(*clock)?.value(now).await?).clone()),
+        }
+    }
+
+    /// Whether PostgreSQL's own `now()` is the time of the transaction on this connection.
+    pub(in crate::session) fn has_own_time(&self, connection: Connection) -> bool {
+        self.open.as_ref().and_then(|it| it.clock.as_ref()).is_none_or(|(clock, _)| *clock == connection)
+    }
+
+    /// Like [`Self::enter`], for a statement that may need other shards afterwards.
+    pub(in crate::session) async fn enter_for_more(
+        &mut self,
+        shards: &[u16],
+        time: bool,
+    ) -> Result<Vec<Connection>, QueryError> {
+        self.enter(shards, Access::Write, Needs { snapshot: false, time: false }).await?;
+        let needs = Needs { snapshot: true, time };
+        let has_one_snapshot = |it: &Open| it.isolation != Isolation::ReadCommitted;
+        if self.open.as_ref().is_some_and(|it| it.is_single_statement() && has_one_snapshot(it)) {
+            let all: Vec<u16> = (0..self.context.router.shards.count()).collect();
+            self.enter(&all, Access::Write, Needs { time: false, ..needs }).await?;
+        }
+        self.enter(shards, Access::Write, needs).await
+    }
+
+    /// A connection for what every shard can answer. In a transaction, it is the one whose time counts.
+    pub(in crate::session) async fn nearest(&mut self) -> Result<Connection, QueryError> {
+        let clock = self.open.as_ref().and_then(|it| it.clock.as_ref());
+        let shard = clock.map_or(self.context.any_shard(), |(connection, _)| connection.shard);
+        Ok(self.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0])
+    }
+}

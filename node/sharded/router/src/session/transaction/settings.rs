@@ -1,0 +1,181 @@
+//! Gives all shards of a transaction the settings that a statement has changed on one.
+
+use pg_query::NodeEnum;
+use quartet_pgwire::Bind;
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{Action, Effects, Statement, is_custom_setting};
+
+use super::Transaction;
+use crate::instance::QueryError;
+use crate::pool::SettingValues as Values;
+use crate::session::client::Client;
+use crate::session::connections::settings::{Changes, NAMES_MAX, check_parameters, custom_settings, set_sql};
+use crate::session::connections::{Access, Connection};
+
+impl Transaction {
+    /// Runs SET, RESET or SET CONSTRAINTS.
+    pub(in crate::session) async fn set(
+        &mut self,
+        client: &mut Client,
+        statement: &Statement,
+        name: Option<&String>,
+    ) -> Result<String, QueryError> {
+        self.connections.settings.note_change();
+        let connection = match &self.open {
+            None => self.connections.connection(self.context.any_shard(), Access::Read).await?,
+            Some(_) if statement.text.to_ascii_lowercase().contains("transaction") => {
+                self.for_options().await?
+            }
+            Some(_) => self.any_participant().await?,
+        };
+        let instance = self.connections.get(connection)?;
+        instance.notices.clear();
+        let tag = instance.command(&statement.text).await;
+        client.forward(&instance.notices);
+        let tag = tag?;
+        if let Err(error) = check_parameters(&instance.parameters) {
+            if self.open.is_none() {
+                instance.query("SET client_encoding = 'UTF8'; SET standard_conforming_strings = on").await?;
+            }
+            return Err(error.into());
+        }
+        client.report(&instance.parameters);
+        let deferred = self.open.as_ref().and_then(|it| it.changes.connections.last().copied());
+        let mut own = Changes::default();
+        self.open.as_mut().map_or(&mut own, |it| &mut it.changes).add(connection, name.cloned());
+        if self.open.is_some() {
+            self.repeat(&statement.text, connection).await?;
+            // It may have fired deferred triggers.
+            if let Some(deferred) =
+                deferred.filter(|_| matches!(statement.node, NodeEnum::ConstraintsSetStmt(_)))
+            {
+                self.share_settings_of_code(client, deferred).await?;
+            }
+        } else {
+            self.connections.read_back(client, own).await?;
+        }
+        Ok(tag)
+    }
+
+    /// Before a statement that may run stored code. If that may change the session, notes where to look afterwards, also
+    /// if it fails.
+    pub(in crate::session) fn before_code(
+        &mut self,
+        connections: &[Connection],
+        statement: &Statement,
+        bind: &Bind,
+        catalog: &Catalog,
+        effects: Effects,
+    ) {
+        if statement.action != Action::FirstShard && self.context.direct.is_none() {
+            for connection in connections {
+                self.connections
+                    .get(*connection)
+                    .iter_mut()
+                    .for_each(|it| it.forget_old_plans(catalog.snapshot.fingerprint));
+            }
+        }
+        self.note_effects(connections, statement, bind, catalog, effects);
+    }
+
+    pub(in crate::session) fn note_effects(
+        &mut self,
+        connections: &[Connection],
+        statement: &Statement,
+        bind: &Bind,
+        catalog: &Catalog,
+        effects: Effects,
+    ) {
+        let Some(transaction) = &mut self.open else { return };
+        if effects.has_any(Effects::SESSION_LOCK) {
+            transaction.changes.locks = true;
+            self.connections.settings.holds_locks = true;
+        }
+        if !effects.has_any(Effects::SETTING | Effects::DYNAMIC) {
+            return;
+        }
+        self.connections.settings.note_change();
+        transaction.changes.effects |= effects;
+        let parameters = (1..).zip(&bind.values).filter_map(|(number, value)| {
+            let text = std::str::from_utf8(value.as_ref()?).ok()?;
+            (is_custom_setting(text) || statement.scan.setting_parameters.contains(&number))
+                .then(|| text.to_owned())
+        });
+        let mut names: Vec<String> =
+            parameters.chain(statement.scan.settings.union(&catalog.settings).cloned()).collect();
+        if effects.has_any(Effects::DYNAMIC) {
+            let values = bind.values.iter().flatten().filter_map(|value| std::str::from_utf8(value).ok());
+            names.extend(
+                [&statement.text[..]].into_iter().chain(values).flat_map(custom_settings).take(NAMES_MAX),
+            );
+        }
+        for connection in connections {
+            transaction.changes.add(*connection, names.clone());
+        }
+    }
+
+    /// Before code that may change settings on several shards: their values, if they must be told from changed ones.
+    pub(in crate::session) async fn settings_before(
+        &mut self,
+        connections: &[Connection],
+        effects: Effects,
+    ) -> Result<Values, QueryError> {
+        match (&self.open, connections) {
+            (Some(transaction), [first, _, ..])
+                if effects.changes_session() && !transaction.is_single_statement() =>
+            {
+                let (instance, settings) = self.connections.with_settings(*first)?;
+                settings.read(instance, &transaction.changes).await
+            }
+            _ => Ok(Values::new()),
+        }
+    }
+
+    /// After such a statement: gives the transaction's other shards the settings of this one.
+    pub(in crate::session) async fn share_settings(
+        &mut self,
+        client: &mut Client,
+        connection: Connection,
+    ) -> Result<(), QueryError> {
+        self.share_changes(client, &[connection], &Values::new()).await
+    }
+
+    /// Gives all shards of the transaction what has changed on any of these. The last change counts.
+    pub(in crate::session) async fn share_changes(
+        &mut self,
+        client: &mut Client,
+        connections: &[Connection],
+        before: &Values,
+    ) -> Result<(), QueryError> {
+        let Some(transaction) = &self.open else { return Ok(()) };
+        let mut changed = Values::new();
+        for connection in connections.iter().filter(|it| transaction.changes.connections.contains(it)) {
+            let (instance, settings) = self.connections.with_settings(*connection)?;
+            check_parameters(&instance.parameters)?;
+            if !transaction.is_single_statement() {
+                let values = settings.read(instance, &transaction.changes).await?;
+                changed.extend(values.into_iter().filter(|(name, value)| before.get(name) != Some(value)));
+            }
+        }
+        let Some(first) = connections.first().filter(|_| !changed.is_empty()) else { return Ok(()) };
+        let (sql, instance) = (set_sql(&changed, true), self.connections.get(*first)?);
+        if connections.len() > 1 {
+            instance.query(&sql).await?;
+        }
+        client.report(&instance.parameters);
+        self.repeat(&sql, *first).await
+    }
+
+    /// After a statement that may have continued earlier code.
+    pub(in crate::session) async fn share_settings_of_code(
+        &mut self,
+        client: &mut Client,
+        connection: Connection,
+    ) -> Result<(), QueryError> {
+        if self.open.as_ref().is_some_and(|it| it.changes.effects.changes_session()) {
+            self.connections.settings.note_change();
+            self.share_settings(client, connection).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! What the other parts of a session can ask about its transaction, and record in it.
+
+use std::sync::Arc;
+
+use quartet_pgwire::{SqlError, SqlState, TransactionStatus};
+use quartet_plan::catalog::Catalog;
+
+use super::{Kind, Open, Transaction};
+use crate::session::connections::Connection;
+use crate::topology::Role;
+
+impl Transaction {
+    pub(in crate::session) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    pub(in crate::session) fn status(&self) -> TransactionStatus {
+        match &self.open {
+            Some(open) if open.failed => TransactionStatus::Failed,
+            Some(_) => TransactionStatus::Open,
+            None => TransactionStatus::Idle,
+        }
+    }
+
+    pub(in crate::session) fn check_usable(&self) -> Result<(), SqlError> {
+        if !self.open.as_ref().is_some_and(|transaction| transaction.failed) {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            SqlState::IN_FAILED_SQL_TRANSACTION,
+            "current transaction is aborted, commands ignored until end of transaction block",
+        ))
+    }
+
+    /// PostgreSQL does not count these as transaction blocks, although they are on the shards.
+    pub(in crate::session) fn is_pipeline(&self) -> bool {
+        self.open.as_ref().is_some_and(|it| it.kind == Kind::Pipeline)
+    }
+
+    pub(in crate::session) fn is_single_statement(&self) -> bool {
+        self.open.as_ref().is_some_and(Open::is_single_statement)
+    }
+
+    pub(in crate::session) fn has_snapshot(&self) -> bool {
+        self.open.as_ref().is_some_and(|it| it.has_snapshot)
+    }
+
+    pub(in crate::session) fn first_participant(&self) -> Option<Connection> {
+        Some(self.open.as_ref()?.participants.first()?.connection)
+    }
+
+    pub(in crate::session) fn uses_replica(&self) -> bool {
+        self.open.iter().flat_map(|it| &it.participants).any(|it| it.connection.role == Role::Replica)
+    }
+
+    /// A rollback to a savepoint with this number or a lower one ends what is opened now.
+    pub(in crate::session) fn savepoints_made(&self) -> u64 {
+        self.counter
+    }
+
+    /// Its number.
+    pub(in crate::session) fn innermost_savepoint(&self) -> Option<u64> {
+        self.open.as_ref()?.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.number))
+    }
+
+    pub(in crate::session) fn uncommitted_catalog(&self) -> Option<Arc<Catalog>> {
+        self.open.as_ref()?.catalog.clone()
+    }
+
+    pub(in crate::session) fn note_definition(&mut self, after: Arc<Catalog>) {
+        if let Some(open) = &mut self.open {
+            open.catalog = Some(after);
+        }
+    }
+
+    pub(in crate::session) fn note_change_of_copies(&mut self, catalog: &Catalog) {
+        if let Some(open) = &mut self.open {
+            open.copied_triggers = catalog.copied_triggers();
+        }
+    }
+
+    pub(in crate::session) fn take_fatal_error(&mut self) -> Option<SqlError> {
+        self.fatal_error.take()
+    }
+}

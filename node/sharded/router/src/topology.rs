@@ -1,0 +1,102 @@
+//! Questions to the router's view of the shards.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_security::Security;
+use quartet_topology::view::{Shard, View};
+use tokio::sync::watch;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Role {
+    Primary,
+    Replica,
+}
+
+/// An instance, and the term of its shard when it was chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) shard: u16,
+    pub(crate) role: Role,
+    pub(crate) term: u64,
+    pub(crate) address: String,
+}
+
+#[derive(Clone)]
+pub(crate) struct Topology {
+    pub(crate) view: watch::Receiver<View>,
+    /// How long a statement waits for a primary.
+    pub(crate) patience: Duration,
+    pub(crate) security: Security,
+}
+
+impl Topology {
+    pub(crate) fn shard<T: Default>(&self, shard: u16, read: impl FnOnce(&Shard) -> T) -> T {
+        self.view.borrow().shards.get(usize::from(shard)).map(read).unwrap_or_default()
+    }
+
+    /// The shard's primary, if its lease is valid.
+    pub(crate) fn primary(&self, shard: u16) -> Option<Target> {
+        self.shard(shard, |known| {
+            let address =
+                known.primary.as_ref().filter(|it| it.lease_until > Instant::now())?.address.clone();
+            Some(Target { shard, role: Role::Primary, term: known.term, address })
+        })
+    }
+
+    pub(crate) async fn wait_for_primary(&self, shard: u16, deadline: Instant) -> Result<Target, SqlError> {
+        self.wait(deadline, || self.primary(shard)).await.ok_or_else(|| {
+            SqlError::new(SqlState::CANNOT_CONNECT_NOW, format!("shard {shard} has no primary"))
+                .hint("The statement was not sent. Retry after a replica has been promoted.")
+        })
+    }
+
+    /// Whether the instance has its role now. For a primary: its lease is valid, so no other primary can exist.
+    pub(crate) fn has_role(&self, target: &Target) -> bool {
+        self.shard(target.shard, |known| match target.role {
+            Role::Primary => {
+                known.term == target.term
+                    && known.primary.as_ref().is_some_and(|it| it.lease_until > Instant::now())
+            }
+            Role::Replica => known.replicas.iter().any(|replica| replica.address == target.address),
+        })
+    }
+
+    fn is_replaced(&self, target: &Target) -> bool {
+        target.role == Role::Primary && self.shard(target.shard, |known| known.term > target.term)
+    }
+
+    /// Like [`Self::has_role`], but waits for a renewal of the lease. In the same term, it also covers the time before.
+    pub(crate) async fn confirm(&self, target: &Target) -> bool {
+        let decided = || self.has_role(target).then_some(true).or(self.is_replaced(target).then_some(false));
+        self.wait(Instant::now() + self.patience, decided).await.unwrap_or(false)
+    }
+
+    /// Returns when the instance was replaced, or has been without its role for too long.
+    pub(crate) async fn until_lost(&self, target: &Target, interval: Duration) -> io::Error {
+        let mut seen = Instant::now();
+        while !self.is_replaced(target) && seen.elapsed() < self.patience + interval {
+            tokio::time::sleep(interval).await;
+            if self.has_role(target) {
+                seen = Instant::now();
+            }
+        }
+        let role = if target.role == Role::Primary { "the primary" } else { "a replica" };
+        io::Error::other(format!("{} is not {role} of shard {} any more", target.address, target.shard))
+    }
+
+    async fn wait<T>(&self, deadline: Instant, found: impl Fn() -> Option<T>) -> Option<T> {
+        if let Some(found) = found() {
+            return Some(found);
+        }
+        let mut view = self.view.clone();
+        loop {
+            view.mark_unchanged();
+            if let Some(found) = found() {
+                return Some(found);
+            }
+            tokio::time::timeout_at(deadline.into(), view.changed()).await.ok()?.ok()?;
+        }
+    }
+}
