@@ -8,7 +8,7 @@ pub(super) const IMMUTABLE_CLASS: &str = "storage.storageClassName is immutable"
 const NO_DURATION: &str = "must be a duration";
 
 /// The cases of every kind.
-pub(super) fn common() -> Cases {
+fn common() -> Cases {
     let peers = |peers| json!({"networkPolicy": {"clients": {"from": peers}}});
     let block = json!({"ipBlock": {"cidr": "10.0.0.0/8"}});
     Cases {
@@ -30,6 +30,7 @@ pub(super) fn common() -> Cases {
             (json!({"deletionPolicy": "Sometimes"}), "one of Retain, Delete"),
             (json!({"imagePullPolicy": "Sometimes"}), "one of Always, IfNotPresent, Never"),
             (json!({"storage": {"size": "a lot"}}), "spec.storage.size"),
+            (json!({"storage": {"size": "big"}}), "must be a size like"),
         ],
         accepted: vec![
             json!({"tls": {"enabled": true, "required": true}}),
@@ -60,7 +61,7 @@ pub(super) fn common() -> Cases {
 }
 
 /// The cases of the kinds with an odd number of `replicas`.
-pub(super) fn replicas() -> Cases {
+fn replicas() -> Cases {
     let allowed = "replicas must be 1, 3, 5 or 7";
     let refused = [-1, 0, 2, 4, 6, 8].map(|replicas| (json!({"replicas": replicas}), allowed));
     Cases {
@@ -71,6 +72,17 @@ pub(super) fn replicas() -> Cases {
         accepted: [1, 3, 5, 7].map(|replicas| json!({"replicas": replicas})).into(),
         refused_changes: vec![(json!({"replicas": 4}), allowed)],
         accepted_changes: vec![json!({"replicas": 5})],
+        ..Cases::default()
+    }
+}
+
+/// The cases of the kinds that can continue from one member.
+fn bootstrap_from() -> Cases {
+    let from =
+        |position: &str| json!({"recovery": {"bootstrapFrom": {"member": "shop-1", "position": position}}});
+    Cases {
+        refused: vec![(from("1984"), "recovery.bootstrapFrom.position must be UUID:SEQNO")],
+        accepted: vec![from("6b1d3e2a-7c55-11f0-8de9-0242ac120002:1984")],
         ..Cases::default()
     }
 }
@@ -110,7 +122,7 @@ pub(super) fn sync_cluster() -> Cases {
     ] {
         refused.extend(values.map(|value| (json!({field: {inner: value}}), why)));
     }
-    Cases {
+    common().with(replicas()).with(bootstrap_from()).with(Cases {
         refused,
         accepted: vec![
             json!({"partitions": 1}),
@@ -122,7 +134,7 @@ pub(super) fn sync_cluster() -> Cases {
         refused_changes: vec![(json!({"partitions": 16}), "partitions is immutable")],
         accepted_changes: vec![json!({"partitions": 8})],
         ..Cases::default()
-    }
+    })
 }
 
 pub(super) fn storage_cluster() -> Cases {
@@ -130,7 +142,7 @@ pub(super) fn storage_cluster() -> Cases {
     let key = |key| json!({"s3": {"keys": [key]}});
     let mysql = |mysql| json!({"metadata": {"mysql": mysql}});
     let galera = |name, database| mysql(json!({"galeraClusterRef": {"name": name}, "database": database}));
-    Cases {
+    common().with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"replicas": 0}), "replicas must be between 1 and 32"),
             (json!({"replicas": 33}), "replicas must be between 1 and 32"),
@@ -138,6 +150,7 @@ pub(super) fn storage_cluster() -> Cases {
             (json!({"scrub": {"interval": "0d"}}), "scrub.interval must be at least 2s"),
             (json!({"s3": {"uploadExpiry": "1s"}}), "s3.uploadExpiry must be at least 2s"),
             (json!({"s3": {"buckets": [{"name": "Backups"}]}}), "s3.buckets: name must be"),
+            (json!({"s3": {"domains": ["https://s3.example.com"]}}), "s3.domains: each must be a host name"),
             (key(json!({"name": "my_app"})), "s3.keys: name must be"),
             (json!({"auth": {"tokens": [{"name": "My_app"}]}}), "auth.tokens: name must be"),
             (key(json!({"name": "app", "buckets": []})), "buckets must not be empty"),
@@ -157,6 +170,7 @@ pub(super) fn storage_cluster() -> Cases {
         ],
         accepted: vec![
             json!({"replicas": 5, "copies": 5}),
+            json!({"s3": {"domains": ["s3.example.com"]}}),
             recovery("interval", "1h"),
             json!({"replicas": 32, "scrub": {"interval": "7d"}, "s3": {"uploadExpiry": "1d12h"}}),
             key(json!({"name": "app", "buckets": ["my.backups"], "readOnly": true})),
@@ -165,14 +179,12 @@ pub(super) fn storage_cluster() -> Cases {
         ],
         accepted_changes: vec![json!({"replicas": 2})],
         ..Cases::default()
-    }
+    })
 }
 
 pub(super) fn galera_cluster() -> Cases {
-    let from =
-        |position: &str| json!({"recovery": {"bootstrapFrom": {"member": "shop-1", "position": position}}});
     let user = |database: &str| json!({"databases": [{"name": "beauty"}], "users": [{"name": "app", "database": database}]});
-    Cases {
+    common().with(replicas()).with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"version": "10.6"}), "version must be 10.11, 11.4 or 11.8"),
             (json!({"version": "11.4"}), "11.4 and 11.8 need an image"),
@@ -197,17 +209,15 @@ pub(super) fn galera_cluster() -> Cases {
             (json!({"users": [{"name": "root"}]}), "users: name must not be root"),
             (user("nowhere"), "users: database must be one of databases"),
             (json!({"databases": [{"name": "a"}, {"name": "a"}]}), "Duplicate value"),
-            (from("1984"), "recovery.bootstrapFrom.position must be UUID:SEQNO"),
         ],
         accepted: vec![
             json!({"version": "10.11", "storage": {"size": "512Mi"}}),
             json!({"storage": {"size": "1Gi"}, "server": {"gcacheSize": "768Mi", "bufferPoolSize": "32Mi"}}),
             json!({"proxy": {"replicas": 8, "queueTimeout": "10s", "stats": {"port": 80}}}),
             user("beauty"),
-            from("6b1d3e2a-7c55-11f0-8de9-0242ac120002:1984"),
         ],
         ..Cases::default()
-    }
+    })
 }
 
 pub(super) fn sharded_database() -> Cases {
@@ -219,7 +229,7 @@ pub(super) fn sharded_database() -> Cases {
         json!({"sharding": [table]})
     };
     let user = |name: &str, database: &str| json!({"databases": [{"name": "app"}], "users": [{"name": name, "database": database}]});
-    Cases {
+    common().with(Cases {
         refused: vec![
             (json!({"version": "16"}), "version must be \"15\""),
             (json!({"shards": 17}), "shards must be between 1 and 16"),
@@ -258,5 +268,5 @@ pub(super) fn sharded_database() -> Cases {
             (by(&json!({"range": [{"shard": 0}]})), "sharding: the rule of a table is immutable"),
         ],
         accepted_changes: vec![json!({"replicasPerShard": 2})],
-    }
+    })
 }

@@ -104,11 +104,10 @@ impl Cases {
 }
 
 pub(super) async fn rules(stage: Stage) -> Result<()> {
-    let counted = || cases::common().with(cases::replicas());
-    check::<SyncCluster>(&stage, counted().with(cases::sync_cluster())).await?;
-    check::<StorageCluster>(&stage, cases::common().with(cases::storage_cluster())).await?;
-    check::<GaleraCluster>(&stage, counted().with(cases::galera_cluster())).await?;
-    check::<ShardedDatabase>(&stage, cases::common().with(cases::sharded_database())).await
+    check::<SyncCluster>(&stage, cases::sync_cluster()).await?;
+    check::<StorageCluster>(&stage, cases::storage_cluster()).await?;
+    check::<GaleraCluster>(&stage, cases::galera_cluster()).await?;
+    check::<ShardedDatabase>(&stage, cases::sharded_database()).await
 }
 
 async fn check<K: Kind>(stage: &Stage, cases: Cases) -> Result<()> {
@@ -195,5 +194,33 @@ fn collect(value: &Value, messages: &mut BTreeSet<String>) {
         }
         Value::Array(items) => items.iter().for_each(|item| collect(item, messages)),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn every_rule_of_the_crds_has_a_case() {
+        let kinds = [
+            cases::sync_cluster(),
+            cases::storage_cluster(),
+            cases::galera_cluster(),
+            cases::sharded_database(),
+        ];
+        for ((_, file), cases) in CRDS.into_iter().zip(kinds) {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crds").join(file);
+            let mut rules = BTreeSet::new();
+            collect(&serde_norway::from_str(&std::fs::read_to_string(path).unwrap()).unwrap(), &mut rules);
+            assert!(!rules.is_empty(), "{file} has no rules");
+            let of_specs = cases.refused.iter().chain(&cases.refused_changes).map(|(_, why)| *why);
+            for why in of_specs.chain(cases::refused_names().into_iter().map(|(_, why)| why)) {
+                rules.retain(|message| !message.contains(why));
+            }
+            assert!(rules.is_empty(), "no case tests these rules of {file}: {rules:#?}");
+        }
     }
 }
