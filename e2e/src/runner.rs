@@ -1,4 +1,4 @@
-//! Runs scenarios: shared ones three at a time, then exclusive ones one by one.
+//! Runs series of scenarios: shared ones three at a time, then exclusive ones one by one.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -34,25 +34,51 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
     let why = "needs a kind cluster";
     let mut outcomes: Vec<_> = skipped.iter().map(|scenario| Outcome::skipped(scenario.name, why)).collect();
     let is_only = run.len() == 1;
-    let (alone, together): (Vec<_>, Vec<_>) = run.into_iter().partition(|scenario| scenario.exclusive);
+    let (alone, together): (Vec<_>, Vec<_>) =
+        in_series(run).into_iter().partition(|series| series.iter().any(|scenario| scenario.exclusive));
     if let Err(error) = restore().await {
         println!("    {error:#}");
     }
     if ours && let Err(error) = Stage::clear_all(&test_cluster.client).await {
         println!("    {error:#}");
     }
-    let shared = futures::stream::iter(&together).map(|scenario| one(paths, test_cluster, scenario, is_only));
-    outcomes.extend(shared.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
-    for scenario in &alone {
-        outcomes.push(match restore().await.context("cannot restore the cluster before the scenario") {
-            Ok(()) => one(paths, test_cluster, scenario, is_only).await,
-            failed => Outcome::report(scenario.name, Duration::ZERO, failed),
-        });
+    let follow = async |series: &[Scenario], is_alone: bool| {
+        let (mut outcomes, mut stage) = (Vec::new(), None);
+        for (at, scenario) in series.iter().enumerate() {
+            let keep = Keep { passed: at + 1 < series.len(), failed: is_only };
+            let restored = if is_alone { restore().await } else { Ok(()) };
+            outcomes.push(match restored.context("cannot restore the cluster before the scenario") {
+                Ok(()) => one(paths, test_cluster, scenario, &mut stage, keep).await,
+                failed => Outcome::report(scenario.name, Duration::ZERO, failed),
+            });
+        }
+        outcomes
+    };
+    let shared = futures::stream::iter(&together).map(|series| follow(series, false));
+    outcomes.extend(shared.buffer_unordered(AT_ONCE).concat().await);
+    for series in &alone {
+        outcomes.extend(follow(series, true).await);
     }
     if let Err(error) = restore().await {
         println!("    {error:#}");
     }
     outcomes
+}
+
+/// Groups the scenarios, and keeps their order. One that belongs to no series is a series of its own.
+fn in_series(scenarios: Vec<Scenario>) -> Vec<Vec<Scenario>> {
+    let mut all: Vec<Vec<Scenario>> = Vec::new();
+    for scenario in scenarios {
+        match all.iter_mut().find(|series| stage_name(&series[0]) == stage_name(&scenario)) {
+            Some(series) => series.push(scenario),
+            None => all.push(vec![scenario]),
+        }
+    }
+    all
+}
+
+fn stage_name(scenario: &Scenario) -> &'static str {
+    scenario.series.unwrap_or(scenario.name)
 }
 
 /// Repairs what an earlier scenario broke: ends faults, and starts stopped hosts and the operator.
@@ -67,18 +93,41 @@ async fn restore(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Keeps the namespace of a failed scenario only if no other scenario runs, because it uses the machine's resources.
-async fn one(paths: &Paths, test_cluster: &TestCluster, scenario: &Scenario, is_only: bool) -> Outcome {
+/// When the namespace stays after a scenario.
+#[derive(Clone, Copy)]
+struct Keep {
+    /// For the next scenario of the series.
+    passed: bool,
+    /// For the user. Only if no other scenario runs, because it uses the machine's resources.
+    failed: bool,
+}
+
+/// `kept` passes the namespace from one scenario of a series to the next.
+async fn one(
+    paths: &Paths,
+    test_cluster: &TestCluster,
+    scenario: &Scenario,
+    kept: &mut Option<Stage>,
+    keep: Keep,
+) -> Outcome {
     println!("--> {}: {}", scenario.name, scenario.description);
     let started = Instant::now();
-    let created = Stage::create(test_cluster.client.clone(), scenario.name, test_cluster.images.clone());
-    let stage = match created.await.context("prepare the namespace") {
+    let stage = match kept.take() {
+        Some(stage) => Ok(stage),
+        None => {
+            Stage::create(test_cluster.client.clone(), stage_name(scenario), test_cluster.images.clone())
+                .await
+        }
+    };
+    let stage = match stage.context("prepare the namespace") {
         Ok(stage) => stage,
         Err(error) => return Outcome::report(scenario.name, started.elapsed(), Err(error)),
     };
     let mut result = bounded(scenario, &stage).await;
     let took = started.elapsed();
-    if result.is_ok() {
+    if result.is_ok() && keep.passed {
+        *kept = Some(stage.clone());
+    } else if result.is_ok() {
         result = stage.clear().await.context("delete the namespace");
     }
     if let Err(error) = &result {
@@ -89,7 +138,7 @@ async fn one(paths: &Paths, test_cluster: &TestCluster, scenario: &Scenario, is_
             Ok(dir) => println!("    state and logs saved in {}", dir.display()),
             Err(error) => println!("    cannot save state and logs: {error:#}"),
         }
-        if is_only {
+        if keep.failed {
             println!("    namespace {} is kept", stage.namespace);
         } else if let Err(error) = stage.clear().await {
             println!("    {error:#}");
@@ -111,4 +160,23 @@ async fn bounded(scenario: &Scenario, stage: &Stage) -> Result<()> {
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenarios;
+
+    #[test]
+    fn every_scenario_runs_once_and_with_its_series() {
+        let all = in_series(scenarios::all().copied().collect());
+        assert_eq!(all.concat().len(), scenarios::all().count());
+        for series in all {
+            let first = series[0];
+            assert_eq!(series.len() > 1, first.series.is_some(), "{}", first.name);
+            for next in series {
+                assert_eq!((next.series, next.exclusive), (first.series, first.exclusive), "{}", next.name);
+            }
+        }
+    }
 }

@@ -65,6 +65,9 @@ impl Stage {
             return Ok(());
         }
         namespaces.delete(&self.namespace, &DeleteParams::default()).await?;
+        // No data is needed any more, so the members need not hand over their work.
+        let at_once = DeleteParams::default().grace_period(1);
+        self.api::<Pod>().delete_collection(&at_once, &ListParams::default()).await?;
         let mut is_empty = false;
         until(&format!("namespace {} to be deleted", self.namespace), GONE, async || {
             if !is_empty && self.pods("").await?.is_empty() {

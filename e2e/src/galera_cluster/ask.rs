@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use jiff::Timestamp;
-use quartet_client::galera::{CHECK_PORT, PeerReport};
+use quartet_client::galera::{CHECK_PORT, MemberState, PeerReport};
 
 use super::{Cluster, DATABASE, StateTransfer};
 use crate::wait::until;
 
 const SOCKET: &str = "/run/mysqld/mysqld.sock";
+const PEER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The status variables `wsrep_%` of a server.
 #[derive(Clone, Debug)]
@@ -62,6 +63,12 @@ impl Cluster {
     pub async fn synced(&self, members: impl IntoIterator<Item = u16>, deadline: Duration) -> Result<()> {
         let members: Vec<_> = members.into_iter().collect();
         until(&format!("members {members:?} to be Synced"), deadline, async || {
+            // Ask the managers first: starting a client in a pod takes processor time from the recovery.
+            for ordinal in members.iter().copied() {
+                if let Ok(Ok(report)) = tokio::time::timeout(PEER_DEADLINE, self.peer(ordinal)).await {
+                    ensure!(report.state == MemberState::Synced, "member {ordinal}: {:?}", report.state);
+                }
+            }
             for ordinal in members.iter().copied() {
                 let server = self.server(ordinal).await.with_context(|| format!("member {ordinal}"))?;
                 let size = server.value("wsrep_cluster_size");

@@ -6,16 +6,17 @@
 
 /// Defines a list of scenarios: name, function, options, description.
 macro_rules! scenarios {
-    ($($name:literal = $run:path $(, $how:ident $(($minutes:literal))?)*: $description:literal;)*) => {
+    ($($name:literal = $run:path $(, $how:ident $(($value:literal))?)*: $description:literal;)*) => {
         &[$(Scenario {
             name: $name,
             description: $description,
+            series: None,
             exclusive: false,
             on_kind: false,
             deadline: Duration::from_mins(10),
             by_default: false,
             run: |stage| Box::pin($run(stage)),
-        }$(.$how($($minutes)?))*),*]
+        }$(.$how($($value)?))*),*]
     };
 }
 
@@ -44,9 +45,12 @@ use crate::stage::Stage;
 pub struct Scenario {
     pub name: &'static str,
     pub description: &'static str,
-    /// Runs alone, after the others. For scenarios that break hosts, the operator or the network, count all writes to
-    /// the API server, or need every request to succeed, which the disk load of others can delay by seconds. All others
-    /// touch only their namespace and run three at a time.
+    /// The scenarios of a series follow each other in one namespace. Each applies the same resource, so only the first
+    /// one waits for its creation, and each must leave it Ready. After a failure, the next one gets a new namespace.
+    pub series: Option<&'static str>,
+    /// Runs alone, after the others. For scenarios that break hosts or the operator, count all writes to the API
+    /// server, or need every request to succeed in time, which the disk load of others can delay by seconds. All others
+    /// touch only their own pods and run three at a time.
     pub exclusive: bool,
     /// Needs a kind cluster on this machine: for faults, the audit log, or locally built images.
     pub on_kind: bool,
@@ -57,6 +61,11 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    const fn series(mut self, name: &'static str) -> Self {
+        self.series = Some(name);
+        self
+    }
+
     const fn exclusive(mut self) -> Self {
         self.exclusive = true;
         self

@@ -48,7 +48,7 @@ pub(super) async fn whole(stage: Stage) -> Result<()> {
     Ok(())
 }
 
-/// The cluster is hibernated and resumed, then its resource is deleted and recreated.
+/// The cluster is hibernated and resumed, then its resource is deleted and recreated, at first with too few members.
 pub(super) async fn hibernated_and_recreated(stage: Stage) -> Result<()> {
     let LoadedCluster { cluster, load } = LoadedCluster::create(&stage).await?;
     let uuid = cluster.status().await?.cluster.context("the status has no UUID")?;
@@ -66,6 +66,9 @@ pub(super) async fn hibernated_and_recreated(stage: Stage) -> Result<()> {
 
     cluster.delete_with_pods(DELETION_DEADLINE).await?;
     ensure!(cluster.claims().await? == kept, "deletion changed the volumes");
+    // The volumes of the other members may have newer data.
+    Cluster::apply(&stage, NAME, Cluster::spec(1)).await?;
+    cluster.condition_message("Ready", "False", "ForeignMember", &["replicas to 3"], READY_DEADLINE).await?;
     let cluster =
         Cluster::create(&stage, NAME, Cluster::spec(MEMBERS)).await.context("recreated on its volumes")?;
     check_data(&cluster, &uuid, &report).await.context("recreated on its volumes")

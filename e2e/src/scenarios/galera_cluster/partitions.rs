@@ -8,6 +8,8 @@ use super::primary_component::OneComponent;
 use super::stand::{LoadedCluster, MEMBERS, SOON, all_except};
 use crate::faults::network::{disconnect, isolate, isolate_pair};
 use crate::faults::{Fault, process};
+use crate::galera_cluster::Cluster;
+use crate::load::bank::Options;
 use crate::stage::Stage;
 use crate::wait::{throughout, until};
 
@@ -22,7 +24,7 @@ const ALL: [u16; 3] = [0, 1, 2];
 
 /// Isolates each member, then disconnects each pair. A majority always remains and serves clients.
 pub(super) async fn partitioned(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = lightly_loaded(&stage).await?;
     for alone in 0..MEMBERS {
         let cut = isolate(&test.cluster.target(alone).await?).await?;
         let what = format!("member {alone} isolated");
@@ -43,7 +45,7 @@ pub(super) async fn partitioned(stage: Stage) -> Result<()> {
 
 /// Two members can reach only each other. They have the majority, so the third must not bootstrap.
 pub(super) async fn majority_isolated(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = lightly_loaded(&stage).await?;
     for left in 0..MEMBERS {
         let pair: Vec<u16> = all_except(left).collect();
         let (one, other) = (test.cluster.target(pair[0]).await?, test.cluster.target(pair[1]).await?);
@@ -66,7 +68,7 @@ pub(super) async fn majority_isolated(stage: Stage) -> Result<()> {
 
 /// Disconnects all members from each other. No member may accept writes until the network recovers.
 pub(super) async fn no_majority(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = lightly_loaded(&stage).await?;
     let mut cuts: Vec<Fault> = Vec::new();
     for (one, other) in PAIRS {
         let (one, other) = (test.cluster.target(one).await?, test.cluster.target(other).await?);
@@ -93,7 +95,7 @@ async fn none_is_primary(test: &LoadedCluster) -> Result<()> {
 }
 
 pub(super) async fn paused(stage: Stage) -> Result<()> {
-    let test = LoadedCluster::create(&stage).await?;
+    let test = lightly_loaded(&stage).await?;
     for member in 0..MEMBERS {
         let pause = process::pause(&test.cluster.target(member).await?).await?;
         let rest: Vec<u16> = all_except(member).collect();
@@ -104,6 +106,13 @@ pub(super) async fn paused(stage: Stage) -> Result<()> {
         test.wait_recovered().await.with_context(|| what)?;
     }
     test.finish().await.map(drop)
+}
+
+/// These scenarios mostly wait for timeouts, so their clients leave the processors to other scenarios.
+async fn lightly_loaded(stage: &Stage) -> Result<LoadedCluster> {
+    let pace = Duration::from_millis(200);
+    LoadedCluster::with(stage, Cluster::spec(MEMBERS), Options { pace, rest: pace, ..Options::default() })
+        .await
 }
 
 /// Checks for the period that there is at most one Primary component, then that clients are served.

@@ -33,7 +33,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "all killed: no data is lost; one volume wiped: repaired; two of three: no member serves, the status says why";
     "damaged-log" = damaged_log::one_of_three, on_kind:
         "a flipped bit in the middle of a member's log: the member is reset and joins again without help";
-    "damaged-log-single" = damaged_log::single, on_kind, exclusive:
+    "damaged-log-single" = damaged_log::single, on_kind:
         "a flipped bit in the log of a single member: it stays blocked, serves nothing and reports the position";
     "full-disk" = full_disk::run, on_kind:
         "full volumes of one or all members: new locks are refused with the reason, renewals and releases succeed";
