@@ -6,11 +6,13 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
-use serde_json::json;
+use quartet_client::storage::StorageClient;
+use serde_json::{Value, json};
 
 use super::Scenario;
+use super::backup::{Bucket, steps};
 use crate::command::Command;
-use crate::faults::hosts;
+use crate::faults::{hosts, process};
 use crate::kubectl::Kubectl;
 use crate::paths::Paths;
 use crate::stage::Stage;
@@ -23,8 +25,12 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the routers' volumes deleted: the same primary continues; with its volume, too: the user chooses the replica";
     "remedies-lost-shard" = lost_shard, on_kind:
         "the volumes of the router and of a whole shard lost: it starts empty only on request, the other keeps its rows";
-    "remedies-lost-files" = lost_files, on_kind:
+    "remedies-lost-files" = lost_files, series("remedies-files"), on_kind:
         "a volume with the only copies of files is replaced and attached again: all files return";
+    "remedies-upload-again" = upload_again, series("remedies-files"), on_kind:
+        "lost files are uploaded again from a restored backup, and then deleted: no copy is missing";
+    "remedies-cancel-shrink" = cancel_shrink, series("remedies-files"), on_kind:
+        "scaling down waits for a member with the only copies of files, and is cancelled: it keeps its volume";
     "remedies-foreign-volumes" = foreign_volumes, on_kind:
         "starting again, a wrong volume and a wrong number of partitions delete no data; a restored claim is used";
     "remedies-lost-host" = lost_host, on_kind, exclusive:
@@ -182,6 +188,8 @@ async fn lost_shard(stage: Stage) -> Result<()> {
     admin.replace("store-shard-1-0").await?;
     admin.replace("store-router-0").await?;
     cluster.condition_message("Ready", "False", "DataLost", &["store-shard-1"], DEADLINE).await?;
+    // The empty volume has learned from the old router that the shard had data.
+    admin.replace("store-shard-1-0").await?;
     cluster.delete_with_pods(DEADLINE).await?;
     sharded_database::Cluster::create(&stage, "store", spec).await?;
     let left = rows("store-shard-0", "SELECT id FROM data").await?;
@@ -189,29 +197,94 @@ async fn lost_shard(stage: Stage) -> Result<()> {
     admin.delete_kept_volumes().await
 }
 
-/// The replaced volume has the only copy of some files.
+/// A StorageCluster of which each member has the only copy of some files.
+struct SingleCopies {
+    cluster: storage_cluster::Cluster,
+    client: StorageClient,
+    files: Vec<Uploaded>,
+}
+
+impl SingleCopies {
+    fn spec(replicas: u16) -> Value {
+        json!({"replicas": replicas, "copies": 1, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"}})
+    }
+
+    async fn create(stage: &Stage) -> Result<Self> {
+        let cluster = storage_cluster::Cluster::create(stage, "files", Self::spec(3)).await?;
+        let (client, mut files) = (cluster.client().await?, Vec::new());
+        for number in 0..40 {
+            files.push(Uploaded::upload(&client, &format!("file-{number}"), 1000).await?);
+        }
+        Ok(Self { cluster, client, files })
+    }
+
+    /// Returns the volume with the lost files.
+    async fn lose_some(&self, admin: &Admin) -> Result<String> {
+        let kept = admin.replace("files-2").await?;
+        until("files to be lost", DEADLINE, async || {
+            ensure!(self.client.lost_files().await?.total > 0, "none is listed");
+            Ok(())
+        })
+        .await?;
+        self.cluster.ready(DEADLINE).await?;
+        Ok(kept)
+    }
+
+    async fn wait_complete(&self) -> Result<()> {
+        self.cluster.ready(DEADLINE).await?;
+        for file in &self.files {
+            until("the file to return", DEADLINE, async || file.reads_back(&self.client).await).await?;
+        }
+        self.cluster.condition("FullyReplicated", "True", "AllCopiesStored", DEADLINE).await.map(drop)
+    }
+}
+
 async fn lost_files(stage: Stage) -> Result<()> {
-    let admin = Admin::new(&stage).await?;
-    let spec =
-        json!({"replicas": 3, "copies": 1, "storage": {"size": "256Mi"}, "recovery": {"interval": "2s"}});
-    let cluster = storage_cluster::Cluster::create(&stage, "files", spec).await?;
-    let (client, mut files) = (cluster.client().await?, Vec::new());
-    for number in 0..40 {
-        files.push(Uploaded::upload(&client, &format!("file-{number}"), 1000).await?);
-    }
-    let kept = admin.replace("files-2").await?;
-    until("files to be lost", DEADLINE, async || {
-        ensure!(client.lost_files().await?.total > 0, "none is listed");
-        Ok(())
-    })
-    .await?;
-    cluster.ready(DEADLINE).await?;
+    let (admin, test) = (Admin::new(&stage).await?, SingleCopies::create(&stage).await?);
+    let kept = test.lose_some(&admin).await?;
     admin.attach("files-2", &kept).await?;
-    for file in &files {
-        until("the file to return", DEADLINE, async || file.reads_back(&client).await).await?;
-    }
-    cluster.condition("FullyReplicated", "True", "AllCopiesStored", DEADLINE).await?;
+    test.wait_complete().await?;
     admin.delete_kept_volumes().await
+}
+
+async fn upload_again(stage: Stage) -> Result<()> {
+    let (admin, mut test) = (Admin::new(&stage).await?, SingleCopies::create(&stage).await?);
+    let (bucket, server) = Bucket::beside(&stage, false).await?;
+    bucket.publish(&stage).await?;
+    test.cluster.change(json!({"backup": {"s3": bucket.s3(), "schedule": "@monthly"}})).await?;
+    steps::back_up(&test.cluster).await?;
+    test.lose_some(&admin).await?;
+    test.cluster.condition_message("FullyReplicated", "False", "FilesLost", &["file-"], DEADLINE).await?;
+
+    let mut spec = SingleCopies::spec(1);
+    spec["restore"] = json!({"s3": bucket.s3()});
+    let restored = storage_cluster::Cluster::create_within(&stage, "restored", spec, DEADLINE).await?;
+    let saved = restored.client().await?;
+    for lost in test.client.lost_files().await?.files {
+        let content = saved.get(lost.file_key).await?.bytes().await?;
+        let stored = test.client.put(&lost.original_filename, content.to_vec()).await?;
+        test.client.delete(lost.file_key).await?;
+        if let Some(file) = test.files.iter_mut().find(|file| file.stored.file_key == lost.file_key) {
+            file.stored = stored;
+        }
+    }
+    test.cluster.change(json!({"backup": null})).await?;
+    test.wait_complete().await?;
+    tokio::try_join!(restored.delete(DEADLINE), server.stage.clear(), admin.delete_kept_volumes()).map(drop)
+}
+
+async fn cancel_shrink(stage: Stage) -> Result<()> {
+    let test = SingleCopies::create(&stage).await?;
+    let (cluster, claims) = (&test.cluster, test.cluster.claims().await?);
+    let paused = process::pause(&cluster.target(2).await?).await?;
+    cluster.change(json!({"replicas": 2})).await?;
+    cluster.condition_message("Ready", "False", "Shrinking", &[], DEADLINE).await?;
+    cluster.change(json!({"replicas": 3})).await?;
+    cluster.wait_status("the old number of members", DEADLINE, |_| Ok(())).await?;
+    paused.heal().await?;
+    test.wait_complete().await?;
+    ensure!(cluster.claims().await? == claims, "a volume was replaced");
+    Ok(())
 }
 
 /// A resource starts again, and the volume of the first one is attached to it by mistake.

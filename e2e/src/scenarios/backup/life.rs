@@ -67,6 +67,7 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
 
     let third = step("interrupted backup repeated", life.interrupt_backup::<S>(&cluster)).await?;
     step("old backup removed", life.is_removed(&cluster, &first.name)).await?;
+    step("verified", steps::verified(&cluster)).await?;
     steps::metrics(&cluster, true, Some(&third)).await?;
 
     let time = step("written after the backup", saved.write_late(&cluster)).await?;

@@ -8,7 +8,7 @@ mod life;
 mod refusals;
 mod sharded_database;
 pub(super) mod short;
-mod steps;
+pub(super) mod steps;
 mod storage_cluster;
 mod sync_cluster;
 

@@ -37,7 +37,7 @@ pub(super) async fn request<K: Kind>(cluster: &Subject<K>) -> Result<String> {
 }
 
 /// Takes a backup now.
-pub(super) async fn back_up<K: Kind>(cluster: &Subject<K>) -> Result<StoredBackup> {
+pub(in crate::scenarios) async fn back_up<K: Kind>(cluster: &Subject<K>) -> Result<StoredBackup> {
     backed_up(cluster, Some(&request(cluster).await?), BACKUP_DEADLINE).await
 }
 
@@ -56,6 +56,17 @@ pub(super) async fn backed_up<K: Kind>(
         newest.with_context(|| format!("the last attempt is {last:?}"))
     };
     newest(&cluster.wait_status("a backup", deadline, |status| newest(status).map(drop)).await?)
+}
+
+/// Waits until the data of every listed backup has been read back.
+pub(super) async fn verified<K: Kind>(cluster: &Subject<K>) -> Result<()> {
+    let all = cluster.wait_status("verified backups", BACKUP_DEADLINE, |status| {
+        let listed = backups(status)?.backups;
+        let is_verified = |it: &StoredBackup| it.verified.as_ref().is_some_and(|at| at.0 >= it.started_at.0);
+        ensure!(!listed.is_empty() && listed.iter().all(is_verified), "{listed:?} are listed");
+        Ok(())
+    });
+    all.await.map(drop)
 }
 
 /// Waits until the condition is False with this reason, and its message has all `parts`.

@@ -16,7 +16,7 @@ use crate::stage::Stage;
 use crate::wait::until;
 
 /// The last release.
-const FROM: &str = "60c9354";
+const FROM: &str = "663fc257";
 const ROLLOUT_DEADLINE: Duration = Duration::from_mins(15);
 
 pub(super) async fn under_load(stage: Stage) -> Result<()> {
