@@ -3,9 +3,6 @@
 use clap::builder::FalseyValueParser;
 use clap::{Args as Group, Parser, Subcommand};
 
-/// Tests that normally check only a sample check everything if this variable is set.
-pub const ALL: &str = "QUARTET_ALL";
-
 /// Runs and tests Quartet on a kind cluster.
 #[derive(Debug, Parser)]
 #[command(name = "cargo e2e", bin_name = "cargo e2e")]
@@ -57,7 +54,7 @@ pub struct Test {
     #[arg(env = "QUARTET_FILTER")]
     pub filter: Option<String>,
     /// All scenarios, and more seeds in the other tests. Takes hours.
-    #[arg(long, env = ALL, conflicts_with = "filter", value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "QUARTET_ALL", conflicts_with = "filter", value_parser = FalseyValueParser::new())]
     pub all: bool,
     /// Change this machine without asking. Without a terminal, it never asks.
     #[arg(long, short, env = "QUARTET_YES", value_parser = FalseyValueParser::new())]

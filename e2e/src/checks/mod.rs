@@ -48,10 +48,12 @@ pub async fn first(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Ou
         }
     }
     let mut tests = Vec::new();
-    outcomes.push(one("programs", async { unit::build(paths).await.map(|built| tests = built) }).await);
-    outcomes.push(one("unit-tests", unit::run(paths, progress, &tests, options.all)).await);
+    outcomes.push(
+        one("programs", async { unit::build(paths, options.all).await.map(|built| tests = built) }).await,
+    );
+    outcomes.push(one("unit-tests", unit::run(paths, progress, &tests)).await);
     if !options.all {
-        outcomes.push(Outcome::skipped(&format!("{} long unit tests", unit::LONG.len()), ONLY_WITH_ALL));
+        outcomes.push(Outcome::skipped("long unit tests", ONLY_WITH_ALL));
     }
     let crds = ["crds", "--out", "crds", "--chart", "charts/quartet", "--check"];
     outcomes.push(
@@ -66,6 +68,7 @@ pub async fn in_background(paths: &Paths, options: &Test) -> Vec<Outcome> {
         "clippy",
         "--workspace",
         "--all-targets",
+        "--features=long",
         "--",
         "-D",
         "warnings",

@@ -6,9 +6,8 @@ use jiff::Timestamp;
 use quartet_backup::{Bucket, Chosen, Folder, Restore, Target};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::{self, BACKUP_FILE, CheckedReport, RESTORE_FILE, Start};
+use quartet_test_support::{Cluster, until};
 use serde_json::json;
-
-use crate::processes::{Cluster, until};
 
 pub(crate) struct Server {
     pub(crate) cluster: Cluster,

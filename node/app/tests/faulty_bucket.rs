@@ -14,10 +14,9 @@ use futures::{StreamExt, stream};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use quartet_backup::Bucket;
+use quartet_test_support::{sized, until};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-
-use crate::processes::until;
 
 /// What the head of a request or an answer counts for [`FaultyBucket::hold_after`].
 const HEAD_BYTES: usize = 500;
@@ -58,10 +57,8 @@ impl Fault {
 /// A request is described as `METHOD /PATH?QUERY`.
 #[derive(Default)]
 pub(crate) struct Rules {
-    /// A minute with `QUARTET_ALL`.
-    pub(crate) outage: Duration,
-    /// 20 s with `QUARTET_ALL`.
-    pub(crate) delay: Duration,
+    /// Faults last as long as real ones.
+    is_slow: bool,
     /// Each of the next requests takes one.
     pub(crate) planned: VecDeque<Option<Fault>>,
     /// For all requests that contain the text.
@@ -90,14 +87,11 @@ impl FaultyBucket {
     /// Starts without faults.
     pub(crate) async fn before(s3: &Bucket) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let periods_ms =
-            if std::env::var_os("QUARTET_ALL").is_some() { [60_000, 20_000] } else { [400, 150] };
-        let [outage, delay] = periods_ms.map(Duration::from_millis);
         let proxy = Self {
             s3: Bucket { endpoint: format!("http://{}", listener.local_addr().unwrap()), ..s3.clone() },
             upstream: s3.endpoint.clone(),
             http: quartet_client::http().build().unwrap(),
-            rules: Arc::new(Mutex::new(Rules { outage, delay, ..Rules::default() })),
+            rules: Arc::default(),
             left: watch::Sender::new(u64::MAX),
         };
         let routes = axum::Router::new().fallback(answer).with_state(proxy.clone());
@@ -109,11 +103,12 @@ impl FaultyBucket {
         self.rules.lock().unwrap()
     }
 
-    /// Gives each fault once, at random places among the next `requests`.
+    /// Gives each fault once, at random places among the next `requests`. In the long tier, they are slow one time in four.
     pub(crate) fn scatter(&self, faults: &[Fault], requests: usize, random: &mut fastrand::Rng) {
         let mut planned: Vec<_> = faults.iter().copied().map(Some).collect();
         planned.resize(requests.max(faults.len()), None);
         random.shuffle(&mut planned);
+        self.rules().is_slow = sized(false, random.u8(..4) == 0);
         self.rules().planned.extend(planned);
     }
 
@@ -168,6 +163,14 @@ impl FaultyBucket {
 }
 
 impl Rules {
+    fn outage(&self) -> Duration {
+        Duration::from_millis(if self.is_slow { 60_000 } else { 400 })
+    }
+
+    fn delay(&self) -> Duration {
+        Duration::from_millis(if self.is_slow { 20_000 } else { 150 })
+    }
+
     fn is_away(&self) -> bool {
         self.away_until.is_some_and(|end| Instant::now() < end)
     }
@@ -181,7 +184,7 @@ impl Rules {
         }
         let fault = always.or_else(|| self.planned.pop_front().flatten());
         if fault == Some(Fault::Outage) {
-            self.away_until = Some(Instant::now() + self.outage);
+            self.away_until = Some(Instant::now() + self.outage());
         }
         fault
     }
@@ -207,7 +210,7 @@ async fn answer(State(proxy): State<FaultyBucket>, request: Request) -> Result<R
     proxy.pass(body.len()).await;
     let (fault, refusal, delay) = {
         let mut rules = proxy.rules();
-        (rules.fault(&request), rules.refusal(&request), rules.delay)
+        (rules.fault(&request), rules.refusal(&request), rules.delay())
     };
     match (fault, refusal) {
         (Some(Fault::Outage | Fault::Unavailable), _) => return Ok(error(503, "ServiceUnavailable")),

@@ -6,11 +6,10 @@ use futures::TryStreamExt;
 use quartet_backup::{Chosen, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::{CheckedReport, LATEST};
+use quartet_test_support::{sized, until};
 
 use crate::bucket::{Server, checked, set_target, start_backup};
 use crate::faulty_bucket::{Fault, FaultyBucket};
-use crate::processes::until;
-use crate::raft_backups::is_long_run;
 
 pub(crate) struct Run<'a> {
     pub(crate) server: &'a Server,
@@ -68,8 +67,7 @@ impl Run<'_> {
 
     /// Wait for [`FaultyBucket::has_recovered`] afterwards.
     pub(crate) fn disturb_restore(&mut self) {
-        let faults =
-            self.random.choose_multiple(Fault::ALL, if is_long_run() { Fault::ALL.len() } else { 2 });
+        let faults = self.random.choose_multiple(Fault::ALL, sized(2, Fault::ALL.len()));
         self.proxy.scatter(&faults, faults.len() + 2, &mut self.random);
     }
 

@@ -274,7 +274,8 @@ fn images_are_configurable_and_default_to_the_charts_version() {
 
 #[test]
 fn optional_objects_can_be_enabled_and_disabled() {
-    assert!(render(&[]).of_kind("ServiceMonitor").is_empty());
+    let usual = render(&[]);
+    assert!(usual.of_kind("ServiceMonitor").is_empty());
     assert_eq!(render(&["metrics.serviceMonitor.enabled=true"]).of_kind("ServiceMonitor").len(), 1);
     let absent = [
         ("Service", "metrics.service.enabled=false"),
@@ -283,7 +284,7 @@ fn optional_objects_can_be_enabled_and_disabled() {
         ("RoleBinding", "rbac.create=false"),
     ];
     for (kind, set) in absent {
-        assert!(!render(&[]).of_kind(kind).is_empty(), "{kind}");
+        assert!(!usual.of_kind(kind).is_empty(), "{kind}");
         assert!(render(&[set]).of_kind(kind).is_empty(), "{kind} with {set}");
     }
     let given = render(&[r#"serviceAccount={"create": false, "name": "mine"}"#]);

@@ -4,13 +4,13 @@ use mysql_async::prelude::Queryable;
 use quartet_backup::Target;
 use quartet_client::galera::MemberState;
 use quartet_security::Mode;
+use quartet_test_support::random;
 
 use super::member::{Cluster, Shape};
 use super::{KIND, NEW, OLD, small_tables};
 use crate::bucket::{Server, set_restore};
 use crate::faulty_bucket::FaultyBucket;
 use crate::listed_backups::Run;
-use crate::raft_backups::random;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {

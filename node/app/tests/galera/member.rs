@@ -3,10 +3,10 @@
 //! Each member has its own loopback address. As in a pod, its manager is the first process of a PID namespace, and its
 //! user has the name `mysql`.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -16,11 +16,10 @@ use quartet_client::galera::{Bootstrap, CHECK_PORT, MemberReport, MemberState, p
 use quartet_client::manager::ManagerClient;
 use quartet_galera::server::config::SOCKET;
 use quartet_security::{Mode, Security, Sources};
+use quartet_test_support::certificates::Certificates;
+use quartet_test_support::{PATIENCE, Process, Signal, server_folder, signal, until, within};
 use serde_json::json;
 use uuid::Uuid;
-
-use crate::certificates::Certificates;
-use crate::processes::{pause, signal, until};
 
 const TOKEN: &str = "token-of-the-test";
 /// A start can include a state transfer and the loading of time zones.
@@ -44,7 +43,7 @@ pub(super) struct Spec {
 pub(super) struct Cluster {
     shape: Shape,
     addresses: Vec<Ipv4Addr>,
-    processes: Vec<Option<Child>>,
+    processes: Vec<Process>,
     admin: AdminClient,
     root: tempfile::TempDir,
 }
@@ -56,9 +55,7 @@ impl Cluster {
         let [own, ..] = std::process::id().to_le_bytes();
         let address = |_| Ipv4Addr::new(127, 77, own, NEXT.fetch_add(1, Ordering::Relaxed));
         let addresses: Vec<_> = (0..shape.members).map(address).collect();
-        // In memory if there is room: a new server syncs thousands of times.
-        let has_room = rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 4 << 30);
-        let root = if has_room { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() }.unwrap();
+        let root = server_folder();
         let users: Vec<_> = spec.users.iter().map(|name| json!({"name": name, "database": "shop"})).collect();
         let settings = json!({
             "name": "shop", "namespace": "default", "clusterName": Uuid::new_v4().simple().to_string(),
@@ -82,8 +79,10 @@ impl Cluster {
         certificates.apply(&[]).await;
         let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
         let (http, scheme) = Security::follow(sources).unwrap().now().http();
-        let admin = AdminClient::with(http, scheme, crate::processes::PATIENCE).unwrap();
-        Self { shape, processes: addresses.iter().map(|_| None).collect(), addresses, admin, root }
+        let admin = AdminClient::with(http, scheme, PATIENCE).unwrap();
+        let mut cluster = Self { shape, processes: Vec::new(), addresses, admin, root };
+        cluster.processes = (0..shape.members).map(|member| cluster.process(member)).collect();
+        cluster
     }
 
     /// Where the members read the settings of backups.
@@ -96,6 +95,10 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, member: usize) {
+        self.processes[member].start();
+    }
+
+    fn process(&self, member: usize) -> Process {
         let (address, root) = (self.addresses[member], self.folder());
         let run = root.join(format!("{member}.run"));
         fs::create_dir_all(&run).unwrap();
@@ -111,8 +114,8 @@ impl Cluster {
             "bind_address = {address}\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
              ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n"
         );
-        let log = File::options().create(true).append(true).open(root.join(format!("{member}.log"))).unwrap();
-        let process = Command::new("unshare")
+        let mut command = Command::new("unshare");
+        command
             .args([
                 "--user",
                 "--map-user=mysql",
@@ -132,23 +135,20 @@ impl Cluster {
                 ("QUARTET_ADMIN_TOKEN_FILE", root.join("token")),
                 ("QUARTET_TLS", root.join("tls")),
                 ("QUARTET_BACKUPS", root.to_owned()),
-            ])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn();
-        self.processes[member] = Some(process.expect("cannot run unshare"));
+            ]);
+        Process::logged(command, root.join(format!("{member}.log")))
     }
 
     /// Kills the manager, and waits until all its processes have ended.
     pub(super) fn kill(&mut self, member: usize) {
-        let Some(mut process) = self.processes[member].take() else { return };
-        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", process.id()));
-        match children.unwrap_or_default().trim().parse() {
-            Ok(manager) => signal(manager, "KILL"),
-            Err(_) => process.kill().unwrap(),
+        let process = &mut self.processes[member];
+        let children =
+            process.id().and_then(|id| fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok());
+        if let Ok(manager) = children.unwrap_or_default().trim().parse() {
+            signal(manager, Signal::KILL);
+            process.child().wait().unwrap();
         }
-        process.wait().unwrap();
+        process.kill();
     }
 
     pub(super) fn admin(&self, member: usize) -> MemberClient {
@@ -160,16 +160,9 @@ impl Cluster {
     }
 
     pub(super) async fn reaches(&self, member: usize, state: MemberState) -> MemberReport {
-        let reached = async {
-            loop {
-                match self.report(member).await {
-                    Some(report) if report.state == state => return report,
-                    _ => pause().await,
-                }
-            }
-        };
-        let reached = tokio::time::timeout(START_PATIENCE, reached).await;
-        reached.unwrap_or_else(|_| panic!("member {member} does not become {state:?}"))
+        let reached =
+            within(START_PATIENCE, async || self.report(member).await.filter(|it| it.state == state)).await;
+        reached.unwrap_or_else(|| panic!("member {member} does not become {state:?}"))
     }
 
     /// Gives member 0 the permission to bootstrap, when it is in this state.
@@ -196,8 +189,7 @@ impl Cluster {
     }
 
     pub(super) fn log(&self, member: usize) -> String {
-        let log = fs::read(self.folder().join(format!("{member}.log"))).unwrap_or_default();
-        String::from_utf8_lossy(&log).into_owned()
+        self.processes[member].output()
     }
 
     pub(super) async fn connect(
@@ -224,11 +216,6 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.shape.members {
             self.kill(member);
-            if std::thread::panicking() {
-                let log = self.log(member);
-                let end = String::from_utf8_lossy(&log.as_bytes()[log.len().saturating_sub(8000)..]);
-                println!("--- member {member} of {:?}\n{end}", self.shape);
-            }
         }
     }
 }

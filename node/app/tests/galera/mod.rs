@@ -1,9 +1,11 @@
-//! Members of a GaleraCluster, with the installed MariaDB. This file tests backup and restore. `QUARTET_ALL` adds
+//! Members of a GaleraCluster, with the installed MariaDB. This file tests backup and restore. The long tier adds
 //! faults and state transfers.
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
+#[cfg(feature = "long")]
 mod listed;
 mod member;
+#[cfg(feature = "long")]
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -14,11 +16,11 @@ use quartet_backup::{Reader, Restore, Target, Writer};
 use quartet_client::backup::{self, LATEST};
 use quartet_client::galera::{MemberState, Position};
 use quartet_security::Mode;
+use quartet_test_support::{PATIENCE, sized, until};
 use serde_json::json;
 
 use crate::bucket::{self, Server};
 use crate::faulty_bucket::FaultyBucket;
-use crate::processes::{PATIENCE, until};
 use member::{Cluster, Shape, Spec};
 
 const KIND: &str = "galeracluster";
@@ -40,7 +42,7 @@ async fn a_restored_cluster_has_the_tables_of_the_position_of_its_backup() {
         Shape { members: 2, sst: "mariabackup", tls: Mode::Required },
         Shape { members: 2, sst: "rsync", tls: Mode::Off },
     ];
-    let faults = std::env::var_os("QUARTET_ALL").is_some();
+    let faults = sized(false, true);
     for shape in shapes.into_iter().take(if faults { shapes.len() } else { 1 }) {
         let server = Server::start().await;
         let proxy = FaultyBucket::before(&server.s3).await;

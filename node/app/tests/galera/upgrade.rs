@@ -5,9 +5,9 @@ use std::cell::Cell;
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::MemberState;
 use quartet_security::Mode;
+use quartet_test_support::pause;
 
 use super::member::{Cluster, Shape, Spec};
-use crate::processes::pause;
 
 const NOTE: &str = "mysql/quartet.opt";
 

@@ -1,6 +1,5 @@
 //! Backups and restores of SyncClusters and StorageClusters, as separate processes.
 
-mod members;
 mod model;
 mod recovery;
 mod storage;
@@ -8,12 +7,14 @@ mod sync;
 
 use quartet_backup::{Bucket, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
+use quartet_test_support::{Cluster, Founder, loopback, random, until};
+use serde_json::json;
 
-use crate::bucket::{Server, back_up, start_backup};
+use crate::bucket::{Server, back_up, choose, set_restore, start_backup};
 use crate::faulty_bucket::FaultyBucket;
 use crate::listed_backups::Run;
-use crate::processes::until;
-use members::{Founder, Members};
+
+const SECRET: &str = "a-secret-of-the-test";
 
 /// The bucket. Members reach it through the proxy.
 struct Remote {
@@ -44,7 +45,7 @@ impl Remote {
         self.server.prefix().child(path)
     }
 
-    fn run<'a>(&'a self, old: &'a Members) -> Run<'a> {
+    fn run<'a>(&'a self, old: &'a Cluster) -> Run<'a> {
         let Self { server, proxy, .. } = self;
         Run {
             server,
@@ -57,11 +58,11 @@ impl Remote {
     }
 
     /// Restarts the member that takes the first backup of the cluster `old`, after it has sent this much.
-    async fn interrupt_backup(&self, old: &mut Members, bytes: u64) {
+    async fn interrupt_backup(&self, old: &mut Cluster, bytes: u64) {
         self.proxy.hold_after(bytes);
         start_backup(&old.admin(2), &self.target("old")).await;
         self.proxy.holds().await;
-        old.restart(2);
+        old.start_member(2);
         self.proxy.release();
         old.all_ready().await;
         let offered = catalog::list(&self.folder("old")).await.unwrap();
@@ -69,9 +70,39 @@ impl Remote {
     }
 }
 
-async fn restored(run: &mut Run<'_>, role: &'static [&'static str], restore: &Restore) -> Members {
+/// Does not wait for the members. A StorageCluster has the bucket `data`.
+fn launch(role: &[&str], count: usize, founder: Founder, restore: Option<&Restore>) -> Cluster {
+    let mut cluster = Cluster::stopped(role, count, founder);
+    let s3 = json!({"buckets": ["data"], "keys": [{"accessKeyId": "app", "secretAccessKey": SECRET}]});
+    std::fs::write(cluster.s3_settings(), s3.to_string()).unwrap();
+    if let Some(restore) = restore {
+        set_restore(cluster.folder(), restore);
+    }
+    cluster.manage();
+    cluster.start_all();
+    cluster
+}
+
+fn own_bucket(cluster: &Cluster, member: usize) -> Bucket {
+    Bucket {
+        endpoint: format!("http://{}", loopback(cluster.s3[member])),
+        region: "us-east-1".into(),
+        bucket: "data".into(),
+        access_key_id: "app".into(),
+        secret_access_key: SECRET.into(),
+        ..Bucket::default()
+    }
+}
+
+/// Returns the settings with the choice.
+async fn choose_backup(cluster: &Cluster, restore: &Restore) -> Restore {
+    let chosen = choose(&cluster.admin(0), cluster.folder(), restore).await.unwrap();
+    Restore { chosen: Some(chosen), ..restore.clone() }
+}
+
+async fn restored(run: &mut Run<'_>, role: &'static [&'static str], restore: &Restore) -> Cluster {
     run.disturb_restore();
-    let new = Members::start(role, 1, Founder::Peers, Some(restore));
+    let new = launch(role, 1, Founder::Peers, Some(restore));
     run.proxy.has_recovered().await;
     new.all_ready().await;
     new
@@ -90,15 +121,4 @@ async fn back_up_again(member: &MemberClient, target: &Target) -> String {
 
 async fn restore_error(member: &MemberClient, words: &[&str]) -> Option<String> {
     member.backups().await.ok()?.restore?.error.filter(|error| words.iter().all(|word| error.contains(word)))
-}
-
-pub(crate) fn is_long_run() -> bool {
-    std::env::var_os("QUARTET_ALL").is_some()
-}
-
-/// Prints its seed.
-pub(crate) fn random() -> fastrand::Rng {
-    let seed = std::env::var("QUARTET_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
-    println!("QUARTET_SEED={seed}");
-    fastrand::Rng::with_seed(seed)
 }

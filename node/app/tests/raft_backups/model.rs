@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quartet_test_support::until;
 use tokio::task::JoinSet;
-
-use crate::processes::until;
 
 /// The value of each name. Only one client changes a name, and never again after a failure.
 pub(super) type Values = BTreeMap<String, u64>;

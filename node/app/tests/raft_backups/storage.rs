@@ -6,26 +6,23 @@ use futures::TryStreamExt;
 use quartet_backup::{Folder, Restore, Target, catalog};
 use quartet_client::StorageClient;
 use quartet_client::storage::FileEntry;
+use quartet_test_support::{Cluster, Founder, random, sized, until};
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
 
-use super::members::{Founder, Members};
 use super::model::{Model, Values};
-use super::{Remote, back_up_again, is_long_run, random, restore_error, restored, with_wrong_key};
+use super::{
+    Remote, back_up_again, choose_backup, launch, own_bucket, restore_error, restored, with_wrong_key,
+};
 use crate::bucket::{back_up, checked, set_restore, set_target};
-use crate::processes::until;
 
 const ROLE: &[&str] = &["storage"];
 const EMPTY: u64 = 0;
 /// Has several pieces in the bucket.
 const LARGE: u64 = 1;
 
-pub(super) fn client(members: &Members, member: usize) -> StorageClient {
-    StorageClient::new(&members.url(member % members.count())).unwrap()
-}
-
-pub(super) fn objects(members: &Members, member: usize) -> Folder {
-    Folder::open(&members.s3(member % members.count())).unwrap()
+pub(super) fn objects(members: &Cluster, member: usize) -> Folder {
+    Folder::open(&own_bucket(members, member % members.count())).unwrap()
 }
 
 /// Begins with `value`. Some are larger than a chunk.
@@ -49,8 +46,8 @@ fn value_of(name: &str, found: &[u8]) -> u64 {
     value
 }
 
-async fn start(count: usize, target: &Target) -> Members {
-    let members = Members::start(ROLE, count, Founder::Peers, None);
+async fn start(count: usize, target: &Target) -> Cluster {
+    let members = launch(ROLE, count, Founder::Peers, None);
     set_target(members.folder(), target);
     members.all_ready().await;
     let objects = objects(&members, 0);
@@ -83,15 +80,15 @@ pub(super) async fn work(client: StorageClient, objects: Folder, model: Model, m
     }
 }
 
-pub(super) async fn files(members: &Members) -> Vec<FileEntry> {
-    let client = client(members, 0);
+pub(super) async fn files(members: &Cluster) -> Vec<FileEntry> {
+    let client = members.storage(0);
     until("a list of files", async || client.list("", None, 5000).await.ok()).await.files
 }
 
 /// Reads everything, and checks the checksums of files.
-pub(super) async fn read_all(members: &Members) -> Values {
+pub(super) async fn read_all(members: &Cluster) -> Values {
     let mut found = Values::new();
-    let clients: Vec<_> = (0..members.count()).map(|member| client(members, member)).collect();
+    let clients: Vec<_> = (0..members.count()).map(|member| members.storage(member)).collect();
     for (file, client) in files(members).await.into_iter().zip(clients.iter().cycle()) {
         let content =
             until("a file", async || client.get(file.file_key).await.ok()?.bytes().await.ok()).await;
@@ -110,7 +107,7 @@ async fn listed(folder: &Folder) -> BTreeMap<String, u64> {
 }
 
 /// The blocks on a member's volume.
-fn blocks(members: &Members, member: usize) -> usize {
+fn blocks(members: &Cluster, member: usize) -> usize {
     let folder =
         |part: u8| std::fs::read_dir(members.data(member).join(format!("blocks/{part:02x}"))).unwrap();
     (0..=u8::MAX).flat_map(folder).count()
@@ -121,13 +118,13 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
     let (remote, mut random) = (Remote::start("storagecluster").await, random());
     let target = remote.target("old");
     let mut old = start(3, &target).await;
-    let (model, mut clients, first) = (Model::default(), JoinSet::new(), client(&old, 0));
+    let (model, mut clients, first) = (Model::default(), JoinSet::new(), old.storage(0));
     for (name, value) in [("empty", EMPTY), ("large", LARGE)] {
         let store = async || model.change(name, Some(value), first.put(name, content(value))).await;
         until("a file is stored", store).await;
     }
     for number in 0..4 {
-        clients.spawn(work(client(&old, number), objects(&old, number), model.clone(), random.fork()));
+        clients.spawn(work(old.storage(number), objects(&old, number), model.clone(), random.fork()));
     }
     model.changes(100).await;
 
@@ -140,15 +137,15 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
     drop(old);
 
     let restore = remote.restore(&name);
-    let mut new = Members::start(ROLE, if is_long_run() { 5 } else { 4 }, Founder::Operator, Some(&restore));
+    let mut new = launch(ROLE, sized(4, 5), Founder::Operator, Some(&restore));
     remote.proxy.hold_after(random.u64(1_000_000..8_000_000));
-    let chosen = new.choose(&restore).await;
+    let chosen = choose_backup(&new, &restore).await;
     tokio::select! {
         () = remote.proxy.holds() => {}
         () = new.all_ready() => panic!("it is ready without its blocks"),
     }
     assert_eq!(new.ready_members().await, 0);
-    new.restart(random.usize(..new.count()));
+    new.start_member(random.usize(..new.count()));
     remote.proxy.release();
     new.all_ready().await;
     assert!(files(&new).await.iter().all(|file| file.replicas == 3));
@@ -156,7 +153,7 @@ async fn a_backup_under_load_is_restored_with_all_copies_on_any_number_of_member
     allowed.check(&restored);
     drop(new);
 
-    let again = Members::start(ROLE, 1, Founder::Peers, Some(&chosen));
+    let again = launch(ROLE, 1, Founder::Peers, Some(&chosen));
     again.all_ready().await;
     assert_eq!(read_all(&again).await, restored);
 }
@@ -185,7 +182,7 @@ async fn deleted_blocks_wait_for_the_backup_and_the_bucket_gets_each_block_once(
         let second = write(200..240).await;
         // Each member works through its deletions.
         for node in ["node-1", "node-2", "node-3"] {
-            client(&old, 0).recover(node).await.unwrap();
+            old.storage(0).recover(node).await.unwrap();
         }
         remote.proxy.release();
         second
@@ -195,8 +192,8 @@ async fn deleted_blocks_wait_for_the_backup_and_the_bucket_gets_each_block_once(
     until("the deleted blocks are gone", async || (0..3).all(|it| blocks(&old, it) == 40).then_some(()))
         .await;
     let restore = remote.restore(&name.unwrap());
-    let new = Members::start(ROLE, 1, Founder::Peers, Some(&restore));
-    new.choose(&restore).await;
+    let new = launch(ROLE, 1, Founder::Peers, Some(&restore));
+    choose_backup(&new, &restore).await;
     new.all_ready().await;
     assert_eq!(read_all(&new).await, first);
 
@@ -214,7 +211,7 @@ async fn deleted_blocks_wait_for_the_backup_and_the_bucket_gets_each_block_once(
     back_up(&admin, &target).await.unwrap();
     assert_eq!(pool_bytes().await, bytes(&second), "blocks that the bucket has lost are sent again");
 
-    let own = Target { s3: old.s3(2), revision: "2".into(), ..target };
+    let own = Target { s3: own_bucket(&old, 2), revision: "2".into(), ..target };
     set_target(old.folder(), &own);
     let error = back_up(&admin, &own).await.unwrap_err();
     assert!(error.contains("a bucket of this cluster"), "{error}");
@@ -225,16 +222,16 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
     let remote = Remote::start("storagecluster").await;
     let (target, pool) = (remote.target("old"), remote.folder("old/blocks"));
     let old = start(1, &target).await;
-    let key = client(&old, 0).put("report", content(5)).await.unwrap().file_key;
+    let key = old.storage(0).put("report", content(5)).await.unwrap().file_key;
     objects(&old, 0).put("other", content(6)).await.unwrap();
     let restore = remote.restore(&back_up(&old.admin(0), &target).await.unwrap());
     let piece = listed(&pool).await.into_keys().find(|name| name.starts_with(&key.to_string())).unwrap();
     pool.delete(vec![piece.clone()]).await.unwrap();
 
-    let [new, partial] = [(); 2].map(|()| Members::start(ROLE, 1, Founder::Peers, Some(&restore)));
-    let (chosen, _) = tokio::join!(new.choose(&restore), partial.choose(&restore));
-    let fails = async |members: &Members, words: &[&str]| {
-        let (admin, first) = (members.admin(0), client(members, 0));
+    let [new, partial] = [(); 2].map(|()| launch(ROLE, 1, Founder::Peers, Some(&restore)));
+    let (chosen, _) = tokio::join!(choose_backup(&new, &restore), choose_backup(&partial, &restore));
+    let fails = async |members: &Cluster, words: &[&str]| {
+        let (admin, first) = (members.admin(0), members.storage(0));
         let error = async || {
             // Tries again now, whatever the backoff.
             first.recover("node-1").await.ok()?;
@@ -242,12 +239,12 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
         };
         until(&format!("an error with {words:?}"), error).await;
         assert_eq!(members.ready_members().await, 0);
-        assert_eq!(client(members, 0).list("", None, 10).await.unwrap_err().code(), Some("restoring"));
-        let s3 = quartet_client::http().build().unwrap().get(members.s3(0).endpoint + "/data/other");
+        assert_eq!(members.storage(0).list("", None, 10).await.unwrap_err().code(), Some("restoring"));
+        let s3 = quartet_client::http().build().unwrap().get(own_bucket(members, 0).endpoint + "/data/other");
         assert_eq!(s3.send().await.unwrap().status(), 503);
     };
     fails(&partial, &["report", "is missing"]).await;
-    assert!(client(&partial, 0).delete(key).await.unwrap());
+    assert!(partial.storage(0).delete(key).await.unwrap());
     partial.all_ready().await;
     assert_eq!(read_all(&partial).await, [("other".to_owned(), 6)].into());
 
@@ -260,7 +257,7 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
     fails(&new, &["SignatureDoesNotMatch"]).await;
     pool.put(&piece, content(5)).await.unwrap();
     set_restore(new.folder(), &chosen);
-    let first = client(&new, 0);
+    let first = new.storage(0);
     until("the block is fetched", async || first.recover("node-1").await.ok().filter(|it| it.failed == 0))
         .await;
     new.all_ready().await;

@@ -8,23 +8,18 @@ use quartet_backup::{Restore, Target};
 use quartet_client::lock::{Acquire, Mode, Renew};
 use quartet_client::queue::{Consume, Publish, Settle};
 use quartet_client::{ClientError, SyncClient};
+use quartet_test_support::{Cluster, Founder, random, sized, until};
 use tokio::task::JoinSet;
 
-use super::members::{Founder, Members};
 use super::model::{Model, Values};
-use super::{Remote, back_up_again, is_long_run, random, restore_error, restored, with_wrong_key};
+use super::{Remote, back_up_again, choose_backup, launch, restore_error, restored, with_wrong_key};
 use crate::bucket::{back_up, checked, choose, set_restore, set_target};
-use crate::processes::until;
 
 pub(super) const ROLE: &[&str] = &["sync", "--partitions", "3"];
 pub(super) const QUEUES: usize = 6;
 
 /// The highest fencing token, message ID or receipt so far.
 pub(super) type Highest = Arc<AtomicU64>;
-
-pub(super) fn client(members: &Members, member: usize) -> SyncClient {
-    SyncClient::new(&members.url(member % members.count())).unwrap()
-}
 
 pub(super) fn acquire(resource: &str, owner: &str, wait_ms: u64) -> Acquire {
     let (resource, owner) = (resource.into(), owner.into());
@@ -86,10 +81,10 @@ pub(super) async fn work(
 }
 
 /// Takes all messages, including those that were in flight. Their order is checked by their IDs.
-pub(super) async fn drain(members: &Members) -> Values {
+pub(super) async fn drain(members: &Cluster) -> Values {
     let mut found = Values::new();
     for number in 0..QUEUES {
-        let (client, queue) = (client(members, number), format!("q{number}"));
+        let (client, queue) = (members.sync(number), format!("q{number}"));
         let mut ids = Vec::new();
         let is_drained = async || {
             let consume = Consume { visibility_timeout_ms: Some(600_000), ..consume(&queue, 100, 0) };
@@ -113,10 +108,10 @@ pub(super) async fn drain(members: &Members) -> Values {
 }
 
 /// New numbers of all partitions are above all earlier ones, also for an owner that held its lock in the backup.
-pub(super) async fn check_numbers(members: &Members, highest: &Highest) {
+pub(super) async fn check_numbers(members: &Cluster, highest: &Highest) {
     let before = highest.load(Ordering::SeqCst);
     for number in 0..12 {
-        let (client, name) = (client(members, number), format!("probe-{number}"));
+        let (client, name) = (members.sync(number), format!("probe-{number}"));
         let grant = once(&client, async |client| client.acquire(&acquire(&name, "prober", 0)).await).await;
         once(&client, async |client| client.publish(&Publish::one(&name, "probe")).await).await;
         let consume = Consume { visibility_timeout_ms: Some(600_000), ..consume(&name, 1, 0) };
@@ -133,7 +128,7 @@ pub(super) async fn check_numbers(members: &Members, highest: &Highest) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbers() {
-    let mut old = Members::start(ROLE, 3, Founder::Peers, None);
+    let mut old = launch(ROLE, 3, Founder::Peers, None);
     let (remote, mut random) = (Remote::start("synccluster").await, random());
     let target = remote.target("old");
     set_target(old.folder(), &target);
@@ -141,14 +136,14 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     let (model, highest, mut clients) = (Model::default(), Highest::default(), JoinSet::new());
     check_numbers(&old, &highest).await;
     for number in 0..QUEUES {
-        let (client, queue) = (client(&old, number), format!("q{number}"));
+        let (client, queue) = (old.sync(number), format!("q{number}"));
         clients.spawn(work(client, queue, model.clone(), highest.clone(), random.fork()));
     }
     model.changes(200).await;
 
     remote.interrupt_backup(&mut old, random.u64(10_000..100_000)).await;
 
-    let first = client(&old, 0);
+    let first = old.sync(0);
     let held = once(&first, async |client| client.acquire(&acquire("held", "a", 0)).await).await;
     let (waiter, poller) = (first.clone(), first.clone());
     tokio::spawn(async move { waiter.acquire(&acquire("held", "b", 600_000)).await });
@@ -162,21 +157,21 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     drop(old);
 
     let restore = remote.restore("latest");
-    let mut new = Members::start(ROLE, if is_long_run() { 5 } else { 3 }, Founder::Operator, Some(&restore));
+    let mut new = launch(ROLE, sized(3, 5), Founder::Operator, Some(&restore));
     new.found().await;
-    let chosen = new.choose(&restore).await;
+    let chosen = choose_backup(&new, &restore).await;
     assert_eq!(chosen.chosen.as_ref().unwrap().backup, name);
     remote.proxy.hold_after(random.u64(10_000..100_000));
-    new.restart(0);
+    new.start_member(0);
     remote.proxy.holds().await;
     assert!(!new.found().await && new.ready_members().await == 0);
-    new.restart(0);
+    new.start_member(0);
     remote.proxy.release();
     until("the cluster is created", async || new.found().await.then_some(())).await;
-    new.restart(random.usize(..3));
+    new.start_member(random.usize(..3));
     new.all_ready().await;
 
-    let first = client(&new, 0);
+    let first = new.sync(0);
     let renew =
         Renew { resource: "held".into(), owner: "a".into(), fencing_token: held.fencing_token, ttl_ms: None };
     let lost = async || first.renew(&renew).await.err().filter(|error| !error.is_retryable());
@@ -190,15 +185,15 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
     let restored = drain(&new).await;
     allowed.check(&restored);
 
-    (0..new.count()).for_each(|member| new.restart(member));
+    (0..new.count()).for_each(|member| new.start_member(member));
     new.all_ready().await;
     assert_eq!(drain(&new).await, Values::new(), "it was restored again");
     drop(new);
 
     for (restore, count) in [(chosen, 1), (remote.restore("new"), 3)] {
-        let again = Members::start(ROLE, count, Founder::Peers, Some(&restore));
+        let again = launch(ROLE, count, Founder::Peers, Some(&restore));
         if restore.chosen.is_none() {
-            again.choose(&restore).await;
+            choose_backup(&again, &restore).await;
         }
         again.all_ready().await;
         check_numbers(&again, &highest).await;
@@ -208,31 +203,31 @@ async fn a_backup_under_load_has_the_messages_and_every_restore_has_higher_numbe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
-    let old = Members::start(ROLE, 1, Founder::Peers, None);
+    let old = launch(ROLE, 1, Founder::Peers, None);
     let remote = Remote::start("synccluster").await;
     let target = remote.target("old");
     let wrong = Target { s3: with_wrong_key(&target.s3), revision: "0".into(), ..target.clone() };
     set_target(old.folder(), &wrong);
     old.all_ready().await;
-    once(&client(&old, 0), async |client| client.publish(&Publish::one("q0", "q0-0")).await).await;
+    once(&old.sync(0), async |client| client.publish(&Publish::one("q0", "q0-0")).await).await;
     let error = back_up(&old.admin(0), &wrong).await.unwrap_err();
     assert!(error.contains("SignatureDoesNotMatch"), "{error}");
     set_target(old.folder(), &target);
     let name = back_up(&old.admin(0), &target).await.unwrap();
 
     let restore = remote.restore(&name);
-    let other = Members::start(&["sync", "--partitions", "2"], 1, Founder::Peers, Some(&restore));
+    let other = launch(&["sync", "--partitions", "2"], 1, Founder::Peers, Some(&restore));
     let error = choose(&other.admin(0), other.folder(), &restore).await.unwrap_err();
     assert!(error.starts_with("spec.partitions is 2, but must be 3"), "{error}");
     assert!(!other.found().await);
 
-    let mut new = Members::start(ROLE, 1, Founder::Operator, Some(&restore));
-    let chosen = new.choose(&restore).await;
+    let mut new = launch(ROLE, 1, Founder::Operator, Some(&restore));
+    let chosen = choose_backup(&new, &restore).await;
     let (backup, piece) = (remote.folder("old").child(&name), "group-2/00000000");
     let good = backup.get(piece).await.unwrap();
     // A restart forgets what was loaded, and ends the pause after a failure.
-    let fails = async |new: &mut Members, words: &[&str]| {
-        new.restart(0);
+    let fails = async |new: &mut Cluster, words: &[&str]| {
+        new.start_member(0);
         let admin = new.admin(0);
         until(&format!("an error with {words:?}"), async || restore_error(&admin, words).await).await;
         new.found().await;
@@ -256,16 +251,17 @@ async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
     assert_eq!(drain(&new).await, [("q0-0".to_owned(), 0)].into());
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn every_listed_backup_is_restored_after_faults_of_the_bucket() {
-    let old = Members::start(ROLE, 1, Founder::Peers, None);
+    let old = launch(ROLE, 1, Founder::Peers, None);
     let remote = Remote::start("synccluster").await;
     old.all_ready().await;
     let (mut run, mut written) = (remote.run(&old), Values::new());
     let change = async || {
         let name = format!("q{0}-{0}", written.len());
         let publish = Publish::one(format!("q{}", written.len()), name.clone() + &" ".repeat(5000));
-        once(&client(&old, 0), async |client| client.publish(&publish).await).await;
+        once(&old.sync(0), async |client| client.publish(&publish).await).await;
         written.insert(name, 5000);
         written.clone()
     };

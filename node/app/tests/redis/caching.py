@@ -54,7 +54,7 @@ if os.environ["STEP"] == "fill":
     assert all(cache.add(f"old:{at}", "x" * 5000, None) for at in range(120))
 elif os.environ["STEP"] == "flood":
     take_locks("start")
-    fill("report", 600, "x" * 50_000)
+    fill("report", int(os.environ["REPORTS"]), "x" * 50_000)
     assert all(each(300, lambda at: cache.add(f"row:{at}", "x" * 2000, None)))
     take_locks("large")
     fill("page", 1000, "x" * 800)

@@ -2,8 +2,7 @@
 
 import collections, hashlib, os, random, socket, sys, time
 
-ALL = "QUARTET_ALL" in os.environ
-SEED = random.randrange(2**32) if ALL else 1
+SEED, ROUNDS = int(os.environ["SEED"]), int(os.environ["ROUNDS"])
 rng = random.Random(SEED)
 pick = rng.choice
 
@@ -140,7 +139,7 @@ pairs = [(Connection(port), Connection(os.environ["REDIS"])) for port in sys.arg
 for connection in pairs[1]:
     assert connection.send([["HELLO", 3]])[0][0] == "%"
 history, kinds = collections.deque(maxlen=40), collections.Counter()
-for _ in range(10_000 if ALL else 500):
+for _ in range(ROUNDS):
     number = rng.randrange(len(pairs))
     commands, queued = [command() for _ in range(rng.randint(1, 10))] + [["EXEC"]], []
     ours, theirs = (connection.send(commands) for connection in pairs[number])

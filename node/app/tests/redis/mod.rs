@@ -9,11 +9,10 @@ use std::process::{Command, Stdio};
 
 use quartet_client::SyncClient;
 use quartet_security::Mode;
+use quartet_test_support::certificates::Certificates;
+use quartet_test_support::installed::{node_modules, python, run, tests_folder};
+use quartet_test_support::{Cluster, MEMBERS, Process, Signal, free_port, sized, until};
 use serde_json::json;
-
-use crate::certificates::Certificates;
-use crate::installed::{installed, python, run, tests_folder};
-use crate::processes::{Cluster, MEMBERS, Process, free_ports, signal, until};
 
 fn script(name: &str, cluster: &Cluster) -> Command {
     let folder = tests_folder("redis");
@@ -35,25 +34,24 @@ async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
     assert_eq!(cli(cluster.redis[2], &["--scan"]), "greeting");
     run(&mut script("clients.py", &cluster));
     let folder = tests_folder("redis");
-    let packages = installed(&folder.join("package.json"), |list, into| {
-        std::fs::copy(list, into.join("package.json")).unwrap();
-        run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
-    });
     let mut node = Command::new("node");
     node.arg(folder.join("ioredis.js")).arg(cluster.redis[0].to_string());
-    run(node.env("NODE_PATH", packages.join("node_modules")));
+    run(node.env("NODE_PATH", node_modules(&folder)));
 }
 
 #[tokio::test]
 async fn generated_commands_get_the_replies_of_redis() {
     let cluster = Cluster::start(&["sync", "--partitions", "2"]).await;
-    let (port, folder) = (free_ports(1)[0], tempfile::tempdir().unwrap());
+    let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
     // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
     let mut redis = Command::new("redis-check-rdb");
     redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-    let _redis = Process(redis.current_dir(&folder).stdout(Stdio::null()).spawn().unwrap());
+    redis.current_dir(&folder).stdout(Stdio::null());
+    let _redis = Process::spawn(redis);
     until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
-    println!("{}", run(script("generated.py", &cluster).env("REDIS", port.to_string())));
+    let size = [("SEED", sized(1, fastrand::u32(..))), ("ROUNDS", sized(500, 5000))]
+        .map(|(name, it)| (name, it.to_string()));
+    println!("{}", run(script("generated.py", &cluster).envs(size).env("REDIS", port.to_string())));
 }
 
 #[tokio::test]
@@ -70,9 +68,10 @@ async fn clients_need_tls_and_a_token_that_allows_the_command() {
 #[tokio::test]
 async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
     let mut cluster = Cluster::start(&["sync", "--partitions", "1"]).await;
-    let mut clients =
-        Process(script("locks.py", &cluster).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
-    let (mut input, output) = (clients.0.stdin.take().unwrap(), clients.0.stdout.take().unwrap());
+    let mut clients = Process::stopped(script("locks.py", &cluster));
+    clients.command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    clients.start();
+    let (mut input, output) = (clients.child().stdin.take().unwrap(), clients.child().stdout.take().unwrap());
     let mut lines = BufReader::new(output).lines();
     let mut wait_for_progress = || {
         writeln!(input).unwrap();
@@ -80,18 +79,17 @@ async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
     };
     let leader_at =
         async |url: String| SyncClient::new(&url).unwrap().status().await.ok()?.partitions[0].leader;
-    for round in 0..if std::env::var_os("QUARTET_ALL").is_some() { 40 } else { 4 } {
+    for round in 0..sized(4, 20) {
         wait_for_progress();
         let leader = usize::from(until("a leader", async || leader_at(cluster.url(0)).await).await);
         if round % 4 == 1 {
-            let (process, other) =
-                (cluster.members[leader].as_ref().unwrap().0.id(), cluster.url((leader + 1) % MEMBERS));
-            signal(process, "STOP");
+            let (process, other) = (&cluster.members[leader], cluster.url((leader + 1) % MEMBERS));
+            process.signal(Signal::STOP);
             until("another leader", async || {
                 leader_at(other.clone()).await.filter(|new| usize::from(*new) != leader)
             })
             .await;
-            signal(process, "CONT");
+            process.signal(Signal::CONT);
         } else {
             let killed = if round % 4 == 3 { 0..MEMBERS } else { leader..leader + 1 };
             killed.clone().for_each(|member| cluster.kill(member));
@@ -101,5 +99,5 @@ async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
     }
     wait_for_progress();
     drop(input);
-    assert!(clients.0.wait().unwrap().success());
+    assert!(clients.child().wait().unwrap().success());
 }

@@ -4,11 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use quartet_client::StorageClient;
 use quartet_client::storage::QueueStatus;
-
-use crate::installed::{installed, run, tests_folder};
-use crate::processes::{Cluster, free_ports, until};
+use quartet_test_support::installed::{installed, run, tests_folder};
+use quartet_test_support::{Cluster, loopback, until};
 
 /// They stand in the program, so that a new one causes a new build.
 fn releases() -> impl Iterator<Item = &'static str> {
@@ -43,16 +41,12 @@ async fn each_decodes_the_answers_of_todays_members() {
     let programs = installed(&tests_folder("released").join("client.rs"), compile);
     let sync = Cluster::start(&["sync", "--partitions", "2"]).await;
     let mut storage = Cluster::start(&["storage", "--replication-timeout", "10m"]).await;
-    let (client, admin) =
-        (StorageClient::new(&storage.url(0)).unwrap(), format!("127.0.0.1:{}", free_ports(1)[0]));
-    let data = storage.s3_settings().with_file_name("");
+    let (client, admin) = (storage.storage(0), loopback(storage.admin[2]).to_string());
     storage.kill(2);
     let key = until("a file is stored", async || client.put("a", "a").await.ok()).await.file_key.to_string();
     // The member waits for a writer of this pipe, so its copy stays in progress.
-    run(Command::new("mkfifo").arg(data.join("2/blocks").join(&key[key.len() - 2..]).join(&key)));
-    fs::write(data.join("token"), "token").unwrap();
-    storage.environment =
-        vec![("QUARTET_ADMIN", (&admin).into()), ("QUARTET_ADMIN_TOKEN_FILE", data.join("token"))];
+    run(Command::new("mkfifo").arg(storage.data(2).join("blocks").join(&key[key.len() - 2..]).join(&key)));
+    storage.manage();
     storage.start_member(2);
     for commit in releases() {
         let started =

@@ -2,12 +2,13 @@
 //!
 //! Needs PostgreSQL 15, because the archive has its data.
 
+#[cfg(feature = "long")]
 mod clients;
 
 use std::fmt::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quartet_client::galera::MemberReport;
 use quartet_client::lock::{Acquire, Grant, Mode};
@@ -15,11 +16,10 @@ use quartet_client::queue::{Consume, Publish, Published};
 use quartet_client::storage::StoredFile;
 use quartet_client::{StorageClient, SyncClient};
 use quartet_galera::volume::{Identity, Volume};
+use quartet_test_support::Process;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-
-use crate::processes::{Process, signal, until};
 
 const ARCHIVE: &str = "60c9354.tar.xz";
 /// Written to each system: half of them before its snapshot, and half after it.
@@ -55,37 +55,15 @@ impl Volumes {
         serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
     }
 
-    async fn serve(&self) -> Dev {
-        let output = std::fs::File::create(self.0.path().join("output")).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
-            .args(["dev", "--members", "1", "--partitions", "1", "--console", "off", "--database", DATABASE])
+    fn serve(&self) -> Process {
+        let mut dev = Process::dev(self.0.path());
+        dev.command
+            .args(["--partitions", "1", "--console", "off", "--database", DATABASE])
             .args(["--http-base", SYNC_PORT, "--storage-base", STORAGE_PORT])
             .args(["--postgres-bin", "/usr/lib/postgresql/15/bin", "--database-spec"])
-            .arg(here().join("database.yaml"))
-            .arg("--data")
-            .arg(self.0.path().join("dev"))
-            .stdin(Stdio::null())
-            .stdout(output)
-            .spawn();
-        let mut dev = Dev(Process(child.unwrap()));
-        until("all systems are ready", async || {
-            assert_eq!(dev.0.0.try_wait().unwrap(), None, "it has ended");
-            self.text("output").contains("Ready.").then_some(())
-        })
-        .await;
+            .arg(here().join("database.yaml"));
+        assert!(dev.start_until("Ready."), "it has ended");
         dev
-    }
-}
-
-/// Stopped with SIGTERM when dropped, so that it stops its PostgreSQL servers.
-struct Dev(Process);
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        if let Ok(None) = self.0.0.try_wait() {
-            signal(self.0.0.id(), "TERM");
-            let _ = self.0.0.wait();
-        }
     }
 }
 
@@ -93,7 +71,7 @@ impl Drop for Dev {
 async fn volumes_of_the_last_release_have_all_that_it_acknowledged() {
     let volumes = Volumes::unpack();
     galera_identity(&volumes);
-    let _dev = volumes.serve().await;
+    let _dev = volumes.serve();
     let sync = SyncClient::new(&format!("http://127.0.0.1:{SYNC_PORT}")).unwrap();
     locks(&volumes, &sync).await;
     messages(&volumes, &sync).await;

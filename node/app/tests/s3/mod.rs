@@ -5,10 +5,9 @@ pub(crate) mod tools;
 
 use std::process::Command;
 
+use quartet_test_support::installed::{python, run, tests_folder};
+use quartet_test_support::{Cluster, until};
 use serde_json::json;
-
-use crate::installed::{python, run, tests_folder};
-use crate::processes::{Cluster, until};
 
 const SECRET: &str = "a/secret+of-the-test";
 

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use quartet_test_support::installed::{python, run, tests_folder};
+use quartet_test_support::{MEMBERS, until};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{client, start};
-use crate::installed::{python, run, tests_folder};
-use crate::processes::{MEMBERS, until};
 
 /// Each tool stores the folder `in` under a new name, and fetches it as the folder `out`.
 fn round_trip(tool: &str, port: u16, home: &Path, round: usize) {

@@ -1,6 +1,7 @@
 //! Backups with pgBackRest into a StorageCluster, and restores into new clusters.
 
 mod faults;
+#[cfg(feature = "long")]
 mod timeouts;
 
 use std::collections::BTreeMap;
@@ -12,14 +13,14 @@ use quartet_backup::{Archive, Chosen, Folder, Restore, Target, catalog};
 use quartet_client::backup::{BACKUP_FILE, RESTORE_FILE};
 use quartet_client::database::InstanceState;
 use quartet_security::Mode;
+use quartet_test_support::certificates::Certificates;
+use quartet_test_support::{MEMBERS, Signal, until};
 
 use super::bank::{self, Bank};
 use super::cluster::{Cluster, Layout, connect, connect_as};
 use super::instance::Instance;
 use super::space::Small;
 use crate::bucket::{Server, back_up, checked, choose, set_restore, set_target, start_backup};
-use crate::certificates::Certificates;
-use crate::processes::{MEMBERS, until};
 
 const KIND: &str = "shardeddatabase";
 
@@ -47,8 +48,8 @@ fn waiting(layout: &Layout, restore: &Restore, version: &str) -> Cluster {
     let mut cluster = Cluster::new(layout);
     set_restore(cluster.folder.path(), restore);
     std::fs::write(cluster.folder.path().join("passwords/app"), "new").unwrap();
-    cluster.routers[0].environment.push(("QUARTET_POSTGRES_VERSION".into(), version.into()));
-    cluster.routers[0].start();
+    cluster.routers[0].process.command.env("QUARTET_POSTGRES_VERSION", version);
+    cluster.routers[0].process.start();
     cluster
 }
 
@@ -129,7 +130,7 @@ impl Setup {
     async fn start() -> Self {
         let (mut server, small) = tokio::join!(Server::start(), Small::start(1));
         let tls = Certificates::new(small.cluster.folder.path(), Mode::Required);
-        server.cluster.environment.push(("QUARTET_TLS", tls.folder.clone()));
+        server.cluster.set_variable("QUARTET_TLS", &tls.folder);
         (server.s3.endpoint, server.s3.ca) = (server.s3.endpoint.replace("http:", "https:"), Some(tls.ca()));
         let (target, version) = (server.target(KIND, "old"), version(&small.cluster).await);
         let mut setup = Self { small, server, target, version };
@@ -144,7 +145,7 @@ impl Setup {
     }
 
     async fn start_bucket(&mut self) {
-        (0..MEMBERS).for_each(|member| self.server.cluster.start_member(member));
+        self.server.cluster.start_all();
         self.server.cluster.all_ready().await;
     }
 
@@ -214,7 +215,7 @@ impl Setup {
         let admin = cluster.routers[0].admin();
         let name = start_backup(&admin, &self.target).await;
         until("pgBackRest runs", async || {
-            cluster.shards[0][0].signal_server("0", "--type=full").then_some(())
+            cluster.shards[0][0].signal_server(Signal::CONT, "--type=full").then_some(())
         })
         .await;
         cluster.shards[0][0].start();
@@ -241,6 +242,7 @@ async fn lost_wal_is_reported_and_never_skipped() {
     assert_eq!(rows(&setup.restore_without(segments.last().unwrap(), false, "missing").await).await, [1, 2]);
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_stops_a_restore_and_retention_removes_old_stanzas() {
     let mut setup = Setup::start().await;

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
+use quartet_test_support::{PATIENCE, pause, until};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::cluster::{Cluster, Layout, connect};
-use crate::processes::{PATIENCE, pause, until};
 
 /// Half of them are on each shard.
 const ACCOUNTS: i64 = 20;

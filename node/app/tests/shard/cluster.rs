@@ -9,6 +9,7 @@ use quartet_client::admin::GroupRole;
 use quartet_client::database::{Database, Mode, Settings, User};
 use quartet_client::sharding::Table;
 use quartet_client::status::RaftStatus;
+use quartet_test_support::{PATIENCE, until, within};
 use quartet_topology::client::{Access, TopologyClient};
 use quartet_topology::message::{InstanceOverview, ShardOverview};
 use serde_json::json;
@@ -18,7 +19,6 @@ use tokio_postgres::{Client, Config, NoTls};
 use super::instance::Instance;
 use super::router::Router;
 use super::writer::Writer;
-use crate::processes::{PATIENCE, pause, until};
 
 /// What a test starts. The database and its user are called `app`.
 pub(crate) struct Layout {
@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     pub(crate) async fn start_all(&mut self) {
-        self.routers.iter_mut().for_each(Router::start);
+        self.routers.iter_mut().for_each(|router| router.process.start());
         self.shards.iter_mut().flatten().for_each(Instance::start);
         self.streaming().await;
         for shard in 0..self.shards.len() {
@@ -125,15 +125,7 @@ impl Cluster {
         what: &str,
         seen: impl Fn(&ShardOverview) -> Option<T>,
     ) -> T {
-        let looked = async {
-            loop {
-                if let Some(found) = self.overview(shard).await.as_ref().and_then(&seen) {
-                    return found;
-                }
-                pause().await;
-            }
-        };
-        let Ok(found) = tokio::time::timeout(PATIENCE, looked).await else {
+        let Some(found) = within(PATIENCE, async || seen(&self.overview(shard).await?)).await else {
             panic!("shard {shard}: {what}: {:?}", self.overview(shard).await)
         };
         found
@@ -150,7 +142,7 @@ impl Cluster {
                 .await
                 .unwrap();
             if answer.json::<RaftStatus>().await.unwrap().groups[0].role == GroupRole::Leader {
-                router.kill();
+                router.process.kill();
                 return;
             }
         }
@@ -203,10 +195,14 @@ impl Drop for Cluster {
         }
         let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(self.folder.path().file_name().unwrap());
         let _ = std::fs::create_dir_all(&kept);
-        let logs =
-            self.shards.iter().flatten().map(Instance::log).chain(self.routers.iter().map(Router::log));
+        let logs = self
+            .shards
+            .iter()
+            .flatten()
+            .map(|it| it.process.log())
+            .chain(self.routers.iter().map(|it| it.process.log()));
         for log in logs {
-            let _ = std::fs::copy(&log, kept.join(log.file_name().unwrap()));
+            let _ = std::fs::copy(log, kept.join(log.file_name().unwrap()));
         }
         println!("the logs are in {}", kept.display());
     }

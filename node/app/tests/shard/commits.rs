@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use quartet_client::database::Mode;
+use quartet_test_support::{sized, until};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
 use super::cluster::{Cluster, Layout, connect};
-use crate::processes::until;
 
 /// A part of each request of a commit, in order. The third is the decision.
 const REQUESTS: [&str; 4] =
@@ -86,18 +86,12 @@ async fn start(armed: &Armed) -> Cluster {
     cluster
 }
 
-/// All 24 cases with `QUARTET_ALL`. Otherwise those that leave a prepared transaction behind.
+/// All 24 cases in the long tier. Otherwise those that leave a prepared transaction behind.
 fn cases() -> Vec<(usize, Victim)> {
-    if std::env::var_os("QUARTET_ALL").is_none() {
-        return vec![
-            (3, Victim::Router),
-            (5, Victim::Router),
-            (5, Victim::Primary(0)),
-            (6, Victim::Primary(1)),
-        ];
-    }
+    let sample =
+        vec![(3, Victim::Router), (5, Victim::Router), (5, Victim::Primary(0)), (6, Victim::Primary(1))];
     let victims = [Victim::Router, Victim::Primary(0), Victim::Primary(1)];
-    (0..2 * REQUESTS.len()).flat_map(|step| victims.map(|victim| (step, victim))).collect()
+    sized(sample, (0..2 * REQUESTS.len()).flat_map(|step| victims.map(|victim| (step, victim))).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +111,7 @@ async fn a_commit_is_whole_whoever_dies_at_whichever_step() {
         let commit = tokio::spawn(async move { client.batch_execute("COMMIT").await });
         is_reached.await.unwrap();
         match victim {
-            Victim::Router => cluster.routers[2].kill(),
+            Victim::Router => cluster.routers[2].process.kill(),
             Victim::Primary(shard) => cluster.shards[shard][primaries[shard]].kill(),
         }
         drop(release);
@@ -149,7 +143,7 @@ async fn a_commit_is_whole_whoever_dies_at_whichever_step() {
         let allowed = if step >= DECIDED { "ok" } else { "40001" };
         assert!([allowed, "08007", "no response"].contains(&code), "step {step}, {victim:?}: {outcome:?}");
         match victim {
-            Victim::Router => cluster.routers[2].start(),
+            Victim::Router => cluster.routers[2].process.start(),
             Victim::Primary(shard) => cluster.shards[shard][primaries[shard]].start(),
         }
         cluster.streaming().await;

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use quartet_client::database::Mode;
+use quartet_test_support::{Signal, until};
 use quartet_topology::message::ShardOverview;
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout};
 use super::instance::Instance;
 use super::nothing_is_lost;
-use crate::processes::until;
 
 pub(super) async fn insert(session: &Client, ids: Range<i64>) -> Vec<i64> {
     for id in ids.clone() {
@@ -51,7 +51,7 @@ async fn a_restarted_replica_with_the_newest_writes_takes_over() {
     cluster.streaming().await;
     let (ahead, term) = (3 - primary - behind, cluster.term(0).await);
     let session = cluster.session().await;
-    assert!(cluster.shards[0][behind].signal_server("STOP", "walreceiver"));
+    assert!(cluster.shards[0][behind].signal_server(Signal::STOP, "walreceiver"));
     let confirmed = insert(&session, 0..20).await;
     cluster.shards[0][primary].kill();
     cluster.shards[0][ahead].start();
@@ -64,7 +64,7 @@ async fn a_primary_that_hands_over_still_waits_for_its_replica() {
     let mut cluster = Cluster::start(Layout::default()).await;
     let (old, term, session) = (cluster.primary(0).await, cluster.term(0).await, cluster.session().await);
     insert(&session, 0..1).await;
-    assert!(cluster.shards[0][old].signal_server("STOP", "walsender"));
+    assert!(cluster.shards[0][old].signal_server(Signal::STOP, "walsender"));
     let (answer, _) =
         tokio::join!(session.batch_execute("INSERT INTO data VALUES (1)"), cluster.shards[0][old].drain());
     cluster.shards[0][old].kill();
@@ -76,6 +76,7 @@ async fn a_primary_that_hands_over_still_waits_for_its_replica() {
     nothing_is_lost(confirmed, &cluster.rows(0, cluster.primary(0).await).await);
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_received_more_than_the_new_primary_rejoins_after_a_restart() {
     let mut cluster =
@@ -87,7 +88,7 @@ async fn a_replica_that_received_more_than_the_new_primary_rejoins_after_a_resta
     insert(&session, 0..20).await;
     cluster.rows(0, ahead).await;
     // A clean shutdown records its position, after which it cannot start on a timeline that lacks it.
-    cluster.shards[0][ahead].signal("TERM");
+    cluster.shards[0][ahead].process.signal(Signal::TERM);
     cluster.shards[0][ahead].has_ended().await;
     cluster.shards[0][old].kill();
     cluster.shards[0][behind].start();

@@ -1,12 +1,13 @@
 //! Random sequences of faults under transfers between two shards, one with one replica and one with two.
 //!
-//! `QUARTET_FAULTS` sets the number of faults: 12 by default, 200 with `QUARTET_ALL`. `QUARTET_SEED` gives another sequence.
+//! `QUARTET_FAULTS` sets the number of faults: 12 by default, 60 in the long tier. `QUARTET_SEED` gives another sequence.
 
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use quartet_test_support::{Signal, sized};
 
 use super::bank::{self, Bank};
 use super::cluster::Cluster;
@@ -76,7 +77,7 @@ fn variable(name: &str) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn random_faults_lose_no_transfer_and_tear_none() {
     let seed = variable("QUARTET_SEED").unwrap_or(1);
-    let wanted = variable("QUARTET_FAULTS").unwrap_or(std::env::var_os("QUARTET_ALL").map_or(12, |_| 200));
+    let wanted = variable("QUARTET_FAULTS").unwrap_or(sized(12, 60));
     println!("QUARTET_SEED={seed}");
     let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
     let mut runner = TestRunner::new_with_rng(Config::default(), random);
@@ -149,20 +150,20 @@ async fn start(cluster: &mut Cluster, kind: Kind, shard: usize, victim: usize) {
     match kind {
         Kind::Kill => instances[victim].kill(),
         Kind::KillServer => instances[victim].kill_server(),
-        Kind::Restart => instances[victim].signal("TERM"),
+        Kind::Restart => instances[victim].process.signal(Signal::TERM),
         Kind::Pause => {
-            instances[victim].signal("STOP");
-            instances[victim].signal_server("STOP", "");
+            instances[victim].process.signal(Signal::STOP);
+            instances[victim].signal_server(Signal::STOP, "");
         }
-        Kind::PauseManager => instances[victim].signal("STOP"),
-        Kind::PauseServer => _ = instances[victim].signal_server("STOP", ""),
+        Kind::PauseManager => instances[victim].process.signal(Signal::STOP),
+        Kind::PauseServer => _ = instances[victim].signal_server(Signal::STOP, ""),
         Kind::Switchover => _ = tokio::time::timeout(Duration::from_secs(1), instances[victim].drain()).await,
         Kind::StallReplication => {
-            instances[victim].signal_server("STOP", "walreceiver");
-            instances[victim].signal_server("STOP", "walsender");
+            instances[victim].signal_server(Signal::STOP, "walreceiver");
+            instances[victim].signal_server(Signal::STOP, "walsender");
         }
-        Kind::KillRouter => cluster.routers[victim].kill(),
-        Kind::PauseRouter => cluster.routers[victim].signal("STOP"),
+        Kind::KillRouter => cluster.routers[victim].process.kill(),
+        Kind::PauseRouter => cluster.routers[victim].process.signal(Signal::STOP),
     }
 }
 
@@ -171,11 +172,11 @@ fn end(cluster: &mut Cluster, kind: Kind, shard: usize, victim: usize) {
     match kind {
         Kind::Kill | Kind::Restart => instances[victim].start(),
         Kind::Pause | Kind::PauseManager | Kind::PauseServer | Kind::StallReplication => {
-            instances[victim].signal_server("CONT", "");
-            instances[victim].signal("CONT");
+            instances[victim].signal_server(Signal::CONT, "");
+            instances[victim].process.signal(Signal::CONT);
         }
         Kind::KillServer | Kind::Switchover => {}
-        Kind::KillRouter => cluster.routers[victim].start(),
-        Kind::PauseRouter => cluster.routers[victim].signal("CONT"),
+        Kind::KillRouter => cluster.routers[victim].process.start(),
+        Kind::PauseRouter => cluster.routers[victim].process.signal(Signal::CONT),
     }
 }

@@ -1,117 +1,94 @@
 //! An instance: a manager process and its PostgreSQL.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quartet_client::admin::AdminClient;
 use quartet_client::database::{Drain, InstanceClient, InstanceReport};
 use quartet_security::{Mode, State};
+use quartet_test_support::certificates::Certificates;
+use quartet_test_support::{Process, Signal, free_ports, loopback, node, signal};
 use tokio_postgres::Client;
 
 use super::cluster::{connect, connect_as};
-use crate::certificates::Certificates;
-use crate::processes::{Process, free_ports, signal, until};
 
 pub(crate) struct Instance {
-    folder: PathBuf,
-    shard: usize,
-    ordinal: usize,
+    data: PathBuf,
     pub(crate) port: u16,
     /// The port that it tells the others. A test can put a relay there.
     pub(crate) advertised: u16,
-    http: u16,
     admin: u16,
-    /// Added to the environment at the next start.
-    pub(crate) environment: Vec<(String, String)>,
-    process: Option<Process>,
+    /// The manager.
+    pub(crate) process: Process,
 }
 
 impl Instance {
     pub(crate) fn new(folder: &Path, shard: usize, ordinal: usize) -> Self {
         let [port, http, admin] = free_ports(3)[..] else { panic!("no free ports") };
-        Self {
-            folder: folder.to_owned(),
-            shard,
-            ordinal,
-            port,
-            advertised: port,
-            http,
-            admin,
-            environment: Vec::new(),
-            process: None,
-        }
+        let [data, run, log] =
+            ["data", "run", "log"].map(|name| folder.join(format!("{name}-{shard}-{ordinal}")));
+        let mut command = node();
+        command
+            .args([
+                "postgres",
+                &format!("--shard={shard}"),
+                &format!("--id={ordinal}"),
+                "--drain-timeout=10s",
+            ])
+            .args(
+                [("listen", port), ("http", http), ("admin", admin)]
+                    .map(|(flag, port)| format!("--{flag}={}", loopback(port))),
+            )
+            .arg("--data")
+            .arg(&data)
+            .arg("--run-dir")
+            .arg(run)
+            .env("QUARTET_SETTINGS", folder.join(format!("database-{shard}.json")))
+            .env("QUARTET_PASSWORDS", folder.join("passwords"))
+            .env("QUARTET_ADMIN_TOKEN_FILE", folder.join("token"))
+            .env("QUARTET_BACKUPS", folder);
+        Self { data, port, advertised: port, admin, process: Process::logged(command, log) }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.join(format!("data-{}-{}", self.shard, self.ordinal))
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.folder.join(format!("log-{}-{}", self.shard, self.ordinal))
+        self.data.clone()
     }
 
     pub(crate) fn start(&mut self) {
         self.kill();
-        let log = std::fs::File::options().create(true).append(true).open(self.log()).unwrap();
-        let local = |port: u16| format!("127.0.0.1:{port}");
-        let child = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
-            .args(["postgres", "--shard", &self.shard.to_string(), "--id", &self.ordinal.to_string()])
-            .args(["--address", &local(self.advertised), "--listen", &local(self.port)])
-            .args(["--http", &local(self.http), "--admin", &local(self.admin), "--drain-timeout", "10s"])
-            .arg("--data")
-            .arg(self.data())
-            .arg("--run-dir")
-            .arg(self.folder.join(format!("run-{}-{}", self.shard, self.ordinal)))
-            .env("QUARTET_SETTINGS", self.folder.join(format!("database-{}.json", self.shard)))
-            .env("QUARTET_PASSWORDS", self.folder.join("passwords"))
-            .env("QUARTET_ADMIN_TOKEN_FILE", self.folder.join("token"))
-            .env("QUARTET_BACKUPS", &self.folder)
-            .envs(self.environment.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn();
-        self.process = Some(Process(child.unwrap()));
-    }
-
-    /// Signals the manager.
-    pub(crate) fn signal(&self, name: &str) {
-        if let Some(process) = &self.process {
-            signal(process.0.id(), name);
-        }
+        self.process.command.env("QUARTET_ADDRESS", loopback(self.advertised).to_string());
+        self.process.start();
     }
 
     /// Kills the manager and its PostgreSQL, as when a pod is killed.
     pub(crate) fn kill(&mut self) {
-        self.process = None;
+        self.process.kill();
         self.kill_server();
     }
 
     pub(crate) fn kill_server(&self) {
-        while self.signal_server("KILL", "") {}
+        while self.signal_server(Signal::KILL, "") {}
     }
 
     /// Signals the processes of PostgreSQL that have `title` in their command line. False if there is none.
-    pub(crate) fn signal_server(&self, name: &str, title: &str) -> bool {
+    pub(crate) fn signal_server(&self, which: Signal, title: &str) -> bool {
         let data = self.data().join("pgdata");
         let is_meant = |process: &PathBuf| {
             std::fs::read_link(process.join("cwd")).is_ok_and(|folder| folder == data)
                 && std::fs::read_to_string(process.join("cmdline")).is_ok_and(|line| line.contains(title))
         };
         let processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
-        let ids: Vec<_> =
-            processes.filter(is_meant).map(|path| path.file_name().unwrap().to_owned()).collect();
-        if !ids.is_empty() {
-            Command::new("kill").arg(format!("-{name}")).args(&ids).stderr(Stdio::null()).status().unwrap();
+        let ids: Vec<u32> =
+            processes.filter(is_meant).filter_map(|path| path.file_name()?.to_str()?.parse().ok()).collect();
+        for id in &ids {
+            signal(*id, which);
         }
         !ids.is_empty()
     }
 
     fn admin(&self) -> InstanceClient {
         let client = AdminClient::new(Duration::from_secs(5)).unwrap();
-        InstanceClient::new(client.member(SocketAddr::from(([127, 0, 0, 1], self.admin)), "token"))
+        InstanceClient::new(client.member(loopback(self.admin), "token"))
     }
 
     /// None if the manager does not answer.
@@ -124,7 +101,7 @@ impl Instance {
         let file = |name: &str| std::fs::read_to_string(tls.file(name)).ok();
         let (builder, scheme) = State::read(Mode::Off, |name| Ok(file(name))).unwrap().http();
         let client = AdminClient::with(builder, scheme, Duration::from_secs(5)).unwrap();
-        let applied = client.member(SocketAddr::from(([127, 0, 0, 1], self.admin)), "token").security().await;
+        let applied = client.member(loopback(self.admin), "token").security().await;
         applied.ok().map(|applied| applied.revision) == file("revision")
     }
 
@@ -139,9 +116,7 @@ impl Instance {
     }
 
     pub(crate) async fn has_ended(&mut self) {
-        let process = &mut self.process.as_mut().unwrap().0;
-        let ended = until("it stops", async || process.try_wait().unwrap());
-        tokio::time::timeout(Duration::from_secs(20), ended).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), self.process.ended()).await.unwrap();
     }
 
     pub(crate) async fn serves(&self) -> bool {

@@ -10,6 +10,7 @@ mod elections;
 mod faults;
 mod instance;
 mod operation;
+#[cfg(feature = "long")]
 mod parameters;
 mod rebuild;
 mod router;
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Layout};
 use quartet_client::database::Mode;
+use quartet_test_support::Signal;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_is_replaced_without_losing_rows() {
@@ -47,7 +49,7 @@ async fn a_killed_primary_is_replaced_without_losing_rows() {
     writer.goes_on().await;
     // The first instance becomes the primary again, and must have all acknowledged rows.
     let (other, stopped_at) = (cluster.primary(0).await, Instant::now());
-    cluster.shards[0][other].signal("TERM");
+    cluster.shards[0][other].process.signal(Signal::TERM);
     let gap = writer.next_from_another(stopped_at).await;
     println!("stopped the primary: the next write was acknowledged after {gap:?}");
     cluster.shards[0][other].has_ended().await;
@@ -70,12 +72,12 @@ async fn a_paused_manager_loses_its_lease() {
     assert_eq!(cluster.term(0).await, term, "its loss ends no primary");
 
     let (old, paused) = (cluster.primary(0).await, Instant::now());
-    cluster.shards[0][old].signal("STOP");
+    cluster.shards[0][old].process.signal(Signal::STOP);
     let gap = writer.next_from_another(paused).await;
     println!("paused: the next write at another primary was acknowledged after {gap:?}");
     assert_ne!(cluster.primary(0).await, old);
     assert!(cluster.shards[0][old].serves().await, "nobody could stop its PostgreSQL");
-    cluster.shards[0][old].signal("CONT");
+    cluster.shards[0][old].process.signal(Signal::CONT);
     // It kills its PostgreSQL, discards writes that only it has, and follows the new primary.
     cluster.streaming().await;
     writer.goes_on().await;

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use quartet_client::database::Mode;
+use quartet_test_support::{PATIENCE, Signal, until};
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout, connect, connect_as};
-use crate::processes::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_follow_their_secrets_and_are_not_written_again() {
@@ -54,17 +54,15 @@ async fn a_replica_keeps_the_rows_that_it_reads_and_blocks_no_writes_when_silent
     session.batch_execute("INSERT INTO data VALUES (3), (4)").await.unwrap();
     assert_eq!((cluster.rows(0, replica).await, count(&reader).await), ([2, 3, 4].into(), 2));
 
-    assert!(cluster.shards[0][replica].signal_server("STOP", "walreceiver"));
+    assert!(cluster.shards[0][replica].signal_server(Signal::STOP, "walreceiver"));
     let silent = Instant::now();
-    let insert = tokio::time::timeout(
-        crate::processes::PATIENCE,
-        session.batch_execute("INSERT INTO data VALUES (5)"),
-    );
+    let insert = tokio::time::timeout(PATIENCE, session.batch_execute("INSERT INTO data VALUES (5)"));
     insert.await.unwrap().unwrap();
     println!("a silent replica blocked a write for {:.1?}", silent.elapsed());
     assert!(!cluster.overview(0).await.unwrap().synced, "the replica may not take over");
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_router_accepts_clients_until_its_service_can_have_dropped_it() {
     let cluster =
@@ -72,7 +70,7 @@ async fn a_router_accepts_clients_until_its_service_can_have_dropped_it() {
     let router = &cluster.routers[0];
     let open = cluster.session().await;
     open.batch_execute("BEGIN; INSERT INTO data VALUES (1)").await.unwrap();
-    router.signal("TERM");
+    router.process.signal(Signal::TERM);
     let is_ready = async || {
         quartet_client::http()
             .build()

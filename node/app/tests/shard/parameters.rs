@@ -1,11 +1,11 @@
 //! Parameters, extensions and locales of the spec.
 
 use quartet_client::database::{Database, InstanceState, Settings};
+use quartet_test_support::{Signal, until};
 
 use super::cluster::{Cluster, Layout};
 use super::elections::switch_over;
 use super::instance::Instance;
-use crate::processes::until;
 
 fn change(cluster: &Cluster, change: impl FnOnce(&mut Settings)) {
     let file = cluster.folder.path().join("database-0.json");
@@ -33,7 +33,7 @@ async fn restart_when_pending(cluster: &mut Cluster, ordinal: usize) {
     let instance = &mut cluster.shards[0][ordinal];
     until("a restart is pending", async || instance.report().await.filter(|report| report.pending_restart))
         .await;
-    instance.signal("TERM");
+    instance.process.signal(Signal::TERM);
     instance.has_ended().await;
     instance.start();
     holds(instance, "true").await;
@@ -65,7 +65,7 @@ async fn limits_are_lowered_and_raised_without_a_new_copy_and_wrong_values_are_l
         holds(&cluster.shards[0][ordinal], "current_setting('max_connections') = '90'").await;
         assert_eq!(cluster.rows(0, ordinal).await, [1].into());
     }
-    let logs = cluster.shards[0].iter().map(|instance| std::fs::read_to_string(instance.log()).unwrap());
+    let logs = cluster.shards[0].iter().map(|instance| instance.process.output());
     assert_eq!(logs.collect::<String>().matches("copied the primary").count(), 1, "only when it was new");
 }
 

@@ -9,12 +9,12 @@ use super::nothing_is_lost;
 
 /// Restarts the router with another volume, which is empty at its first use. `from` names the one that it has now.
 fn change_volume(cluster: &mut Cluster, from: &str, to: &str) {
-    cluster.routers[0].kill();
+    cluster.routers[0].process.kill();
     let path = |name| cluster.folder.path().join(name);
     std::fs::create_dir_all(path(to)).unwrap();
     std::fs::rename(path("router-0"), path(from)).unwrap();
     std::fs::rename(path(to), path("router-0")).unwrap();
-    cluster.routers[0].start();
+    cluster.routers[0].process.start();
 }
 
 async fn waits(cluster: &Cluster, why: &str) {

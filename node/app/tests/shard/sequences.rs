@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use quartet_test_support::{Signal, until};
 use serde_json::json;
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout, connect};
-use crate::processes::until;
 
 /// The row goes to shard 1, so nothing but the sequence is written on shard 0.
 const INSERT: &str = "INSERT INTO data (id) VALUES (1) RETURNING number";
@@ -37,7 +37,7 @@ async fn no_confirmed_value_of_a_sequence_repeats_after_a_failover() {
     }
 
     // The replica receives nothing more. A transaction that never commits writes the advance for the next 32 values.
-    assert!(cluster.shards[0][old].signal_server("STOP", "walsender"));
+    assert!(cluster.shards[0][old].signal_server(Signal::STOP, "walsender"));
     observer.batch_execute(&format!("BEGIN; {DRAW}")).await.unwrap();
     let requests: Vec<_> = clients
         .into_iter()

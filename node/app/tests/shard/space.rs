@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use quartet_test_support::{Signal, until};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::cluster::{Cluster, Layout};
 use super::elections::switch_over;
 use super::instance::Instance;
-use crate::processes::until;
 
 /// A cluster of one shard on the smallest volumes that the operator allows.
 pub(super) struct Small {
@@ -115,7 +115,7 @@ async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete(
     assert_eq!(refusal.code(), Some(&SqlState::DISK_FULL), "{refusal:?}");
     assert!(rows > 150_000, "{rows}");
     let primary = &small.cluster.shards[0][small.cluster.primary(0).await];
-    assert!(!std::fs::read_to_string(primary.log()).unwrap().contains("No space left"));
+    assert!(!primary.process.output().contains("No space left"));
     small.restart().await;
     assert_eq!(small.count().await, rows);
     // The oldest rows, which leaves the files as large as they are.
@@ -126,18 +126,19 @@ async fn a_full_shard_refuses_rows_restarts_and_takes_rows_again_after_a_delete(
     assert_eq!(small.count().await, rows / 2 + 50_000);
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_survives_a_statement_larger_than_its_volume_and_a_volume_without_a_free_byte() {
     let mut small = Small::start(2).await;
     small.run(&insert(0, 1000)).await;
     // The manager is too late to cancel it.
     let (primary, session) = (small.cluster.primary(0).await, small.primary().await);
-    small.cluster.shards[0][primary].signal("STOP");
-    small.cluster.routers[0].signal("STOP");
+    small.cluster.shards[0][primary].process.signal(Signal::STOP);
+    small.cluster.routers[0].process.signal(Signal::STOP);
     let error = session.batch_execute(&insert(1000, 1_000_000)).await.unwrap_err();
     println!("the statement ended with {error:?}");
-    small.cluster.routers[0].signal("CONT");
-    small.cluster.shards[0][primary].signal("CONT");
+    small.cluster.routers[0].process.signal(Signal::CONT);
+    small.cluster.shards[0][primary].process.signal(Signal::CONT);
     small.run("VACUUM data").await;
     small.is(false).await;
     small.run(&insert(1000, 1000)).await;
@@ -183,15 +184,12 @@ async fn slots(session: &Client) -> Vec<String> {
     session.query(held, &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
     let mut small = Small::start(3).await;
-    let copies = |small: &Small| {
-        std::fs::read_to_string(small.cluster.shards[0][2].log())
-            .unwrap()
-            .matches("copied the primary")
-            .count()
-    };
+    let copies =
+        |small: &Small| small.cluster.shards[0][2].process.output().matches("copied the primary").count();
     for instance in &small.cluster.shards[0] {
         until("all slots exist", async || {
             (slots(&instance.superuser().await?).await.len() == 2).then_some(())
@@ -226,6 +224,7 @@ async fn wal_is_kept_for_a_replica_across_a_switchover_up_to_a_limit() {
     .await;
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
     let mut small = Small::start(2).await;
@@ -237,6 +236,6 @@ async fn an_old_primary_is_copied_if_the_wal_since_its_rewind_point_is_gone() {
     small.cluster.shards[0][old].start();
     small.cluster.streaming().await;
     assert_eq!(small.cluster.rows(0, old).await, [1].into());
-    let log = std::fs::read_to_string(small.cluster.shards[0][old].log()).unwrap();
+    let log = small.cluster.shards[0][old].process.output();
     assert!(log.contains("has removed WAL"), "{log}");
 }

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::time::Instant;
 
 use quartet_security::{Mode, Security, Sources};
+use quartet_test_support::certificates::{Certificates, STEPS};
+use quartet_test_support::until;
 use quartet_topology::client::TopologyClient;
 
 use super::cluster::{Cluster, Layout};
-use crate::certificates::{Certificates, STEPS};
-use crate::processes::until;
 
 /// What psql prints, also if it fails.
 fn psql(port: u16, options: &str, statement: &str) -> String {
@@ -25,9 +25,10 @@ fn as_member(tls: &Certificates) -> String {
 async fn tls_is_turned_on_under_load_and_then_nothing_is_plain_and_only_members_reach_a_shard() {
     let mut cluster = Cluster::new(&Layout::default());
     let mut tls = Certificates::new(cluster.folder.path(), Mode::Off);
-    let variable = ("QUARTET_TLS".to_owned(), tls.folder.display().to_string());
-    cluster.routers[0].environment.push(variable.clone());
-    cluster.shards[0].iter_mut().for_each(|instance| instance.environment.push(variable.clone()));
+    cluster.routers[0].process.command.env("QUARTET_TLS", &tls.folder);
+    for instance in &mut cluster.shards[0] {
+        instance.process.command.env("QUARTET_TLS", &tls.folder);
+    }
     let sources = Sources { tls: Some(tls.folder.clone()), ..Sources::default() };
     cluster.client = TopologyClient::with_security(Security::follow(sources).unwrap()).unwrap();
     cluster.start_all().await;

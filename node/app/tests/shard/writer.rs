@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quartet_test_support::{pause, until};
 use tokio::task::JoinHandle;
 
 use super::cluster::connect;
-use crate::processes::{pause, until};
 
 #[derive(Clone)]
 struct Acknowledged {

@@ -7,7 +7,7 @@
 //! | `QUARTET_SQL_TOPICS` | all | some of `grammar,examples,code,types,names,clients`. All but the first are in `crossed` |
 //! | `QUARTET_SQL_CROSS` | | if set, runs the whole cross products instead of samples. `code` takes hours |
 //! | `QUARTET_SQL_CHOICES` | | narrows the cross products, such as `way=cast;way=operator;t=range1` |
-//! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `QUARTET_ALL` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
+//! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `--features long` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
 //! | `QUARTET_SQL_KEEP_GOING` | | if set, does not end at the first difference. `grammar` prints one example of each kind |
 //! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
 //! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
@@ -24,8 +24,6 @@ mod client;
 mod compare;
 mod crossed;
 mod grammar;
-#[path = "../launch.rs"]
-mod launch;
 mod pool;
 mod request;
 mod servers;
@@ -40,6 +38,7 @@ use std::time::{Duration, Instant};
 
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
+use quartet_test_support::sized;
 
 use case::{Case, Shrinking};
 use servers::{Oracle, Product};
@@ -90,7 +89,7 @@ impl Options {
             text(name)
                 .map(|text| text.parse().unwrap_or_else(|_| panic!("QUARTET_SQL_{name} must be a number")))
         };
-        let shards = if std::env::var_os("QUARTET_ALL").is_some() { "1,2,3" } else { "2" };
+        let shards = sized("2", "1,2,3");
         let shards = text("SHARDS").unwrap_or(shards.into());
         let topics = [&[GRAMMAR][..], &crossed::TOPICS].concat();
         let topic = |name: &str| {

@@ -1,7 +1,8 @@
 //! Starts the product, and the plain PostgreSQL that is the oracle.
 
+use quartet_test_support::Server;
+
 use crate::client::Login;
-use crate::launch::Server;
 use crate::pool;
 
 /// `quartet-node dev` with a ShardedDatabase.
@@ -15,7 +16,7 @@ pub(crate) struct Product {
 impl Product {
     pub(crate) fn start(shards: usize) -> Self {
         let server = Server::product(&pool::manifest(shards));
-        let (port, data) = (server.port, server.folder().join("data"));
+        let (port, data) = (server.port, server.folder.path().join("dev"));
         let read = |name| std::fs::read_to_string(data.join("database").join(name)).unwrap();
         let shard = |address: &str| Login {
             port: address.rsplit(':').next().unwrap().parse().unwrap(),

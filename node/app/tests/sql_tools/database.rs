@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use quartet_test_support::installed::{run, tests_folder};
+use quartet_test_support::{Server, shared};
 use serde_json::{Value, json};
-
-use crate::installed::{run, tests_folder};
-use crate::launch::Server;
 
 /// Its owner and the owner's password have the name of the database.
 pub(crate) struct Database {
@@ -67,7 +66,7 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         if std::thread::panicking() && Arc::strong_count(&self.server) > 1 {
-            self.server.print_end_of_log();
+            self.server.process.print_end_of_log();
         }
     }
 }
@@ -75,13 +74,6 @@ impl Drop for Database {
 /// The folder of a tool.
 pub(crate) fn folder(tool: &str) -> PathBuf {
     tests_folder("sql_tools").join(tool)
-}
-
-fn shared(slot: &Mutex<Weak<Server>>, start: impl FnOnce() -> Server) -> Arc<Server> {
-    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-    let server = slot.upgrade().unwrap_or_else(|| Arc::new(start()));
-    *slot = Arc::downgrade(&server);
-    server
 }
 
 /// Each database takes time to create, so a run for one tool gets only its own.

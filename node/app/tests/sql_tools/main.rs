@@ -1,4 +1,5 @@
-//! Real client programs against a ShardedDatabase with two shards: `cargo test -p quartet-node --test sql_tools NAME`.
+//! Real client programs against a ShardedDatabase with two shards: `cargo test --test sql_tools NAME`.
+//! Some need `--features long`.
 //!
 //! Each tool has a folder with its test (`mod.rs`), its scripts, and these files:
 //!
@@ -14,18 +15,19 @@
     clippy::panic,
     reason = "a test ends where its setting does not hold"
 )]
+#![cfg_attr(not(feature = "long"), allow(dead_code, reason = "the long tests use them"))]
 
 mod database;
-#[path = "../installed.rs"]
-mod installed;
-#[path = "../launch.rs"]
-mod launch;
 mod packages;
 
+#[cfg(feature = "long")]
 mod asyncpg;
+#[cfg(feature = "long")]
 mod django;
 mod dump;
+#[cfg(feature = "long")]
 mod jdbc;
+#[cfg(feature = "long")]
 mod node_postgres;
 mod pgbench;
 mod psql;

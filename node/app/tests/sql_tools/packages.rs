@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use quartet_test_support::installed::{installed, node_modules, python, run};
+
 use crate::database::{Database, folder};
-use crate::installed::{installed, node_modules, python, run};
 
 const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
 

@@ -15,7 +15,7 @@ from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
 
 SEED = int(os.environ.get("QUARTET_SQS_SEED", 1))
-REQUESTS = int(os.environ.get("QUARTET_SQS_REQUESTS", 5000 if "QUARTET_ALL" in os.environ else 500))
+REQUESTS = int(os.environ["QUARTET_SQS_REQUESTS"])
 COMPARED = {
     "Messages", "Body", "MD5OfBody", "MD5OfMessageBody", "MD5OfMessageAttributes", "MessageAttributes", "Attributes", "Tags",
     "Successful", "Failed", "Id", "Code", "SenderFault", "QueueUrl", "QueueUrls",

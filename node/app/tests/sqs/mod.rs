@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quartet_security::Mode;
+use quartet_test_support::certificates::Certificates;
+use quartet_test_support::installed::{python, run, tests_folder};
+use quartet_test_support::{Cluster, MEMBERS, sized, until};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use crate::certificates::Certificates;
-use crate::installed::{python, run, tests_folder};
-use crate::processes::{Cluster, MEMBERS, until};
 use crate::s3::tools::service;
 
 const SECRET: &str = "a/secret+of-the-test";
@@ -30,8 +30,9 @@ async fn start(folder: &Path, tls: Option<&Certificates>) -> Cluster {
 fn script(name: &str, home: &Path, endpoint: &str, arguments: &[String]) -> JoinHandle<()> {
     let folder = tests_folder("sqs");
     let mut command = Command::new(python(&folder));
-    let is_kept = |name: &str| name == "PATH" || name == "QUARTET_ALL" || name.starts_with("QUARTET_SQS_");
-    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_kept)));
+    let is_kept = |name: &str| name == "PATH" || name.starts_with("QUARTET_SQS_");
+    command.env_clear().env("QUARTET_SQS_REQUESTS", sized("500", "2500"));
+    command.envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_kept)));
     command.current_dir(home).env("HOME", home).arg(folder.join(name)).args(arguments).envs([
         ("AWS_ENDPOINT_URL", endpoint),
         ("AWS_ACCESS_KEY_ID", "app"),
@@ -83,7 +84,7 @@ async fn celery_finishes_every_task_and_every_dead_letter_arrives_while_members_
         })
         .await;
     };
-    let rounds = if std::env::var_os("QUARTET_ALL").is_some() { 5 } else { 1 };
+    let rounds = sized(1, 3);
     for member in (0..MEMBERS).cycle().take(rounds * MEMBERS) {
         progress().await;
         away.store(member, Ordering::SeqCst);

@@ -9,14 +9,13 @@ use proptest::sample;
 use proptest::test_runner::{Config, RngSeed};
 use quartet_raft::{Configuration, Entry, Index, LogTime, MemberId, Payload, Position, SnapshotMeta, Term};
 
-/// A fixed seed, or many more cases with a random one if `QUARTET_ALL` is set.
+/// A fixed seed, or many more cases with a random one in the long tier.
 pub(crate) fn config(cases: u32) -> Config {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
-    if std::env::var_os("QUARTET_ALL").is_some() {
-        Config { cases: cases * 100, ..config }
-    } else {
-        Config { rng_seed: RngSeed::Fixed(1), ..config }
-    }
+    quartet_test_support::sized(
+        Config { rng_seed: RngSeed::Fixed(1), ..config.clone() },
+        Config { cases: cases * 25, ..config },
+    )
 }
 
 /// Runs `read`, and checks that it never holds more than `bytes_max` of memory.

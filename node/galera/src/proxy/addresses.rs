@@ -94,7 +94,7 @@ mod tests {
     #[tokio::test]
     async fn a_member_with_an_outdated_dns_entry_is_found_through_other_members() {
         let [up, moved, foreign, old] = [21, 22, 23, 24].map(|last| IpAddr::from([127, 0, 0, last]));
-        let port = std::net::TcpListener::bind((up, 0)).unwrap().local_addr().unwrap().port();
+        let port = quartet_test_support::free_port();
         for (address, ordinal, cluster) in [(up, 0, "shop"), (moved, 1, "shop"), (foreign, 1, "another")] {
             let members = vec![up, moved, foreign];
             let peer = PeerReport { cluster_name: cluster.into(), ordinal, members, ..report(1, None, true) };

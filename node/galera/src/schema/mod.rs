@@ -5,7 +5,7 @@
 
 mod initial;
 pub(crate) mod restored;
-mod split;
+pub mod split;
 mod statement;
 
 use std::time::Duration;

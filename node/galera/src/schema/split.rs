@@ -2,7 +2,7 @@
 //! inside quotes and comments.
 
 /// Returns the statements without their delimiters. Text that contains only comments and spaces is not a statement.
-pub(super) fn statements(text: &str) -> Vec<&str> {
+pub fn statements(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut delimiter = ";";
     let mut rest = quartet_input::text::unmarked(text);
@@ -108,8 +108,6 @@ pub(super) fn after_comments(statement: &str) -> &str {
     rest
 }
 
-#[cfg(test)]
-mod generated;
 #[cfg(test)]
 mod tests {
     use super::statements;

@@ -299,9 +299,15 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    /// These tests run none of them.
+    fn programs() -> Programs {
+        let folder = tempfile::tempdir().unwrap();
+        File::create(folder.path().join("postgres")).unwrap();
+        Programs::find(Some(folder.path())).unwrap()
+    }
+
     async fn open(folder: &Path) -> Volume {
-        let programs = Programs::find(None).expect("PostgreSQL is installed: package postgresql");
-        Volume::open(folder, programs, &Children::default()).await.unwrap()
+        Volume::open(folder, programs(), &Children::default()).await.unwrap()
     }
 
     fn fill(data: &Path, system: u64) {
@@ -317,9 +323,8 @@ mod tests {
         let mut volume = open(folder.path()).await;
         assert_eq!(volume.saved(), SavedState { boots: 2, ..first });
         volume.save(|saved| saved.led = 7).unwrap();
-        let programs = Programs::find(None).unwrap();
         assert!(matches!(
-            Volume::open(folder.path(), programs, &Children::default()).await,
+            Volume::open(folder.path(), programs(), &Children::default()).await,
             Err(VolumeError::Used { .. })
         ));
         drop(volume);

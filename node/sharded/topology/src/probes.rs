@@ -34,11 +34,13 @@ pub async fn serve_probes_with(address: SocketAddr, register: MoreMetrics) -> Re
 
 #[cfg(test)]
 mod tests {
+    use quartet_test_support::{free_port, loopback};
+
     use super::*;
 
     #[tokio::test]
     async fn only_probes_and_metrics_are_served() {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let free = loopback(free_port());
         let server = serve_probes(free).await.unwrap();
         for (path, status) in [("healthz", 200), ("readyz", 200), ("metrics", 200), ("topology", 404)] {
             let answer = quartet_client::http()

@@ -1,10 +1,9 @@
 //! A cluster in this process, on loopback.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
 use quartet_client::StorageClient;
@@ -13,6 +12,7 @@ use quartet_client::recovery::{Recover, successor};
 use quartet_client::storage::admin::StorageReport;
 use quartet_client::storage::{QueueStatus, StoredFile};
 use quartet_storage::Settings;
+use quartet_test_support::{free_port, loopback, until_true};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
@@ -56,13 +56,13 @@ impl Cluster {
 
     /// A cluster whose members do not run yet.
     pub(crate) fn stopped(members: u16) -> Self {
-        let ports = free_ports(2 * usize::from(members));
-        let (http, listen) = ports.split_at(usize::from(members));
+        let [http, listen, admin] =
+            [(); 3].map(|()| (0..members).map(|_| loopback(free_port())).collect::<Vec<_>>());
         Self {
             data: tempfile::tempdir().unwrap(),
             peers: (0..).zip(listen.iter().map(ToString::to_string)).collect(),
-            http: http.to_vec(),
-            admin: free_ports(members.into()),
+            http,
+            admin,
             change: Box::new(|_, _| {}),
             members: (0..members).map(|_| None).collect(),
             reserve_bytes: 0,
@@ -126,7 +126,7 @@ impl Cluster {
     /// Continues the cluster from this member alone.
     pub(crate) async fn recover(&self, ordinal: u16) {
         let admin = AdminClient::new(TIMEOUT).unwrap().member(self.admin[usize::from(ordinal)], TOKEN);
-        until("the recovery is accepted", async || {
+        until_true("the recovery is accepted", async || {
             let MemberReport { cluster, incarnation, groups, .. } = admin.report().await.unwrap();
             let member =
                 Address { peer: Peer { ordinal, incarnation }, address: self.peers[&ordinal].clone() };
@@ -146,7 +146,7 @@ impl Cluster {
 
     pub(crate) async fn ready(&self, node: u16) {
         let client = self.client(node);
-        until("the member is ready", async || client.is_ready().await.unwrap_or(false)).await;
+        until_true("the member is ready", async || client.is_ready().await.unwrap_or(false)).await;
     }
 
     pub(crate) async fn all_ready(&self) {
@@ -172,7 +172,7 @@ impl Cluster {
         holds: impl Fn(&StorageReport) -> bool,
     ) -> (MemberClient, MemberReport) {
         let (client, mut found) = (AdminClient::new(TIMEOUT).unwrap(), None);
-        until(what, async || {
+        until_true(what, async || {
             for member in self.admin.iter().map(|address| client.member(*address, TOKEN)) {
                 let report = member.report().await.ok().filter(|it| it.storage.as_ref().is_some_and(&holds));
                 found = found.take().or(report.map(|report| (member, report)));
@@ -207,7 +207,7 @@ impl Cluster {
     pub(crate) async fn all_copied(&self, node: u16) {
         let client = self.client(node);
         let open = async |status| client.replication_queue(Some(status)).await.map_or(1, |queue| queue.total);
-        until("all copies are made", async || {
+        until_true("all copies are made", async || {
             open(QueueStatus::Pending).await + open(QueueStatus::Failed).await == 0
         })
         .await;
@@ -222,23 +222,6 @@ impl Drop for Cluster {
             let _cancelled = tokio::task::block_in_place(|| futures::executor::block_on(serving));
         }
     }
-}
-
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// Below the ephemeral ports of the kernel, so that the ports of a stopped member stay free.
-pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + u16::try_from(std::process::id() % 200).unwrap() * 100;
-    let ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-    let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-    addresses.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect()
 }
 
 /// Content that differs between chunks, so that swapped chunks are detected.

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use crate::common::{Cluster, content, until};
+use crate::common::{Cluster, content};
 use quartet_client::storage::{NodeState, QueueStatus, Recovered};
+use quartet_test_support::until_true;
 
 /// Longer than two chunks.
 const LONG: usize = 700_000;
@@ -75,8 +76,8 @@ async fn a_flipped_byte_is_never_served_and_its_copy_is_replaced() {
         assert_eq!(cluster.get(asked, file.file_key).await, content(LONG), "through node {asked}");
         // A read may use other copies, but replaces each damaged copy that it finds.
         cluster.get(damaged, file.file_key).await;
-        until("the copy is replaced", async || fs::read(&path).unwrap() == good).await;
-        until("no copy is missing", async || cluster.block(asked, file.file_key).exists()).await;
+        until_true("the copy is replaced", async || fs::read(&path).unwrap() == good).await;
+        until_true("no copy is missing", async || cluster.block(asked, file.file_key).exists()).await;
         cluster.all_copied(0).await;
     }
 }
@@ -88,14 +89,15 @@ async fn a_member_that_missed_a_deletion_deletes_its_copy_later() {
     cluster.stop_node(1).await;
     assert!(cluster.client(0).delete(file.file_key).await.unwrap());
     assert!(!cluster.client(2).delete(file.file_key).await.unwrap());
-    until("the others have removed it", async || {
+    until_true("the others have removed it", async || {
         !cluster.block(0, file.file_key).exists() && !cluster.block(2, file.file_key).exists()
     })
     .await;
     assert!(cluster.block(1, file.file_key).exists());
     cluster.start_node(1).await;
     cluster.ready(1).await;
-    until("the restarted member has removed it", async || !cluster.block(1, file.file_key).exists()).await;
+    until_true("the restarted member has removed it", async || !cluster.block(1, file.file_key).exists())
+        .await;
     for node in 0..3 {
         assert_eq!(cluster.client(node).get(file.file_key).await.unwrap_err().status(), Some(404));
         assert!(cluster.client(node).list("", None, 10).await.unwrap().files.is_empty());
@@ -112,7 +114,7 @@ async fn a_member_that_lost_its_blocks_gets_all_copies_again() {
     cluster.start_node(1).await;
     cluster.ready(1).await;
     assert_eq!(cluster.get(1, file.file_key).await, b"three copies", "from another member");
-    until("the copy is back", async || cluster.block(1, file.file_key).exists()).await;
+    until_true("the copy is back", async || cluster.block(1, file.file_key).exists()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,7 +131,7 @@ async fn full_disks_reject_uploads_and_accept_deletions() {
     assert_eq!((refused.status(), refused.code()), (Some(507), Some("disk_full")), "{refused}");
     assert_eq!(cluster.get(1, file.file_key).await, b"some text");
     assert!(cluster.client(2).delete(file.file_key).await.unwrap());
-    until("the block is removed", async || !cluster.block(0, file.file_key).exists()).await;
+    until_true("the block is removed", async || !cluster.block(0, file.file_key).exists()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +145,7 @@ async fn blocks_without_a_file_are_deleted_after_a_while() {
     let file = cluster.put(0, "a.txt", b"known").await;
     let stray = uuid::Uuid::from_u128(7);
     fs::copy(cluster.block(1, file.file_key), cluster.block(1, stray)).unwrap();
-    until("the stray is gone", async || !cluster.block(1, stray).exists()).await;
+    until_true("the stray is gone", async || !cluster.block(1, stray).exists()).await;
     assert!(cluster.block(1, file.file_key).exists());
 }
 
@@ -158,7 +160,7 @@ async fn a_recovery_keeps_blocks_whose_files_the_survivor_never_heard_of() {
     cluster.sweep_after = Duration::from_millis(300);
     cluster.start_node(2).await;
     cluster.recover(2).await;
-    until("the block is swept", async || !cluster.block(2, key).exists()).await;
+    until_true("the block is swept", async || !cluster.block(2, key).exists()).await;
     let kept = fs::read(cluster.folder(2).join(format!("blocks/unlisted/{key}"))).unwrap();
     assert!(kept.starts_with(b"acknowledged"));
 }
@@ -174,5 +176,5 @@ async fn the_last_copy_is_found_on_a_member_that_is_not_listed_for_it() {
     // With the journal, which would write the block again.
     fs::remove_dir_all(cluster.folder(owner).join("blocks")).unwrap();
     cluster.start_node(owner).await;
-    until("the copy is back", async || cluster.block(owner, key).exists()).await;
+    until_true("the copy is back", async || cluster.block(owner, key).exists()).await;
 }

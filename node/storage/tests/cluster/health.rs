@@ -5,8 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use quartet_client::storage::{QueueStatus, Recovered};
+use quartet_test_support::until_true;
 
-use crate::common::{Cluster, content, until};
+use crate::common::{Cluster, content};
 
 async fn scrubbing(interval: Duration) -> Cluster {
     let mut cluster = Cluster::stopped(3);
@@ -39,7 +40,7 @@ async fn the_scrub_replaces_a_thousand_flipped_cut_and_removed_copies() {
             damaged.push((path, good));
         }
     }
-    until("all copies are good again", async || {
+    until_true("all copies are good again", async || {
         while damaged.pop_if(|(path, good)| fs::read(path).ok().as_ref() == Some(good)).is_some() {}
         damaged.is_empty()
     })
@@ -61,7 +62,7 @@ async fn recover_and_a_start_find_a_removed_copy() {
     cluster.stop_node(1).await;
     fs::remove_file(cluster.block(1, key)).unwrap();
     cluster.start_node(1).await;
-    until("the copy is back", async || cluster.block(1, key).exists()).await;
+    until_true("the copy is back", async || cluster.block(1, key).exists()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,7 +77,7 @@ async fn a_file_without_a_good_copy_is_listed_and_partly_good_copies_are_joined(
         flip(&cluster.block(node, joined.file_key), 270_000 * u64::from(node));
     }
     let is_whole = |node| fs::read(cluster.block(node, joined.file_key)).unwrap() == good;
-    until("the copies are joined", async || (0..3).all(is_whole)).await;
+    until_true("the copies are joined", async || (0..3).all(is_whole)).await;
     cluster
         .leader("one file is lost", |report| report.lost_names == ["lost"] && report.under_replicated == 1)
         .await;
@@ -103,7 +104,8 @@ async fn the_queue_shows_a_copy_in_progress() {
     cluster.start_node(2).await;
     let client = cluster.client(0);
     let listed = async |status| client.replication_queue(status).await.map(|it| it.items).unwrap_or_default();
-    until("the copy is in progress", async || listed(Some(QueueStatus::InProgress)).await.len() == 1).await;
+    until_true("the copy is in progress", async || listed(Some(QueueStatus::InProgress)).await.len() == 1)
+        .await;
     let statuses = [
         listed(Some(QueueStatus::InProgress)).await,
         listed(None).await,

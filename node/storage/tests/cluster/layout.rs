@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quartet_client::storage::admin::Arrange;
+use quartet_test_support::until_true;
 use uuid::Uuid;
 
-use crate::common::{Cluster, content, until};
+use crate::common::{Cluster, content};
 
 /// As the operator does.
 async fn arrange(cluster: &Cluster, members: u16) {
-    until("the layout is accepted", async || {
+    until_true("the layout is accepted", async || {
         let (leader, report) = cluster.leader("the cluster is upgraded", |it| it.upgraded).await;
         let (cluster, expected_layout) = (report.cluster.unwrap(), report.storage.unwrap().layout);
         leader.arrange(&Arrange { cluster, expected_layout, members, zones: BTreeMap::new() }).await.is_ok()
@@ -74,7 +75,7 @@ async fn of_six_members_five_vote_and_copies_follow_the_setting_and_the_zones() 
         let is_placed = |zones: Vec<u16>| {
             zones.len() == copies as usize && zones.iter().collect::<BTreeSet<_>>().len() == zones.len()
         };
-        until("each copy is in another zone", async || {
+        until_true("each copy is in another zone", async || {
             files.iter().all(|file| is_placed(zones(file.file_key)))
         })
         .await;

@@ -1,10 +1,11 @@
 //! Members at the limits of their memory and disks.
 
 use quartet_client::storage::StorageClient;
+use quartet_test_support::until_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::common::{Cluster, content, until};
+use crate::common::{Cluster, content};
 
 /// More than the kernel buffers for a client that does not read.
 const LONG: usize = 16 << 20;
@@ -98,7 +99,7 @@ async fn a_full_member_stores_files_on_the_others_and_a_file_that_fits_nowhere_i
     }
     cluster.all_ready().await;
     let client = cluster.client(0);
-    until("the member knows the others", async || {
+    until_true("the member knows the others", async || {
         client.check_nodes().await.is_ok_and(|it| it.nodes.len() == 3)
     })
     .await;

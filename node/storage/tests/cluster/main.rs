@@ -7,6 +7,5 @@ mod health;
 mod http;
 mod layout;
 mod limits;
-mod mysql;
 mod naming;
 mod openapi;

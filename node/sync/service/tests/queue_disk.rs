@@ -1,7 +1,6 @@
 //! Queues keep unsettled messages on disk however old they are, and free the space of settled ones.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use quartet_replica::engine::EngineSettings;
 use quartet_replica::runtime::{self, Handle, RuntimeSettings};
 use quartet_replica::store::StoreSettings;
 use quartet_sync::partition::{self, LEVEL, Partition};
+use quartet_test_support::{free_port, loopback};
 
 const MIB: usize = 1 << 20;
 const PIECES: usize = 50;
@@ -56,7 +56,7 @@ fn disk_bytes(folder: &Path) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_message_does_not_keep_later_settled_messages_on_disk() {
     let folder = tempfile::tempdir().unwrap();
-    let listen = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let listen = loopback(free_port());
     let settings = RuntimeSettings {
         security: quartet_security::Security::default(),
         name: "test".to_owned(),

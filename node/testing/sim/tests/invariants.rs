@@ -2,6 +2,7 @@
 
 use quartet_sim::{BROKEN_RULES, Invariant, PROFILES, batch, run};
 
+#[cfg(feature = "long")]
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for profile in PROFILES {
@@ -11,6 +12,7 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
+#[cfg(feature = "long")]
 #[test]
 fn runs_violate_no_invariant_and_contain_enough_faults() {
     let tally = batch::sweep(PROFILES, 0, 4 * PROFILES.len() as u64, 2, None);

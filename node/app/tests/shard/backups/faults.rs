@@ -8,12 +8,11 @@ use quartet_archive::store::{Checked, Store};
 use quartet_archive::{Base, Stanza};
 use quartet_backup::{Error, Folder, Restore, Target, catalog};
 use quartet_client::admin::MemberClient;
+use quartet_test_support::{random, sized, until};
 
 use super::{KIND, begin, objects, version, waiting};
 use crate::bucket::{Server, checked, set_target, start_backup};
 use crate::faulty_bucket::{Fault, FaultyBucket};
-use crate::processes::until;
-use crate::raft_backups::random;
 use crate::shard::cluster::{Cluster, Layout};
 
 /// Large enough for an upload in parts, and a download in pieces.
@@ -96,7 +95,7 @@ impl Setup {
 
     async fn has_rows_of(&self, new: &Cluster, name: &str) {
         assert_eq!(digest(new).await, self.taken[name], "{name}");
-        let log = std::fs::read_to_string(new.shards[0][0].log()).unwrap();
+        let log = new.shards[0][0].process.output();
         assert!(!log.contains("the restore failed"), "it has started again: {log}");
     }
 }
@@ -110,6 +109,7 @@ async fn digest(cluster: &Cluster) -> String {
     until("the rows are read", read).await.get(0)
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn every_listed_backup_is_restored_after_seeded_faults() {
     let (mut setup, mut random) = (Setup::start().await, random());
@@ -125,7 +125,7 @@ async fn every_listed_backup_is_restored_after_seeded_faults() {
     assert!(listed.iter().eq(setup.taken.keys().rev().take(2)), "{listed:?}");
     assert!(checks.verified.keys().rev().eq(&listed) && checks.retention_error.is_none(), "{checks:?}");
     assert_eq!(setup.names("backup.manifest.copy").await.len(), 2);
-    let log = std::fs::read_to_string(setup.cluster.routers[0].log()).unwrap();
+    let log = setup.cluster.routers[0].process.output();
     assert_eq!(log.matches("the verification has ended").count(), 3, "each backup is read back once");
     let start = |name| setup.start_restore(name);
     let restored = futures::future::try_join_all(listed.iter().map(String::as_str).map(start)).await.unwrap();
@@ -136,6 +136,7 @@ async fn every_listed_backup_is_restored_after_seeded_faults() {
     }
 }
 
+#[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_go_on_with_a_new_token_lost_answers_and_refused_deletes() {
     let mut setup = Setup::start().await;
@@ -185,8 +186,8 @@ async fn backups_go_on_with_a_new_token_lost_answers_and_refused_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_pages_are_reported_and_the_last_clean_backup_is_kept() {
-    let mut setup = Setup::start().await;
+async fn damage_is_reported_and_the_last_clean_backup_is_restored_despite_faults() {
+    let (mut setup, mut random) = (Setup::start().await, random());
     setup.target.keep = 1;
     set_target(setup.cluster.folder.path(), &setup.target);
     setup
@@ -196,34 +197,36 @@ async fn damaged_pages_are_reported_and_the_last_clean_backup_is_kept() {
         .batch_execute("CREATE TABLE cold (id int); INSERT INTO cold VALUES (1)")
         .await
         .unwrap();
+    setup.bucket.scatter(&Fault::ALL, 50, &mut random);
     let clean = setup.back_up().await;
     let instance = &setup.cluster.shards[0][0];
     let session = instance.superuser().await.unwrap();
     let path: String = session.query_one("SELECT pg_relation_filepath('cold')", &[]).await.unwrap().get(0);
     let file = std::fs::File::options().write(true).open(instance.data().join("pgdata").join(&path));
     file.unwrap().write_all_at(b"damage", 4000).unwrap();
-    for _ in 0..3 {
+    for _ in 0..sized(1, 3) {
         let name = setup.back_up().await;
         let why = &checked(&setup.admin()).await.checks.damaged[&name];
         assert!(why.contains("damaged pages") && why.contains(&path), "{why}");
         assert_eq!(setup.listed().await, [&*clean]);
     }
     assert!(setup.restore("latest").await.unwrap_err().contains(&clean));
-    setup.restore(&clean).await.unwrap();
+    let new = setup.start_restore(&clean).await.unwrap();
+    setup.bucket.scatter(&Fault::ALL, 10, &mut random);
+    setup.bucket.has_recovered().await;
+    setup.has_rows_of(&new, &clean).await;
+    changed_and_missing_objects_are_found(&setup, &clean, &mut random).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_changed_or_missing_object_of_a_backup_is_found() {
-    let (mut setup, mut random) = (Setup::start().await, random());
-    let name = setup.back_up().await;
-    let ((details, stanza, base), folder) = (setup.details(&name).await, setup.folder());
+async fn changed_and_missing_objects_are_found(setup: &Setup, name: &str, random: &mut fastrand::Rng) {
+    let ((details, stanza, base), folder) = (setup.details(name).await, setup.folder());
     let (store, mark) = (Store::new(&folder, &stanza), &details.point.shards[0]);
     let (bases, mut known) = ([(base.label.clone(), mark.clone())].into(), Checked::default());
     folder.delete(setup.names("backup.manifest.copy").await).await.unwrap();
     let segment = format!("/0000000100000000{:08X}-", mark.position.0 >> 24);
     let needed = [setup.names(&format!("/{}/", base.label)).await, setup.names(&segment).await].concat();
     assert!(needed.len() >= 5, "{needed:?}");
-    for object in &needed {
+    for object in random.choose_multiple(&needed, sized(2, needed.len())) {
         assert_eq!(store.check(&bases, &mut known).await, Ok(BTreeMap::new()));
         let content = folder.get(object).await.unwrap();
         let mut changed = content.to_vec();
@@ -240,8 +243,15 @@ async fn each_changed_or_missing_object_of_a_backup_is_found() {
         );
         folder.put(object, content).await.unwrap();
     }
+}
 
-    folder.delete(setup.names(&base.label).await).await.unwrap();
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_its_objects_is_refused_and_the_next_one_is_whole() {
+    let mut setup = Setup::start().await;
+    let name = setup.back_up().await;
+    let (_, _, base) = setup.details(&name).await;
+    setup.folder().delete(setup.names(&base.label).await).await.unwrap();
     assert!(setup.restore(&name).await.unwrap_err().contains("missing"));
     let next = setup.back_up().await;
     assert_eq!(setup.listed().await, [&*next]);

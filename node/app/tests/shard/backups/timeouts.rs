@@ -1,8 +1,9 @@
 //! Limits that are meant for applications. `QUARTET_POSTGRES_BIN` chooses another version of PostgreSQL.
 
+use quartet_test_support::until;
+
 use super::KIND;
 use crate::bucket::{Server, back_up, set_target};
-use crate::processes::until;
 use crate::shard::cluster::{Cluster, Layout};
 
 /// For all sessions of the superuser, as far as this version has them.
@@ -28,8 +29,7 @@ async fn settings_of_roles_and_databases_end_no_session_of_quartet() {
     let target = server.target(KIND, "old");
     set_target(cluster.folder.path(), &target);
     back_up(&cluster.routers[0].admin(), &target).await.unwrap();
-    let logs: String =
-        cluster.shards[0].iter().map(|it| std::fs::read_to_string(it.log()).unwrap()).collect();
+    let logs: String = cluster.shards[0].iter().map(|it| it.process.output()).collect();
     assert!(logs.contains("rewound to the primary"), "{logs}");
     for error in ["statement timeout", "session timeout", "transaction timeout", "read-only transaction"] {
         assert_eq!(logs.lines().find(|line| line.contains(error)), None);

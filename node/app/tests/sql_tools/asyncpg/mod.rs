@@ -1,5 +1,6 @@
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 #[test]
 fn the_default_pool_works_as_on_one_postgresql() {

@@ -1,5 +1,6 @@
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 #[test]
 fn migrations_queries_and_the_admin_give_the_results_of_one_postgresql() {

@@ -1,7 +1,8 @@
 //! The oracle is the dump of one PostgreSQL that got the same statements.
 
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 #[test]
 fn a_dump_is_that_of_one_postgresql_and_restores_anywhere() {

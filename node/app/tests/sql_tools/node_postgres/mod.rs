@@ -1,5 +1,6 @@
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 #[test]
 fn a_cursor_reads_more_than_the_router_would_buffer() {

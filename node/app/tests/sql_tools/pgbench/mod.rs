@@ -2,8 +2,9 @@
 
 use std::process::Stdio;
 
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 /// Each table, and the position of its amount.
 const AMOUNTS: [(&str, usize); 4] = [("accounts", 2), ("tellers", 2), ("branches", 1), ("history", 3)];

@@ -1,5 +1,6 @@
+use quartet_test_support::installed::run;
+
 use crate::database::Database;
-use crate::installed::run;
 
 #[test]
 fn a_script_prints_the_same_as_on_one_postgresql() {

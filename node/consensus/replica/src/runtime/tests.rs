@@ -1,15 +1,15 @@
 //! Members with real files and connections on the loopback interface.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_raft::{MemberId, Role};
+use quartet_test_support::{free_port, loopback, until};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::engine::{GroupChange, MemberCommand, Report};
@@ -63,17 +63,8 @@ impl Member {
     }
 }
 
-/// Below the kernel's ephemeral ports, so that a restarted member finds its port free, and apart from those of other
-/// test programs.
-fn address() -> SocketAddr {
-    static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(9200);
-    let ports = std::iter::repeat_with(|| NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
-    let mut addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    addresses.find(|address| std::net::TcpListener::bind(address).is_ok()).unwrap()
-}
-
 fn cluster_settings(members: u16, data: &Path) -> Vec<RuntimeSettings> {
-    let addresses: Vec<SocketAddr> = (0..members).map(|_| address()).collect();
+    let addresses: Vec<SocketAddr> = (0..members).map(|_| loopback(free_port())).collect();
     let peers: BTreeMap<u16, String> = (0..).zip(addresses.iter().map(ToString::to_string)).collect();
     let engine =
         EngineSettings { groups: GROUPS, tick: Duration::from_millis(20), ..EngineSettings::default() };
@@ -98,27 +89,14 @@ async fn start_all(settings: impl IntoIterator<Item = RuntimeSettings>) -> Vec<M
     members
 }
 
-/// Waits for a condition, with a timeout.
-async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut condition: impl FnMut() -> F) -> T {
-    let tries = async {
-        loop {
-            if let Some(value) = condition().await {
-                return value;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, tries).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"))
-}
-
 async fn serves(member: &Member) {
     for group in 0..GROUPS {
-        eventually("every member answers", || async { member.words(group).await.ok() }).await;
+        until("every member answers", || async { member.words(group).await.ok() }).await;
     }
 }
 
 async fn leader(members: &[Member], group: u16) -> &Member {
-    eventually("there is a leader", || async {
+    until("there is a leader", || async {
         for member in members {
             if member.leads(group).await {
                 return Some(member);
@@ -140,7 +118,7 @@ async fn three_members_create_a_cluster_and_acknowledged_data_survives_restarts(
             let word = format!("{run}-by-{}", member.settings.ordinal);
             for group in 0..GROUPS {
                 // `Unavailable` means that the command was not applied, so it can be repeated.
-                eventually("the command is executed", || async {
+                until("the command is executed", || async {
                     match member.append(group, &word).await {
                         Ok(answer) => Some(answer),
                         Err(Failure::Unavailable) => None,
@@ -187,12 +165,11 @@ async fn a_wiped_member_creates_no_cluster_and_rejoins_as_a_learner_and_then_a_v
     let cluster = members[1].handle.identity().cluster;
     for group in 0..GROUPS {
         for _ in 0..30 {
-            eventually("the word is appended", || async { members[1].append(group, "before").await.ok() })
-                .await;
+            until("the word is appended", || async { members[1].append(group, "before").await.ok() }).await;
         }
     }
     for (member, group) in members.iter().flat_map(|member| (0..GROUPS).map(move |group| (member, group))) {
-        eventually("a snapshot is on disk", || async { snapshot_on_disk(member, group).then_some(()) }).await;
+        until("a snapshot is on disk", || async { snapshot_on_disk(member, group).then_some(()) }).await;
     }
     // The lowest ordinal creates clusters.
     let old = members[0].id();
@@ -221,7 +198,7 @@ async fn a_wiped_member_creates_no_cluster_and_rejoins_as_a_learner_and_then_a_v
     // It is a voter: two members including it are a quorum.
     members.remove(1).kill().await;
     for group in 0..GROUPS {
-        eventually("two of three are a quorum", || async { wiped.append(group, "after").await.ok() }).await;
+        until("two of three are a quorum", || async { wiped.append(group, "after").await.ok() }).await;
     }
 }
 
@@ -237,7 +214,7 @@ async fn change(
     voters: Vec<(MemberId, String)>,
     learners: Vec<(MemberId, String)>,
 ) {
-    eventually("the members have changed", || async {
+    until("the members have changed", || async {
         let leader = leader(members, group).await;
         let report: Report = leader.handle.report().await;
         let found = report.groups.iter().find(|found| found.group.0 == group)?;
@@ -275,7 +252,7 @@ async fn a_data_directory_is_used_by_one_process_and_one_member() {
     let settings = cluster_settings(1, data.path()).remove(0);
     let member = Member::start(settings.clone()).await;
     serves(&member).await;
-    let other = RuntimeSettings { listen: address(), ..settings.clone() };
+    let other = RuntimeSettings { listen: loopback(free_port()), ..settings.clone() };
     let again = start(other.clone(), |_| Journal::default()).await.err().unwrap();
     assert!(matches!(again, StartError::InUse { .. }), "{again}");
     member.kill().await;
@@ -347,7 +324,7 @@ async fn a_leader_whose_process_ends_is_replaced_before_the_election_timeout() {
     let place = members.iter().position(|member| member.id() == leader).unwrap();
     members.remove(place).kill().await;
     let killed = Instant::now();
-    eventually("there is another leader", || async { members[0].append(0, "after").await.ok() }).await;
+    until("there is another leader", || async { members[0].append(0, "after").await.ok() }).await;
     assert!(killed.elapsed() < election_timeout, "{:?}", killed.elapsed());
 }
 

@@ -326,9 +326,9 @@ fn common(one: &[u64], other: &[u64]) -> usize {
     same
 }
 
-/// The number of simulated schedules. More with `QUARTET_ALL`.
+/// The number of simulated schedules.
 fn seeds() -> u64 {
-    if std::env::var_os("QUARTET_ALL").is_some() { 1000 } else { 40 }
+    quartet_test_support::sized(40, 1000)
 }
 
 #[test]

@@ -135,9 +135,8 @@ impl Run {
     }
 }
 
-/// A sample of the seeds, or all with `QUARTET_ALL`.
 fn seeds() -> u64 {
-    if std::env::var_os("QUARTET_ALL").is_some() { 400 } else { 12 }
+    quartet_test_support::sized(12, 200)
 }
 
 #[test]

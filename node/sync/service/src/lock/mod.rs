@@ -27,10 +27,10 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-/// How many random histories to test: a quarter of them, or all if `QUARTET_ALL` is set.
+/// How many random histories to test: a quarter of them, or all in the long tier.
 #[cfg(test)]
 fn sample(all: u64) -> u64 {
-    if std::env::var_os("QUARTET_ALL").is_some() { all } else { all / 4 }
+    quartet_test_support::sized(all / 4, all)
 }
 
 pub use message::{

@@ -105,7 +105,7 @@ impl Run {
 
 #[test]
 fn no_message_is_lost_or_changed_whenever_the_power_fails() {
-    let seeds = if std::env::var_os("QUARTET_ALL").is_some() { 25 } else { 1 };
+    let seeds = quartet_test_support::sized(1, 10);
     for seed in 0..seeds {
         for operations in 0.. {
             let mut run = Run::new(seed);

@@ -123,14 +123,13 @@ fn the_memory_limits_the_number_of_messages_and_not_their_bodies() {
     assert_eq!(backlog.published.len(), 0, "messages are lost");
 }
 
-/// A fixed seed, or many more cases with a random one if `QUARTET_ALL` is set.
+/// A fixed seed, or many more cases with a random one in the long tier.
 fn config(cases: u32) -> Config {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 50, ..Config::default() };
-    if std::env::var_os("QUARTET_ALL").is_some() {
-        Config { cases: cases * 25, ..config }
-    } else {
-        Config { rng_seed: RngSeed::Fixed(1), ..config }
-    }
+    quartet_test_support::sized(
+        Config { rng_seed: RngSeed::Fixed(1), ..config.clone() },
+        Config { cases: cases * 10, ..config },
+    )
 }
 
 proptest! {

@@ -17,7 +17,7 @@ async fn all_groups_are_saved_at_one_point_in_time() {
             let word = Bytes::from(client.to_string());
             let key = crate::wire::Key { name: uuid::Uuid::new_v4().to_string(), digest: [0; 16] };
             let write = || handle.execute(GroupId(group), word.clone(), Some(key.clone()), LONG);
-            eventually("a write succeeds", || async { write().await.ok() }).await;
+            until("a write succeeds", || async { write().await.ok() }).await;
             acknowledged[client].fetch_add(1, Ordering::SeqCst);
         }
     };
@@ -25,8 +25,7 @@ async fn all_groups_are_saved_at_one_point_in_time() {
     let check = async {
         for member in members.iter().cycle().take(40) {
             let last = counts();
-            let before =
-                eventually("clients write", || async { Some(counts()).filter(|now| *now != last) }).await;
+            let before = until("clients write", || async { Some(counts()).filter(|now| *now != last) }).await;
             let saved = member.handle.save().await.unwrap();
             for (digit, before) in (b'0'..).zip(before) {
                 let count =

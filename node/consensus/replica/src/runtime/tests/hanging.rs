@@ -73,7 +73,7 @@ async fn a_leader_with_a_hanging_disk_steps_down_and_recovers() {
     for _ in 0..100 {
         members[hung].append(0, "held").await.unwrap();
     }
-    eventually("it reports the problem and has stepped down", || async {
+    until("it reports the problem and has stepped down", || async {
         let report = members[hung].handle.report().await;
         let leads = report.groups.iter().any(|group| group.role == Role::Leader);
         (report.trouble?.contains("disk") && !leads).then_some(())
@@ -82,7 +82,7 @@ async fn a_leader_with_a_hanging_disk_steps_down_and_recovers() {
     let refused = timeout(SHORT / 2, members[hung].append(0, "refused")).await.expect("an immediate answer");
     assert_eq!(refused, Err(Failure::Unavailable));
     let other = &members[(hung + 1) % 3];
-    eventually("there is another leader", || async { other.append(0, "meanwhile").await.ok() }).await;
+    until("there is another leader", || async { other.append(0, "meanwhile").await.ok() }).await;
 
     disks.0[hung].hang(false);
     serves(&members[hung]).await;

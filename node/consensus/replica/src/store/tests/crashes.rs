@@ -70,8 +70,7 @@ fn an_interrupted_restore_leaves_an_empty_member() {
 #[test]
 fn crashes_lose_no_synced_data_and_invent_none() {
     let mut runs = Runs::default();
-    // QUARTET_ALL runs all seeds instead of a sample.
-    let seeds = if std::env::var_os("QUARTET_ALL").is_some() { 10_000 } else { 1000 };
+    let seeds = quartet_test_support::sized(1000, 10_000);
     for seed in 0..seeds {
         runs.run(seed);
     }

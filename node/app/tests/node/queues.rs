@@ -6,15 +6,10 @@ use futures::future::join_all;
 use quartet_client::lock::{Acquire, Mode};
 use quartet_client::queue::{Consume, Message, NewMessage, Publish, Settle};
 use quartet_client::{ClientError, SyncClient};
+use quartet_test_support::{Cluster, MEMBERS, Signal, pause, sized, until};
 use tokio::task::JoinHandle;
 
-use crate::processes::{Cluster, MEMBERS, pause, signal, until};
-
 const HOUR_MS: u64 = 3_600_000;
-
-fn client(cluster: &Cluster, member: usize) -> SyncClient {
-    SyncClient::new(&cluster.url(member)).unwrap()
-}
 
 fn consume(queue: &str, max: u32, wait_ms: u64) -> Consume {
     Consume {
@@ -45,7 +40,7 @@ async fn poll(
     queue: &'static str,
     waiting: u64,
 ) -> JoinHandle<Vec<Message>> {
-    let (polling, client) = (client(cluster, member), client(cluster, member));
+    let (polling, client) = (cluster.sync(member), cluster.sync(member));
     let poll = tokio::spawn(async move {
         loop {
             match polling.consume(&consume(queue, 1, 300_000)).await {
@@ -66,8 +61,7 @@ async fn publish_and_receive(client: &SyncClient, queue: &str, poll: JoinHandle<
 }
 
 async fn leader(cluster: &Cluster) -> usize {
-    let leader =
-        until("a leader", async || client(cluster, 0).status().await.ok()?.partitions[0].leader).await;
+    let leader = until("a leader", async || cluster.sync(0).status().await.ok()?.partitions[0].leader).await;
     usize::from(leader)
 }
 
@@ -81,8 +75,8 @@ async fn long_polls_of_killed_members_take_no_messages() {
         let living = poll(&cluster, other, queue, 3).await;
         cluster.kill(victim);
         // One round trip to the leader, which may be a moment behind in noticing the closed connection.
-        once(&client(&cluster, other), async |client| client.queue(queue).await).await.unwrap();
-        publish_and_receive(&client(&cluster, other), queue, living).await;
+        once(&cluster.sync(other), async |client| client.queue(queue).await).await.unwrap();
+        publish_and_receive(&cluster.sync(other), queue, living).await;
         cluster.start_member(victim);
         cluster.all_ready().await;
     }
@@ -91,35 +85,26 @@ async fn long_polls_of_killed_members_take_no_messages() {
         let _lost = poll(&cluster, member, "all", waiting).await;
     }
     // Paused first, so that none of them cancels the waits of another.
-    cluster.members.iter().flatten().for_each(|member| signal(member.0.id(), "STOP"));
-    (0..MEMBERS).for_each(|member| cluster.kill(member));
-    (0..MEMBERS).for_each(|member| cluster.start_member(member));
+    cluster.members.iter().for_each(|member| member.signal(Signal::STOP));
+    cluster.start_all();
     cluster.all_ready().await;
-    let client = client(&cluster, 0);
+    let client = cluster.sync(0);
     once(&client, async |client| client.publish(&Publish::one("all", "hello")).await).await.unwrap();
     assert_eq!(once(&client, async |client| client.queue("all").await).await.unwrap().ready, 1);
 }
 
 const MEMORY_LIMIT_BYTES: u64 = 192 << 20;
 
-/// The most memory that the member has used.
-fn peak_bytes(cluster: &Cluster, member: usize) -> u64 {
-    let status = format!("/proc/{}/status", cluster.members[member].as_ref().unwrap().0.id());
-    let status = std::fs::read_to_string(status).unwrap();
-    let kibibytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
-    kibibytes.trim().parse::<u64>().unwrap() << 10
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn members_stay_within_their_memory_while_they_fill_restart_and_catch_up() {
     let mut cluster = Cluster::start(&["sync", "--memory-limit", "192Mi"]).await;
-    let (first, body) = (client(&cluster, 0), "x".repeat(16 << 10));
+    let (first, body) = (cluster.sync(0), "x".repeat(16 << 10));
     // A new cluster accepts commands of queues when it has seen all members.
     once(&first, async |client| client.consume(&consume("q", 1, 0)).await).await.unwrap();
     cluster.kill(2);
     let batch = Publish::batch("q", vec![NewMessage::text(&body); 32]);
-    // More than the 32 MiB that the state may use of this memory; with `QUARTET_ALL`, more than all of it.
-    let published = if std::env::var_os("QUARTET_ALL").is_some() { 224 << 6 } else { 48 << 6 };
+    // More than the 32 MiB that the state may use of this memory; in the long tier, more than all of it.
+    let published = sized(48 << 6, 224 << 6);
     let fill = async || {
         for _ in 0..published / 8 / 32 {
             once(&first, async |client| client.publish(&batch).await).await.unwrap();
@@ -135,11 +120,10 @@ async fn members_stay_within_their_memory_while_they_fill_restart_and_catch_up()
     };
     once(&first, async |client| client.acquire(&lock).await).await.unwrap();
 
-    let mut peaks = vec![peak_bytes(&cluster, 0), peak_bytes(&cluster, 1)];
-    (0..2).for_each(|member| cluster.kill(member));
-    (0..MEMBERS).for_each(|member| cluster.start_member(member));
+    let mut peaks = vec![cluster.members[0].memory_bytes("VmHWM"), cluster.members[1].memory_bytes("VmHWM")];
+    cluster.start_all();
     cluster.all_ready().await;
-    let (last, mut consumed) = (client(&cluster, 2), 0);
+    let (last, mut consumed) = (cluster.sync(2), 0);
     while consumed < published {
         let messages =
             once(&last, async |client| client.consume(&consume("q", 100, 0)).await).await.unwrap().messages;
@@ -148,6 +132,6 @@ async fn members_stay_within_their_memory_while_they_fill_restart_and_catch_up()
         consumed += messages.len() as u64;
     }
     once(&last, async |client| client.publish(&batch).await).await.unwrap();
-    peaks.extend((0..MEMBERS).map(|member| peak_bytes(&cluster, member)));
+    peaks.extend((0..MEMBERS).map(|member| cluster.members[member].memory_bytes("VmHWM")));
     assert!(peaks.iter().all(|peak| *peak <= MEMORY_LIMIT_BYTES), "{peaks:?}");
 }

@@ -1,4 +1,9 @@
 //! The copy of the metadata, in a real MariaDB.
+#![allow(clippy::unwrap_used, reason = "a test fails if its setup does")]
+
+#[expect(dead_code, reason = "the other tests use the rest")]
+#[path = "cluster/common.rs"]
+mod common;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,9 +11,10 @@ use std::process::Stdio;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
+use quartet_test_support::{free_port, until_true};
 use tokio::process::Child;
 
-use crate::common::{Cluster, free_ports, until};
+use crate::common::Cluster;
 
 const SMALL: [&str; 3] =
     ["--innodb-log-file-size=8M", "--innodb-buffer-pool-size=16M", "--innodb-flush-log-at-trx-commit=0"];
@@ -36,7 +42,7 @@ async fn equal(cluster: &Cluster, url: &str) {
                  FROM files LEFT JOIN file_locations USING (file_key)
                  UNION ALL SELECT CONCAT_WS(' ', file_key, node_id, status) FROM replication_queue
                  UNION ALL SELECT CONCAT_WS(' ', node_id, status) FROM nodes";
-    until("the tables are current", async || {
+    until_true("the tables are current", async || {
         let (files, queue, nodes) =
             (client.list("", None, 5000).await, client.replication_queue(None).await, client.nodes().await);
         let (Ok(files), Ok(queue), Ok(nodes)) = (files, queue, nodes) else { return false };
@@ -57,7 +63,7 @@ async fn equal(cluster: &Cluster, url: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tables_follow_the_cluster_and_catch_up_after_faults() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0].port());
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
     let (data, url_file) = (folder.path().join("data"), folder.path().join("url"));
     std::fs::create_dir(&data).unwrap();
     let url = format!("mysql://root@127.0.0.1:{port}/meta");

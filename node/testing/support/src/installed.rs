@@ -6,22 +6,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Returns the standard output. The program must succeed.
-pub(crate) fn run(command: &mut Command) -> String {
+pub fn run(command: &mut Command) -> String {
     let done = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     let (output, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
     assert!(done.status.success(), "{command:?} failed:\n{output}\n{errors}");
     output.into_owned()
 }
 
-/// A folder in `tests`.
-pub(crate) fn tests_folder(name: &str) -> PathBuf {
-    // Set by cargo at run time. The compiled-in path may be that of another checkout.
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+/// A folder in `tests` of the package that is tested.
+pub fn tests_folder(name: &str) -> PathBuf {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo test sets CARGO_MANIFEST_DIR");
     Path::new(&package).join("tests").join(name)
 }
 
 /// Python with the packages of `requirements.txt` in this folder.
-pub(crate) fn python(folder: &Path) -> PathBuf {
+pub fn python(folder: &Path) -> PathBuf {
     let packages = installed(&folder.join("requirements.txt"), |list, into| {
         run(Command::new("python3").args(["-m", "venv"]).arg(into));
         run(Command::new(into.join("bin/pip")).args(["install", "--quiet", "--requirement"]).arg(list));
@@ -30,7 +29,7 @@ pub(crate) fn python(folder: &Path) -> PathBuf {
 }
 
 /// `NODE_PATH` for the packages of `package.json` in this folder.
-pub(crate) fn node_modules(folder: &Path) -> PathBuf {
+pub fn node_modules(folder: &Path) -> PathBuf {
     let packages = installed(&folder.join("package.json"), |list, into| {
         std::fs::copy(list, into.join("package.json")).unwrap();
         run(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(into));
@@ -39,7 +38,7 @@ pub(crate) fn node_modules(folder: &Path) -> PathBuf {
 }
 
 /// The folder with the packages of a list. Another list gets another folder.
-pub(crate) fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
+pub fn installed(list: &Path, install: impl FnOnce(&Path, &Path)) -> PathBuf {
     let mut hasher = DefaultHasher::new();
     std::fs::read(list).unwrap_or_else(|error| panic!("{}: {error}", list.display())).hash(&mut hasher);
     let in_home = || std::env::home_dir().unwrap().join(".cache/quartet");

@@ -1,27 +1,24 @@
 //! `quartet-node lock run`, and with it the client's guard.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use quartet_client::SyncClient;
 use quartet_client::lock::{Acquire, Mode};
-
-use crate::processes::{Cluster, MEMBERS, Process, signal, until};
+use quartet_test_support::{Cluster, MEMBERS, Process, Signal, node, until};
 
 const ROLE: &[&str] = &["sync", "--partitions", "1"];
 /// Starts a process that ignores SIGTERM, and writes its ID to the file `started`.
 const STUBBORN: &str = "sh -c 'trap \"\" TERM; echo $$ > new; mv new started; exec sleep 600' & wait";
 
 fn lock_run(server: &str, folder: &Path, options: &str, script: &str) -> Process {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quartet-node"));
+    let mut command = node();
     command.args(["lock", "run", "job", "--server", server]).args(options.split_whitespace());
-    Process(
-        command.args(["--", "sh", "-c", script]).current_dir(folder).stdin(Stdio::null()).spawn().unwrap(),
-    )
+    command.args(["--", "sh", "-c", script]).current_dir(folder);
+    Process::spawn(command)
 }
 
 async fn exit_code(mut process: Process) -> Option<i32> {
-    until("the command ends", async || process.0.try_wait().unwrap()).await.code()
+    process.ended().await.code()
 }
 
 /// The ID in the file `started`.
@@ -76,11 +73,11 @@ async fn a_command_keeps_its_lock_and_never_outlives_it() {
     assert_eq!((exit_code(command).await, is_running(&id)), (Some(76), false));
 
     // Tests may have been started with nohup, so SIGTERM follows.
-    for name in ["TERM", "HUP"] {
+    for name in [Signal::TERM, Signal::HUP] {
         let command = lock_run(&url, folder, "--ttl 3s", STUBBORN);
         let id = started(folder).await;
-        signal(command.0.id(), name);
-        signal(command.0.id(), "TERM");
+        command.signal(name);
+        command.signal(Signal::TERM);
         let ended = (exit_code(command).await, is_running(&id), holders().await);
         assert!(matches!(ended, (Some(129 | 143), false, ref holders) if holders.is_empty()), "{ended:?}");
     }

@@ -1,7 +1,6 @@
 //! A member with an operator: it creates or joins a cluster only on the operator's command.
 
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quartet_client::SyncClient;
@@ -9,9 +8,8 @@ use quartet_client::admin::{
     Address, AdminClient, Found, MemberClient, MemberReport, MemberState, Peer, Reset,
 };
 use quartet_client::lock::{Acquire, Mode};
+use quartet_test_support::{Process, free_ports, node, until};
 use uuid::Uuid;
-
-use crate::processes::{Process, free_ports, until};
 
 async fn report(member: &MemberClient) -> MemberReport {
     until("a report", async || member.report().await.ok()).await
@@ -24,17 +22,16 @@ async fn a_managed_member_is_created_and_reset_by_the_operator() {
     let token = data.path().join("token");
     std::fs::write(&token, "secret\n").unwrap();
     let address = |port: u16| format!("127.0.0.1:{port}");
-    let process = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
+    let mut command = node();
+    command
         .args(["sync", "--partitions", "2"])
         .env("QUARTET_ID", "0")
         .env("QUARTET_DATA", data.path().join("data"))
         .env("QUARTET_HTTP", address(http))
         .env("QUARTET_LISTEN", address(listen))
         .env("QUARTET_ADMIN", address(admin))
-        .env("QUARTET_ADMIN_TOKEN_FILE", &token)
-        .stdin(Stdio::null())
-        .spawn();
-    let _process = Process(process.unwrap());
+        .env("QUARTET_ADMIN_TOKEN_FILE", &token);
+    let _process = Process::spawn(command);
     let admin_address: SocketAddr = address(admin).parse().unwrap();
     let member = AdminClient::new(Duration::from_secs(5)).unwrap().member(admin_address, "secret");
     let client = SyncClient::new(&format!("http://{}", address(http))).unwrap();

@@ -1,4 +1,5 @@
 //! Splits generated scripts. The real `mariadb` client must split them in the same way.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails if its setup does")]
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -6,8 +7,7 @@ use std::process::{Command, Stdio};
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-
-use super::statements;
+use quartet_galera::schema::split::statements;
 
 /// Statements are compared by their capital letters, because the client drops comments. Comments have none.
 fn letters(statement: &str) -> String {
@@ -122,7 +122,7 @@ proptest! {
     // Each case starts a process.
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(1),
-        cases: if std::env::var_os("QUARTET_ALL").is_some() { 256 } else { 32 },
+        cases: quartet_test_support::sized(32, 256),
         ..ProptestConfig::default()
     })]
 

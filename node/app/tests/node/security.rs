@@ -1,16 +1,14 @@
 //! SyncClusters and StorageClusters with `--tls` and `--tokens`.
 
 use std::cell::Cell;
-use std::process::Command;
 
 use quartet_client::queue::Publish;
 use quartet_client::{Credentials, StorageClient, SyncClient};
 use quartet_security::Mode;
+use quartet_test_support::certificates::{Certificates, STEPS};
+use quartet_test_support::{Cluster, MEMBERS, node, pause, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::certificates::{Certificates, STEPS};
-use crate::processes::{Cluster, MEMBERS, pause, until};
 
 const OPEN: [&str; 4] = ["/healthz", "/readyz", "/health", "/metrics"];
 
@@ -46,8 +44,8 @@ fn write_tokens(folder: &TempDir, full: &str) {
 }
 
 /// Returns whether it succeeded, and all that it printed.
-fn run(program: &str, arguments: &[&str]) -> (bool, String) {
-    let ran = Command::new(program).args(arguments).env("no_proxy", "*").output().unwrap();
+fn run(arguments: &[&str]) -> (bool, String) {
+    let ran = node().args(arguments).env("no_proxy", "*").output().unwrap();
     (ran.status.success(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
 }
 
@@ -89,9 +87,17 @@ async fn every_route_of_the_openapi_documents_needs_tls_and_a_token_that_allows_
         until("the old token is refused", async || (status(&full).await == 401).then_some(())).await;
         assert_eq!(status(&secured.credentials(Some("new")).client(&https).unwrap()).await, 200);
         if let Some(port) = secured.cluster.s3.first() {
-            let (ca, url) = (secured.tls.file("ca.crt"), format!("127.0.0.1:{port}/metrics"));
-            assert!(run("curl", &["-sS", &url]).1.contains("requires TLS"));
-            let unsigned = run("curl", &["-sS", "--cacert", &ca, &format!("https://{url}")]).1;
+            let get = async |scheme: &str| {
+                none.get(format!("{scheme}://127.0.0.1:{port}/metrics"))
+                    .send()
+                    .await
+                    .unwrap()
+                    .text()
+                    .await
+                    .unwrap()
+            };
+            assert!(get("http").await.contains("requires TLS"));
+            let unsigned = get("https").await;
             assert!(unsigned.contains("AccessDenied") && !unsigned.contains("TLS"), "{unsigned}");
         }
     }
@@ -134,8 +140,8 @@ async fn no_message_fails_while_tls_is_turned_on_and_a_member_of_another_ca_stay
     let count = during_steps(&mut secured, publish).await;
     assert_eq!(clients[0].queue("q").await.unwrap().ready, count as u64);
 
-    let (node, ca, url) = (env!("CARGO_BIN_EXE_quartet-node"), secured.tls.file("ca.crt"), secured.https(1));
-    let put = |more: &[&str]| run(node, &[&["cache", "put", "k", "v", "--server", &url], more].concat());
+    let (ca, url) = (secured.tls.file("ca.crt"), secured.https(1));
+    let put = |more: &[&str]| run(&[&["cache", "put", "k", "v", "--server", &url], more].concat());
     assert!(put(&["--ca-file", &ca, "--token", "full\n"]).0);
     assert!(put(&["--ca-file", &ca, "--token", "reads"]).1.contains("read-only"));
     assert!(put(&["--token", "full"]).1.contains("UnknownIssuer"));
@@ -144,7 +150,7 @@ async fn no_message_fails_while_tls_is_turned_on_and_a_member_of_another_ca_stay
     let other = tempfile::tempdir().unwrap();
     let mut stranger = Certificates::new(other.path(), Mode::Enabled);
     stranger.trusted.clone_from(&secured.tls.trusted);
-    secured.cluster.environment[0].1.clone_from(&stranger.folder);
+    secured.cluster.set_variable("QUARTET_TLS", &stranger.folder);
     for mode in [Mode::Enabled, Mode::Accept] {
         stranger.mode = mode;
         stranger.apply(&[]).await;
@@ -153,7 +159,7 @@ async fn no_message_fails_while_tls_is_turned_on_and_a_member_of_another_ca_stay
         stranger.apply(&secured.cluster.addresses()[2..]).await;
         assert!(clients[2].publish(&message).await.is_err(), "{mode:?}");
     }
-    secured.cluster.environment[0].1.clone_from(&secured.tls.folder);
+    secured.cluster.set_variable("QUARTET_TLS", &secured.tls.folder);
     secured.cluster.kill(2);
     secured.cluster.start_member(2);
     secured.cluster.all_ready().await;

@@ -1,19 +1,13 @@
 //! StorageClusters of separate processes, with members that are killed.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{StreamExt, stream};
 use quartet_client::StorageClient;
 use quartet_client::storage::QueueStatus;
+use quartet_test_support::{Cluster, MEMBERS, node, until};
 use uuid::Uuid;
-
-use crate::processes::{Cluster, MEMBERS, until};
-
-fn client(cluster: &Cluster, member: usize) -> StorageClient {
-    StorageClient::new(&cluster.url(member)).unwrap()
-}
 
 /// Most files are small, some are larger than a chunk. All differ.
 fn content(number: usize) -> Vec<u8> {
@@ -39,13 +33,13 @@ async fn acknowledged_files_can_be_read_through_every_member_after_crashes() {
     let mut cluster = Cluster::start(&["storage"]).await;
     let stop = Arc::new(AtomicBool::new(false));
     let storing: Vec<_> = (0..MEMBERS)
-        .map(|writer| tokio::spawn(store(client(&cluster, writer), writer, Arc::clone(&stop))))
+        .map(|writer| tokio::spawn(store(cluster.storage(writer), writer, Arc::clone(&stop))))
         .collect();
-    let seen = client(&cluster, 0);
+    let seen = cluster.storage(0);
     let count =
         async |client: &StorageClient| client.list("", None, 5000).await.map_or(0, |list| list.files.len());
     for killed in 0..MEMBERS {
-        let other = client(&cluster, (killed + 1) % MEMBERS);
+        let other = cluster.storage((killed + 1) % MEMBERS);
         let before = count(&other).await;
         until("files are stored", async || (count(&other).await > before + 10).then_some(())).await;
         cluster.kill(killed);
@@ -62,7 +56,7 @@ async fn acknowledged_files_can_be_read_through_every_member_after_crashes() {
     }
     assert!(stored.len() > 60, "{} files", stored.len());
     for member in 0..MEMBERS {
-        let client = client(&cluster, member);
+        let client = cluster.storage(member);
         let checks = stored.iter().map(|(key, number)| {
             let client = client.clone();
             async move {
@@ -88,7 +82,7 @@ async fn the_command_line_stores_lists_reads_and_deletes() {
     std::fs::write(folder.path().join("a.txt"), "hello").unwrap();
     std::fs::write(folder.path().join("piped"), "\u{feff}kept as it is\r\n").unwrap();
     let files = |arguments: &[&str]| {
-        let run = Command::new(env!("CARGO_BIN_EXE_quartet-node"))
+        let run = node()
             .current_dir(folder.path())
             .stdin(std::fs::File::open(folder.path().join("piped")).unwrap())
             .args(["files", "--server", &format!("127.0.0.1:{}", cluster.http[1])])

@@ -6,29 +6,29 @@ use jiff::{SignedDuration, Timestamp};
 use quartet_security::Mode;
 use quartet_security::certificate::Pair;
 
-use crate::processes::until;
+use crate::until;
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 
-pub(crate) struct Certificates {
+pub struct Certificates {
     /// A link to the folder of the current revision, so that all files change at once.
-    pub(crate) folder: PathBuf,
-    pub(crate) mode: Mode,
-    pub(crate) trusted: Vec<Pair>,
-    pub(crate) own: Pair,
+    pub folder: PathBuf,
+    pub mode: Mode,
+    pub trusted: Vec<Pair>,
+    pub own: Pair,
     revision: u32,
 }
 
-pub(crate) fn authority() -> Pair {
+pub fn authority() -> Pair {
     Pair::authority(&uuid::Uuid::new_v4().to_string(), Timestamp::now(), DAY).unwrap()
 }
 
-pub(crate) fn issue(authority: &Pair) -> Pair {
+pub fn issue(authority: &Pair) -> Pair {
     authority.issue(&["127.0.0.1".to_owned()].into(), Timestamp::now(), DAY).unwrap()
 }
 
 impl Certificates {
-    pub(crate) fn new(within: &Path, mode: Mode) -> Self {
+    pub fn new(within: &Path, mode: Mode) -> Self {
         let ca = authority();
         let mut new =
             Self { folder: within.join("tls"), mode, own: issue(&ca), trusted: vec![ca], revision: 0 };
@@ -36,11 +36,11 @@ impl Certificates {
         new
     }
 
-    pub(crate) fn file(&self, name: &str) -> String {
+    pub fn file(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
     }
 
-    pub(crate) fn ca(&self) -> String {
+    pub fn ca(&self) -> String {
         self.trusted.iter().map(|ca| ca.certificate.as_str()).collect()
     }
 
@@ -66,7 +66,7 @@ impl Certificates {
     }
 
     /// Writes the files, and waits until the members with these HTTP addresses have them.
-    pub(crate) async fn apply(&mut self, members: &[String]) {
+    pub async fn apply(&mut self, members: &[String]) {
         self.write();
         let (http, wanted) =
             (quartet_client::http().build().unwrap(), format!("revision=\"{}\"", self.revision));
@@ -82,7 +82,7 @@ impl Certificates {
 }
 
 /// Turns TLS on, and replaces the CA.
-pub(crate) const STEPS: [fn(&mut Certificates); 6] = [
+pub const STEPS: [fn(&mut Certificates); 6] = [
     |it| it.mode = Mode::Accept,
     |it| it.mode = Mode::Connect,
     |it| it.mode = Mode::Enabled,

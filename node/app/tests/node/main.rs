@@ -1,0 +1,9 @@
+//! Tests of the program as separate processes. They need no other server, and no client but ours.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
+
+mod cluster;
+mod lock_run;
+mod managed;
+mod queues;
+mod security;
+mod storage;

@@ -1,0 +1,17 @@
+//! Tests of the program with other servers and clients: PostgreSQL, MariaDB, a bucket for backups, and the clients of
+//! Redis, S3 and SQS.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
+#![cfg_attr(not(feature = "long"), allow(dead_code, unused_imports, reason = "the long tests use them"))]
+
+mod bucket;
+#[cfg(feature = "long")]
+mod dev;
+mod faulty_bucket;
+mod galera;
+mod listed_backups;
+mod raft_backups;
+mod redis;
+mod released;
+mod s3;
+mod shard;
+mod sqs;

@@ -1,0 +1,33 @@
+//! What the tests of several crates share: sizes, ports, waiting, processes and servers. Never part of a program.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test ends where its setting does not hold"
+)]
+
+pub mod certificates;
+mod cluster;
+pub mod installed;
+mod ports;
+mod process;
+mod server;
+mod wait;
+
+pub use cluster::{Cluster, FILES, Founder, MEMBERS};
+pub use ports::{free_port, free_ports, loopback};
+pub use process::{Process, Signal, node, signal};
+pub use server::{Postgres, Server, server_folder, shared};
+pub use wait::{PATIENCE, pause, until, until_true, within};
+
+/// The size of a test: `long` with the feature of that name, otherwise `sample`.
+pub fn sized<T>(sample: T, long: T) -> T {
+    if cfg!(feature = "long") { long } else { sample }
+}
+
+/// Prints its seed. `QUARTET_SEED` sets it.
+pub fn random() -> fastrand::Rng {
+    let seed = std::env::var("QUARTET_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+    println!("QUARTET_SEED={seed}");
+    fastrand::Rng::with_seed(seed)
+}
