@@ -3,8 +3,8 @@
 //! This is the first phase of Paxos. The topology opens an *epoch* above all that it hears of, and every instance saves
 //! it in its [`Memory`]. From then on, each report shows any other topology that its state is outdated.
 //!
-//! An instance saves who the primary is before it leads or follows. So if no volume is missing, the latest primary that
-//! any instance remembers is the last one, and has all confirmed writes. Otherwise a person must choose.
+//! An instance with data saves who the primary is before it leads or follows. So if no volume is new, the latest primary
+//! that any instance remembers is the last one, and has all confirmed writes. Otherwise a person must choose.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +24,11 @@ impl Memory {
             // The volume is in the wrong place. It gets no role, and must still fit its own shard.
             return Some(self);
         }
+        // A new volume may replace that of the last primary, and cannot tell an old topology from the current one.
+        // Its first data is the proof that another instance has led since.
+        let last = self.last.max(told.last.filter(|_| system != 0 || self.last.is_some()));
         let system = if told.system == 0 { self.system } else { told.system };
-        (told.epoch >= self.epoch).then_some(Self {
-            epoch: told.epoch,
-            system,
-            last: self.last.max(told.last),
-        })
+        (told.epoch >= self.epoch).then_some(Self { epoch: told.epoch, system, last })
     }
 }
 
@@ -89,9 +88,9 @@ impl Shard {
                 && (last.term > self.term || last.term == self.term && self.holder != Some(last.id))
         };
         let had_data = report.last().is_some() || report.database() != 0 && !self.founding;
-        memory.epoch > self.epoch
-            || memory.last.is_some_and(is_unknown)
-            || self.system == 0 && !self.rebuilding && had_data
+        // The first primary can be assigned before its system identifier is recorded.
+        let is_new = self.system == 0 && self.last.is_none() && !self.rebuilding;
+        memory.epoch > self.epoch || memory.last.is_some_and(is_unknown) || is_new && had_data
     }
 
     /// Ends the rebuild if the last primary is certain. It is then elected as after any end of its lease.

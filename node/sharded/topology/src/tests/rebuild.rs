@@ -57,3 +57,28 @@ fn a_volume_of_another_database_ends_no_lease_and_keeps_its_memory() {
     assert_eq!((primary.duty(), primary.term, foreign.duty()), (Duty::Lead, 1, Duty::Wait));
     assert_eq!(managers[1].0.memory, memory);
 }
+
+/// Instance 1 has led under a later topology, unknown to instance 0. Then that topology and its own volume were lost.
+#[test]
+fn what_old_routers_tell_a_wiped_primary_does_not_let_an_earlier_primary_win() {
+    let (mut old, mut earlier, _) = pair(false);
+    pass(&mut old, LEASE_MS, &mut [&mut earlier]);
+    let mut wiped = Manager::empty(1);
+    (wiped.0.id.incarnation, wiped.0.memory) = (9, Some(Memory::default()));
+    assert_eq!(wiped.duty(&mut old), Duty::Follow);
+    let [earlier, wiped] = rebuilt(&mut [knowing(earlier, 1, 0), wiped], &mut Fixture::default());
+    assert_eq!((earlier.duty(), wiped.duty()), (Duty::Wait, Duty::Wait));
+    assert!(earlier.reason.contains("the volume of instance 1 is empty"), "{}", earlier.reason);
+}
+
+#[test]
+fn a_creation_that_outlasts_its_lease_starts_no_rebuild() {
+    let (mut fixture, [mut first, mut second]) = (Fixture::default(), [0, 1].map(Manager::empty));
+    (first.0.memory, first.0.nonce) = (Some(Memory::default()), 7);
+    pass(&mut fixture, 300, &mut [&mut first, &mut second]);
+    assert_eq!(first.duty(&mut fixture), Duty::Found);
+    pass(&mut fixture, 2 * LEASE_MS, &mut [&mut second]);
+    first.0.system = SYSTEM;
+    pass(&mut fixture, 500, &mut [&mut first, &mut second]);
+    assert_eq!(first.duty(&mut fixture), Duty::Lead);
+}

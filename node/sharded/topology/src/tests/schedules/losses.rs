@@ -1,14 +1,12 @@
 //! The routers lose their state. The old topologies keep running, and instances still reach them now and then.
 
 use super::{Fixture, Simulation, seeds};
-use crate::message::{AcceptLoss, Kind, Outcome, Report};
+use crate::message::{AcceptLoss, Assignment, Kind, Outcome, Report};
 
 impl Simulation {
     pub(super) fn deliver(&mut self, mut report: Report, faults: bool) -> Outcome {
         report.nonce = self.random.u32(1..);
-        // An empty volume cannot tell an old topology from the current one.
-        let is_blank = report.memory.is_none_or(|memory| memory.last.is_none());
-        let astray = faults && !is_blank && self.astray & (1 << report.id.ordinal) != 0;
+        let astray = faults && self.astray & (1 << report.id.ordinal) != 0;
         let now = self.fixture.now;
         let fixture = self.former.as_mut().filter(|_| astray).unwrap_or(&mut self.fixture);
         fixture.now = now;
@@ -29,11 +27,15 @@ impl Simulation {
     }
 
     /// The volume of the last primary is away while all others report. Its writes must not be given up.
-    fn detach_primary(&mut self) {
+    fn detach_primary(&mut self, outdated: Option<&Assignment>) {
         let last = self.instances.iter().max_by_key(|instance| instance.report.led).unwrap().report.clone();
         let (n, promotions) = (last.id.ordinal as usize, self.promotions);
         let empty = self.empty(last.id.ordinal, last.instances);
         let detached = std::mem::replace(&mut self.instances[n], empty);
+        // The empty volume reaches the routers before the last but one loss, whose clock has stood still.
+        if let Some(outdated) = outdated {
+            self.apply_assignment(n, self.now, outdated);
+        }
         self.heal(120);
         assert_eq!(self.promotions, promotions, "a primary was chosen without the last one");
         self.instances[n] = detached;
@@ -46,14 +48,17 @@ fn a_lost_topology_is_rebuilt_without_two_primaries_or_the_loss_of_synced_writes
     for seed in 0..seeds().min(200) {
         println!("seed {seed}");
         let mut simulation = Simulation::new(seed, 2 + u32::try_from(seed % 2).unwrap(), seed % 5 != 0);
+        let mut outdated = None;
         for _ in 0..3 {
             let volumes = simulation.incarnations;
             simulation.astray = 0;
             simulation.heal(60);
+            let memory = simulation.instances[0].report.memory;
+            let outdated = outdated.replace(Assignment { memory, ..Assignment::default() });
             (0..simulation.random.u16(..400)).for_each(|_| simulation.step(true));
             simulation.lose_topology();
             if simulation.random.u8(..3) == 0 && simulation.incarnations == volumes {
-                simulation.detach_primary();
+                simulation.detach_primary(outdated.as_ref());
             }
             for _ in 0..simulation.random.u8(..4) {
                 simulation.astray = simulation.random.u8(..) & simulation.random.u8(..);
