@@ -85,7 +85,7 @@ impl<'a> CommonConditions<'a> {
 }
 
 /// A volume that a plan or a member advises to delete may have the last copy of some data.
-fn with_warning(message: &str) -> String {
+pub(crate) fn with_warning(message: &str) -> String {
     let text = message.to_lowercase();
     let deletes_volumes = text.split(". ").any(|sentence| {
         let objects = sentence.split_once("delete ").map_or("", |(_, rest)| rest);

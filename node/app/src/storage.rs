@@ -12,6 +12,7 @@ use quartet_client::storage::s3::{HOSTS_FILE, S3Hosts, S3Key, S3Settings};
 use quartet_storage::{COPIES_MAX, S3, Settings};
 use quartet_supervise::files::{self, FileError};
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use crate::member::{BackupFiles, Member};
 use crate::process::stops;
@@ -94,9 +95,10 @@ pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
         quartet_member::Settings { backups, ..member.settings(cluster.name.clone(), http, 1, Some(tokens))? };
     let port = if member.peers.is_none() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
-    let settings = Settings { s3: s3.settings()?, ..cluster.settings(member, blocks) };
+    let (s3, hosts) = s3.settings()?;
+    let settings = Settings { s3, ..cluster.settings(member, blocks) };
     let stops = stops()?;
-    let member = quartet_storage::start(settings).await?;
+    let member = quartet_storage::start_with_hosts(settings, hosts).await?;
     tracing::info!(id, %http, "serving");
     Ok(member.serve_until(stops).await?)
 }
@@ -119,12 +121,14 @@ impl Cluster {
 }
 
 impl S3Options {
-    fn settings(self) -> anyhow::Result<Option<S3>> {
-        let Some((listen, path)) = self.listen.zip(self.s3_settings) else { return Ok(None) };
+    fn settings(self) -> anyhow::Result<(Option<S3>, watch::Receiver<S3Hosts>)> {
+        let Some((listen, path)) = self.listen.zip(self.s3_settings) else {
+            return Ok((None, watch::channel(S3Hosts::default()).1));
+        };
         let same = path.clone();
         let settings = files::follow(move || Ok(read_s3_settings(&path)?.0)).context("--s3-settings")?;
         let hosts = files::follow(move || read_s3_hosts(&same)).context("--s3-settings")?;
-        Ok(Some(S3 { listen, settings, hosts, upload_expiry: self.s3_upload_expiry }))
+        Ok((Some(S3 { listen, settings, upload_expiry: self.s3_upload_expiry }), hosts))
     }
 }
 

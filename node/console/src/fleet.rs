@@ -182,9 +182,6 @@ pub struct Table {
     pub name: String,
     /// The sharding column.
     pub column: String,
-    /// `dev` has created it as an example. Any other table is written only if the request names it.
-    #[serde(skip)]
-    pub is_example: bool,
 }
 
 /// The console's login for a database.

@@ -162,15 +162,20 @@ fn failure(error: &tokio_postgres::Error) -> Failure {
     }
 }
 
+/// The page fills in only this name. Any other must be typed.
+const EXAMPLE_TABLE: &str = "data";
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Given {
+    /// The page always sends it. Programs may leave it out.
     table: Option<String>,
     value: String,
 }
 
 #[derive(Debug, Serialize)]
 struct Written {
+    table: String,
     id: i64,
     /// Primary that wrote the row.
     instance: String,
@@ -188,7 +193,10 @@ async fn write(resource: Resource, body: Body) -> Result<(StatusCode, Json<Writt
     let columns = columns(&client, &sharded).await?;
     for _ in 0..TRIES {
         match insert(&mut client, &columns, &value).await {
-            Ok(written) => return Ok((StatusCode::CREATED, Json(written))),
+            Ok((id, instance)) => {
+                let table = sharded.table.map(|table| table.name).unwrap_or_default();
+                return Ok((StatusCode::CREATED, Json(Written { table, id, instance })));
+            }
             Err(error) if RETRIED.contains(&error.code()) => {}
             Err(error) => return Err(failure(&error)),
         }
@@ -197,7 +205,7 @@ async fn write(resource: Resource, body: Body) -> Result<(StatusCode, Json<Writt
 }
 
 fn check_named(table: &Table, given: Option<&str>) -> Result<(), Failure> {
-    if given.map_or(table.is_example, |given| given.trim().eq_ignore_ascii_case(&table.name)) {
+    if given.is_none_or(|given| given.trim().eq_ignore_ascii_case(&table.name)) {
         return Ok(());
     }
     Err(Failure::Invalid(format!(
@@ -210,7 +218,7 @@ async fn insert(
     client: &mut Client,
     columns: &Columns,
     value: &str,
-) -> Result<Written, tokio_postgres::Error> {
+) -> Result<(i64, String), tokio_postgres::Error> {
     let Columns { table, id, value: column } = columns;
     let transaction = client.transaction().await?;
     let highest = transaction.query_one(&format!("SELECT max({id})::bigint FROM {table}"), &[]).await?;
@@ -221,7 +229,7 @@ async fn insert(
     );
     let instance = transaction.query_one(&insert, &[]).await?.try_get(0)?;
     transaction.commit().await?;
-    Ok(Written { id: next, instance })
+    Ok((next, instance))
 }
 
 pub(crate) fn frame(resource: &Resource) -> Frame {
@@ -229,10 +237,10 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
     let delay = sharded.apply_delay_ms.div_ceil(1000);
     let above = html! {
         form.request.write data-method="POST" data-api={ "/api" (resource.path()) "/rows" } {
-            @if let Some(Table { name, is_example, .. }) = &sharded.table {
+            @if let Some(Table { name, .. }) = &sharded.table {
                 label {
                     "Table"
-                    input name="table" value=[is_example.then_some(name)] placeholder={ "Type " (name) " to write to it" }
+                    input name="table" value=[(name == EXAMPLE_TABLE).then_some(name)] placeholder={ "Type " (name) " to write to it" }
                         required autocomplete="off" autocapitalize="off" spellcheck="false";
                 }
             }
@@ -305,12 +313,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_of_the_user_is_written_only_if_it_is_named() {
-        for is_example in [false, true] {
-            let table = Table { name: "orders".into(), column: "id".into(), is_example };
-            let allowed =
-                [None, Some(""), Some("data"), Some("Orders ")].map(|it| check_named(&table, it).is_ok());
-            assert_eq!(allowed, [is_example, false, false, true]);
-        }
+    fn a_request_that_names_another_table_is_refused() {
+        let table = Table { name: "orders".into(), column: "id".into() };
+        let allowed =
+            [None, Some(""), Some("data"), Some("Orders ")].map(|it| check_named(&table, it).is_ok());
+        assert_eq!(allowed, [true, false, false, true]);
     }
 }

@@ -222,8 +222,13 @@ impl Volume {
     }
 
     /// Whether the marker directory still exists.
-    pub fn has_witness(&self, joining: &Joining) -> Result<bool, VolumeError> {
+    pub fn witnessed(&self, joining: &Joining) -> Result<bool, VolumeError> {
         joining.witness.map_or(Ok(false), |witness| exists(self.witness(witness)))
+    }
+
+    /// False after an error, so decisions use [`Self::witnessed`].
+    pub fn has_witness(&self, joining: &Joining) -> bool {
+        matches!(self.witnessed(joining), Ok(true))
     }
 
     fn witness(&self, witness: Uuid) -> PathBuf {
@@ -391,7 +396,7 @@ mod tests {
         assert!(volume.is_founding());
         let joining = volume.joining().unwrap().unwrap();
         assert_eq!((joining.sst, joining.from), (Sst::Rsync, position));
-        assert!(joining.is_of_this_boot() && volume.has_witness(&joining).unwrap());
+        assert!(joining.is_of_this_boot() && volume.has_witness(&joining));
         assert!(!Joining { boot: None, ..joining }.is_of_this_boot());
         volume.end_founding().unwrap();
         volume.end_joining().unwrap();
@@ -415,7 +420,7 @@ mod tests {
         fs::write(volume.witness(Uuid::from_u128(5)).join("db.opt"), "").unwrap();
         volume.begin_joining(Sst::Mariabackup, from).unwrap();
         let second = volume.joining().unwrap().unwrap();
-        assert!(!volume.has_witness(&first).unwrap() && volume.has_witness(&second).unwrap());
+        assert!(!volume.has_witness(&first) && volume.has_witness(&second));
         assert_eq!(witnesses(), 1);
         volume.end_joining().unwrap();
         assert_eq!(witnesses(), 0);

@@ -38,5 +38,5 @@ mod storage;
 mod sweep;
 mod upload;
 
-pub use run::{COPIES_MAX, RunError, S3, Settings, start};
+pub use run::{COPIES_MAX, RunError, S3, Settings, start, start_with_hosts};
 pub use s3::{check_s3_domains, check_s3_settings};

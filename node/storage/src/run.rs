@@ -53,14 +53,13 @@ pub struct Settings {
 pub struct S3 {
     pub listen: SocketAddr,
     pub settings: watch::Receiver<S3Settings>,
-    pub hosts: watch::Receiver<S3Hosts>,
     /// Multipart uploads are aborted so long after they began.
     pub upload_expiry: Duration,
 }
 
 impl S3 {
     pub fn new(listen: SocketAddr, settings: watch::Receiver<S3Settings>) -> Self {
-        Self { listen, settings, hosts: watch::channel(S3Hosts::default()).1, upload_expiry: WEEK }
+        Self { listen, settings, upload_expiry: WEEK }
     }
 }
 
@@ -107,12 +106,21 @@ const S3_CONNECTIONS_MAX: usize = 8192;
 
 /// Starts a member. It accepts requests when this returns.
 pub async fn start(settings: Settings) -> Result<Running, RunError> {
+    start_with_hosts(settings, watch::channel(S3Hosts::default()).1).await
+}
+
+/// The same, with the host names that clients of S3 use.
+pub async fn start_with_hosts(
+    settings: Settings,
+    hosts: watch::Receiver<S3Hosts>,
+) -> Result<Running, RunError> {
     let security = &settings.member.security;
     let members_port =
         Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?.with_tls(security, Port::Members);
     let s3_port = match &settings.s3 {
         Some(s3) => {
-            Some(Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?.with_tls(security, Port::Clients))
+            let port = Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?;
+            Some((port.with_tls(security, Port::Clients), hosts))
         }
         None => None,
     };

@@ -47,7 +47,7 @@ pub(crate) struct Storage {
     pub(crate) created_buckets: s3::CreatedBuckets,
     /// Taken when they are served.
     members_port: Mutex<Option<Bounded>>,
-    s3_port: Mutex<Option<Bounded>>,
+    s3_port: Mutex<Option<(Bounded, s3::Hosts)>>,
 }
 
 /// What is opened before the replica starts.
@@ -57,7 +57,7 @@ pub(crate) struct Opened {
     pub(crate) journal: Journal,
     pub(crate) peers: Peers,
     pub(crate) members_port: Bounded,
-    pub(crate) s3_port: Option<Bounded>,
+    pub(crate) s3_port: Option<(Bounded, s3::Hosts)>,
 }
 
 impl Storage {
@@ -168,8 +168,10 @@ impl Role for Storage {
         let port = self.s3_port.lock().unwrap_or_else(PoisonError::into_inner).take();
         let settings = self.settings.s3.clone();
         let security = self.settings.member.security.clone();
-        let router = |settings| guard(s3::router(self, settings), &security, Audience::S3);
-        port.zip(settings.map(router)).into_iter().collect()
+        let serve = |((port, hosts), settings)| {
+            (port, guard(s3::router(self, settings, hosts), &security, Audience::S3))
+        };
+        port.zip(settings).map(serve).into_iter().collect()
     }
 
     fn admin_routes(self: Arc<Self>) -> Router {

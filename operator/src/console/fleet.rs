@@ -214,11 +214,7 @@ fn of_sharded(obj: &ShardedDatabase, key: &Key) -> Shown {
     let detail = Sharded {
         routers: pods("http", &routers, &namespace, spec.router.replicas, sharded_database::TOPOLOGY_PORT),
         shards: status.map(|status| status.shards.iter().map(shard).collect()).unwrap_or_default(),
-        table: spec.sharding.first().map(|it| Table {
-            name: it.table.clone(),
-            column: it.column.clone(),
-            is_example: false,
-        }),
+        table: spec.sharding.first().map(|it| Table { name: it.table.clone(), column: it.column.clone() }),
         apply_delay_ms: milliseconds(&spec.replication.apply_delay),
         database: first
             .and_then(|name| database(obj, Kind::Sharded, sharded_database::POSTGRES_PORT, name, key)),

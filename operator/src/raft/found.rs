@@ -80,7 +80,7 @@ fn start_founding(view: &ClusterView<'_>) -> Plan {
     if let Some(highest) = older.last() {
         let message = format!(
             "The volumes of {} are older than this resource and may contain data. Set {} to {} to use \
-             them, or delete their PersistentVolumeClaims to start without this data.",
+             them, or create the resource under another name to start without this data.",
             member_list(&older),
             view.desired.field,
             highest + 1 + highest % 2
@@ -166,7 +166,7 @@ fn continue_founding(view: &ClusterView<'_>, id: Uuid, operation: &Operation) ->
             Reason::DataLost,
             format!(
                 "The volumes of {} were lost while the cluster was created, and may contain data. Bring \
-                 them back, or delete the resource and create it again.",
+                 them back, or create a resource with another name.",
                 member_list(&wiped)
             ),
         )
@@ -226,7 +226,7 @@ fn adopt(view: &ClusterView<'_>, cluster: Uuid) -> Plan {
             format!(
                 "The volumes contain cluster {cluster} with {held} partitions, but spec.partitions is \
                  {desired}. To use their data, delete this resource and create it with {held} partitions. To \
-                 start without it, delete the PersistentVolumeClaims and pods."
+                 start without it, create the resource under another name."
             ),
         )
         .after(IDLE);

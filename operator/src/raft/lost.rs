@@ -33,7 +33,7 @@ fn all_empty(view: &ClusterView<'_>) -> Option<Plan> {
     (0..members).all(|ordinal| view.seen.is_empty(ordinal)).then(|| {
         let message = format!(
             "The volumes of all {members} members are empty, but cluster {} had data. Bring the volumes \
-             back, or delete the resource and create it again to start without data.",
+             back, or restore a backup into a resource with another name.",
             view.recorded.cluster.unwrap_or_default()
         );
         Plan::wait(Reason::DataLost, message).after(IDLE)

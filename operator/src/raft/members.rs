@@ -116,8 +116,8 @@ fn reset_blocked(view: &ClusterView<'_>, peer: Peer) -> Plan {
         )
     } else {
         format!(
-            "The data of member {ordinal} is damaged ({detail}), and there is no other copy. Check its \
-             disk, or delete the resource and its PersistentVolumeClaim to start without data."
+            "The data of member {ordinal} is damaged ({detail}), and there is no other copy. Keep its \
+             volume. Check its disk, or restore a backup into a resource with another name."
         )
     };
     Plan::wait(Reason::MemberBlocked, message).after(Duration::from_secs(5))

@@ -30,11 +30,13 @@ use crate::{
     plan::{Grounds, ObjectKind, Plan},
     security,
     spec::faults::fault,
-    status::{describe, name_taken},
+    status::{describe, name_taken, with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
 const RECHECK_FAULT: Duration = Duration::from_secs(30);
+/// Interval while the API server fails to check a spec.
+const RECHECK_UNCHECKED: Duration = Duration::from_secs(3);
 
 /// The result of a reconciliation.
 #[derive(Debug, Default)]
@@ -144,8 +146,7 @@ pub async fn prepare<K: Kind>(
         Ok(valid) => {
             let (plan, backups) = whole_plan::<K>(ctx, &obj, &valid, (&seen, &mut secrets), &inputs).await?;
             if !common::<K>(&obj).paused && !accepted::is_kept(&kept, spec_of(&live)) {
-                faults.extend(dry_run::children::<K>(ctx, &parent, &plan).await);
-                faults.extend(dry_run::priority_class(ctx, common::<K>(&obj)).await);
+                faults = dry_run::check::<K>(ctx, &parent, common::<K>(&obj), &plan).await?;
             }
             decided = faults.is_empty().then_some((valid, plan, backups));
         }
@@ -358,6 +359,8 @@ async fn report<K: Kind>(
     };
     let refused = !situation.faults.is_empty();
     let again = (refused || !outcome.taken.is_empty() || outcome.failure.is_some()).then_some(RECHECK_FAULT);
+    let is_unchecked = situation.faults.iter().any(|fault| fault.reason == Reason::StepFailed);
+    let again = is_unchecked.then_some(RECHECK_UNCHECKED).or(again);
     // Failed steps are retried with backoff. If only a child failed, the other steps keep their interval.
     let pace =
         situation.plan.recheck_after.filter(|_| outcome.failure.is_none() || situation.plan.has_steps());
@@ -393,7 +396,9 @@ async fn publish_events<K: Kind>(ctx: &Context, situation: &Situation<K>, outcom
     if plan.has_steps() {
         let reason = plan.reason.as_str();
         tracing::info!(reason, message = plan.message, "acting");
-        ctx.events.publish(&about, EventType::Normal, "Reconcile", reason, &plan.message).await;
+        ctx.events
+            .publish(&about, EventType::Normal, "Reconcile", reason, &with_warning(&plan.message))
+            .await;
     }
     for fault in &situation.faults {
         publish_fault(ctx, &about, fault).await;

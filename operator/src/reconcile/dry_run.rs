@@ -6,7 +6,7 @@ use quartet_crds::{common::CommonSpec, conditions::Reason};
 use super::{Fault, Kind};
 use crate::{
     children::Parent,
-    failure::Failure,
+    failure::{Class, Failure},
     kube::{Context, Refusal, apply, platform},
     plan::{Child, Plan},
     spec::faults::{fault, priority_class_not_found},
@@ -15,30 +15,57 @@ use crate::{
 /// Maximum number of reported faults per child.
 const MAX_FAULTS: usize = 4;
 
+/// Without an answer, the spec waits, and members are repaired by the last accepted one. Fails only with a conflict.
+pub(super) async fn check<K: Kind>(
+    ctx: &Context,
+    parent: &Parent,
+    common: &CommonSpec,
+    plan: &Plan<K::Call>,
+) -> Result<Vec<Fault>, Failure> {
+    let checked = async {
+        let mut faults = children::<K>(ctx, parent, plan).await?;
+        faults.extend(priority_class(ctx, common).await?);
+        Ok::<_, Failure>(faults)
+    };
+    match checked.await {
+        Err(failure) if failure.class != Class::Conflict => {
+            let message = format!("waiting for the API server to check it: {}", failure.chain());
+            Ok(vec![fault("spec", Reason::StepFailed, message)])
+        }
+        checked => checked,
+    }
+}
+
 /// The API server accepts a StatefulSet with an unknown PriorityClass, but not its pods: a restart would lose a member.
-/// Errors are ignored, because the operator's role may lack this permission.
-pub(super) async fn priority_class(ctx: &Context, common: &CommonSpec) -> Option<Fault> {
-    let name = common.scheduling.priority_class_name.as_deref()?;
-    let exists = platform::has_priority_class(&ctx.client, name).await.ok()?;
-    (!exists).then(|| priority_class_not_found(name))
+async fn priority_class(ctx: &Context, common: &CommonSpec) -> Result<Option<Fault>, Failure> {
+    let Some(name) = common.scheduling.priority_class_name.as_deref() else { return Ok(None) };
+    match platform::has_priority_class(&ctx.client, name).await {
+        // The operator's role may lack this permission.
+        Err(failure) if failure.class.is_refusal() => Ok(None),
+        exists => Ok((!exists?).then(|| priority_class_not_found(name))),
+    }
 }
 
 /// Applies the children of a new spec as a dry run, because a spec that the API server rejects must not become the
-/// accepted one. Other errors are ignored: the real apply reports them.
-pub(super) async fn children<K: Kind>(ctx: &Context, parent: &Parent, plan: &Plan<K::Call>) -> Vec<Fault> {
+/// accepted one.
+async fn children<K: Kind>(
+    ctx: &Context,
+    parent: &Parent,
+    plan: &Plan<K::Call>,
+) -> Result<Vec<Fault>, Failure> {
     let mut faults = Vec::new();
     for child in &plan.apply {
-        let Ok(found) = apply::find(ctx, parent, child).await else { continue };
+        let found = apply::find(ctx, parent, child).await?;
         if let Some(rival) = found.rival() {
-            return vec![name_conflict(rival, child)];
+            return Ok(vec![name_conflict(rival, child)]);
         }
-        if let Err(failure) = found.dry_run().await
-            && failure.class.is_refusal()
-        {
-            faults.extend(rejected::<K>(child, &failure));
+        match found.dry_run().await {
+            Ok(_) => {}
+            Err(failure) if failure.class.is_refusal() => faults.extend(rejected::<K>(child, &failure)),
+            Err(failure) => return Err(failure),
         }
     }
-    faults
+    Ok(faults)
 }
 
 /// Two resources of different kinds cannot have the same name if they need objects of the same names: half of the

@@ -79,6 +79,16 @@ impl Target {
         let found = found.map(|found| line(&String::from_utf8_lossy(&found.0)).to_owned());
         match (found, &self.galera) {
             (Ok(url), None) => Ok(url.trim().to_owned()),
+            (Ok(_), Some(GaleraDatabase { cluster, .. }))
+                if seen.galera_needs_ca && self.ca(seen).is_none() =>
+            {
+                let message = format!(
+                    "spec.metadata.mysql.galeraClusterRef: waiting for the Secret \"{}\" with the CA of \
+                     GaleraCluster \"{cluster}\". If this lasts, check that the cluster exists and is not paused.",
+                    self.ca_secret
+                );
+                Err((Reason::SecretNotFound, message))
+            }
             (Ok(password), Some(galera)) => {
                 Ok(format!("mysql://{}:{}@{}", self.key, in_url(&password), galera.location))
             }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use quartet_crds::storage_cluster::StorageCluster;
+use kube::core::ApiResource;
+use quartet_crds::{galera_cluster::GaleraCluster, storage_cluster::StorageCluster};
 
 use super::{LABEL, mysql};
 use crate::{
     children::Parent,
     failure::Failure,
-    kube::{Context, platform},
+    kube::{Context, platform, store},
     members::observe,
     names, raft,
 };
@@ -22,6 +23,8 @@ pub struct Observed {
     pub own_secrets: BTreeMap<String, Secret>,
     /// The Secret with the URL or password for MySQL, if it exists.
     pub mysql_secrets: BTreeMap<String, Secret>,
+    /// False only if the GaleraCluster for the copy exists and has no TLS, or if none is used.
+    pub galera_needs_ca: bool,
     /// Of the members whose hosts have a zone, by ordinal.
     pub zones: BTreeMap<u16, String>,
 }
@@ -32,14 +35,23 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     let keys = obj.spec.s3.keys.iter().map(|key| names::s3_key(&parent.name, &key.name));
     let of_mysql = mysql::Target::of(obj).into_iter().flat_map(|target| [target.secret, target.ca_secret]);
     // Boxed, because several concurrent requests are a large future.
-    let all = Box::pin(future::try_join3(
+    let all = Box::pin(future::try_join4(
         raft::observe(ctx, &set, obj.spec.replicas, recorded),
         observe::own_secrets(ctx, &parent, keys.chain([names::credentials(&parent.name)]).collect()),
         observe::secrets(ctx, &parent.namespace, of_mysql.collect(), None),
+        galera_needs_ca(ctx, &parent.namespace, obj),
     ));
-    let (cluster, own_secrets, mysql_secrets) = all.await?;
+    let (cluster, own_secrets, mysql_secrets, galera_needs_ca) = all.await?;
     let zones = zones(ctx, &cluster.members.pods).await;
-    Ok(Observed { cluster, own_secrets, mysql_secrets, zones })
+    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones })
+}
+
+async fn galera_needs_ca(ctx: &Context, namespace: &str, obj: &StorageCluster) -> Result<bool, Failure> {
+    let named = obj.spec.metadata.mysql.as_ref().and_then(|mysql| mysql.galera_cluster_ref.as_ref());
+    let Some(named) = named else { return Ok(false) };
+    // Not parsed, because a mistake in its spec must not stop this resource.
+    let galera = store::raw(ctx, &ApiResource::erase::<GaleraCluster>(&()), namespace, &named.name).await?;
+    Ok(galera.is_none_or(|galera| galera.data["spec"]["tls"]["enabled"] == true))
 }
 
 /// Errors are ignored, because the operator's role may lack this permission. A member then keeps its last zone.

@@ -143,11 +143,7 @@ impl Shown {
         });
         let settings = spec.settings();
         let table = settings.tables.first();
-        let table = table.map(|table| Table {
-            name: table.table.clone(),
-            column: table.column.clone(),
-            is_example: spec.is_sample,
-        });
+        let table = table.map(|table| Table { name: table.table.clone(), column: table.column.clone() });
         let apply_delay_ms = spec.apply_delay_ms();
         let instances = usize::from(spec.shards) * usize::from(spec.instances());
         let topology = access.members.first().map(|member| format!("http://{member}")).unwrap_or_default();

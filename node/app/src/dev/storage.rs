@@ -52,12 +52,11 @@ impl Storage {
             let own = data.join(format!("member-{ordinal}"));
             let member = settings(own, "files", 1, ordinal, http, peers.clone())?;
             let settings = quartet_storage::Settings {
-                s3: s3
-                    .get(usize::from(ordinal))
-                    .map(|listen| S3 { hosts: hosts.clone(), ..S3::new(*listen, keys.clone()) }),
+                s3: s3.get(usize::from(ordinal)).map(|listen| S3::new(*listen, keys.clone())),
                 ..quartet_storage::Settings::new(member, (Ipv4Addr::LOCALHOST, 0).into())
             };
-            let member = quartet_storage::start(settings).await.map_err(|error| match error {
+            let member = quartet_storage::start_with_hosts(settings, hosts.clone()).await;
+            let member = member.map_err(|error| match error {
                 RunError::Listen(_) => anyhow::Error::new(error).context("--storage-base"),
                 other => other.into(),
             })?;

@@ -22,6 +22,12 @@ async fn caching_with_set_nx_evicts_and_every_lock_stays() {
 }
 
 #[tokio::test]
+async fn locks_without_a_token_stay_in_a_flood_of_the_same_commands() {
+    let cluster = Cluster::start(&["sync", "--partitions", "1", "--cache-max-bytes", "1Mi"]).await;
+    run(&mut script("plain_locks.py", &cluster));
+}
+
+#[tokio::test]
 async fn a_full_cluster_answers_the_repeat_of_a_message() {
     let cluster = Cluster::start(&["sync", "--partitions", "2", "--memory-limit", "64Mi"]).await;
     run(&mut script("full.py", &cluster));

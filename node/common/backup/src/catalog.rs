@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use quartet_client::backup::{LATEST, parse_name};
 
 use crate::inventory::{self, Entry, State};
+use crate::parts::STARTED;
 use crate::{Error, Folder, Manifest, Reader, Restore};
 
 /// The backups in a cluster's folder that are complete and not marked as damaged, newest first.
@@ -89,6 +90,34 @@ fn fitting(backup: Reader, wanted: &Restore) -> Result<Reader, Error> {
         )));
     }
     Ok(backup)
+}
+
+/// Retention without a [`crate::Source`]. Keeps the newest `keep` backups whose parts can be read back, the newest `keep`
+/// verified ones, and those that started later. Returns the kept ones, and whether the folder has others: shared objects
+/// must then stay.
+pub async fn prune(cluster: &Folder, keep: u16) -> Result<(Vec<Reader>, bool), Error> {
+    let (keep, mut kept, mut expired) = (usize::from(keep.max(1)), Vec::<Reader>::new(), Vec::new());
+    for Entry { name, state } in all(cluster).await? {
+        let verified = kept.iter().filter_map(Reader::verified).count();
+        match state {
+            State::Good(backup) if backup.verified().is_some() && verified < keep => kept.push(backup),
+            _ if kept.len() >= keep => expired.push(name),
+            State::Good(backup) => match backup.read_back().await {
+                Ok(()) => kept.push(backup),
+                Err(error @ Error::Failed(_)) => return Err(error),
+                Err(damage) => backup.mark_damaged(&damage.to_string()).await?,
+            },
+            State::Incomplete if !kept.is_empty() => expired.push(name),
+            State::Incomplete | State::Damaged(..) => {}
+        }
+    }
+    for name in expired.iter().rev() {
+        // From here on the backup is incomplete, even if a member is still writing it.
+        cluster.child(name).delete(vec![STARTED.into()]).await?;
+        cluster.child(name).clear().await?;
+    }
+    let manifests: Vec<_> = kept.iter().map(|backup| backup.manifest().clone()).collect();
+    Ok((kept, manifests.is_empty() || !are_all(cluster, &manifests).await?))
 }
 
 /// Whether the folder has no backup beside these, newest first. Nobody knows which shared objects another one needs.

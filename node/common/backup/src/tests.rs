@@ -133,6 +133,28 @@ async fn only_verified_backups_displace_others() {
     }
 }
 
+#[tokio::test]
+async fn retention_without_a_source_keeps_the_last_readable_and_the_last_verified_backup() {
+    let prefix = Folder::in_memory();
+    let cluster = prefix.child("a");
+    let take = async |second| begin(&prefix, "a", second, b"data").await.complete(json!({})).await.unwrap();
+    let keeps = async |seconds: &[i64], others: usize| {
+        let (kept, has_others) = catalog::prune(&cluster, 1).await.unwrap();
+        let kept: Vec<_> = kept.iter().map(|it| it.manifest().summary.name.clone()).collect();
+        assert_eq!(kept, seconds.iter().map(|second| name("a", *second)).collect::<Vec<_>>());
+        assert_eq!((cluster.folders().await.unwrap().len(), has_others), (kept.len() + others, others > 0));
+    };
+    take(1).await;
+    let second = take(2).await;
+    keeps(&[2], 0).await;
+    take(3).await;
+    cluster.child(&name("a", 3)).put("data/00000000", "dirt").await.unwrap();
+    keeps(&[2], 1).await;
+    second.mark_verified().await.unwrap();
+    take(4).await;
+    keeps(&[4, 2], 0).await;
+}
+
 struct Hanging;
 
 #[async_trait::async_trait]

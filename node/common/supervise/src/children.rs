@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::procfs::parent;
+use crate::procfs;
 
 /// The manager's own children; all others are orphans.
 #[derive(Clone, Debug, Default)]
@@ -66,29 +67,39 @@ impl Children {
         };
         while ended.recv().await.is_some() {
             let own = self.own();
-            for orphan in orphans(&own) {
+            for orphan in orphans(&own).unwrap_or_default() {
                 // If it is still running, there is another signal when it exits.
                 let _ = waitpid(Some(orphan), WaitOptions::NOHANG);
             }
         }
     }
 
-    /// Orphans that the manager inherited.
+    /// Orphans that the manager inherited. Empty if /proc cannot be read.
     pub fn orphans(&self) -> Vec<Pid> {
-        orphans(&self.own())
+        orphans(&self.own()).unwrap_or_default()
+    }
+
+    /// Repeats [`Self::try_end_orphans`] until it succeeds. Only Linux has orphans to end.
+    pub async fn end_orphans(&self) {
+        while cfg!(target_os = "linux")
+            && let Err(error) = self.try_end_orphans().await
+        {
+            tracing::warn!(%error, "cannot list the processes of an earlier server");
+            tokio::time::sleep(ORPHANS_GONE_WITHIN).await;
+        }
     }
 
     /// Kills orphans of an earlier server: they can hold ports and files that the next one needs.
-    pub async fn end_orphans(&self) {
+    pub async fn try_end_orphans(&self) -> io::Result<()> {
         let started = tokio::time::Instant::now();
         loop {
-            let left = self.orphans();
+            let left = orphans(&self.own())?;
             if left.is_empty() {
-                return;
+                return Ok(());
             }
             if started.elapsed() > ORPHANS_GONE_WITHIN {
                 tracing::warn!(left = left.len(), "processes of an earlier server do not exit");
-                return;
+                return Ok(());
             }
             for orphan in left {
                 let _ = kill_process(orphan, Signal::KILL);
@@ -99,13 +110,7 @@ impl Children {
 }
 
 /// Children that are not the manager's own.
-fn orphans(own: &HashSet<i32>) -> Vec<Pid> {
-    let Ok(processes) = std::fs::read_dir("/proc") else { return Vec::new() };
-    let me = getpid().as_raw_nonzero().get();
-    processes
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
-        .filter(|process| !own.contains(process) && parent(*process) == Some(me))
-        .filter_map(Pid::from_raw)
-        .collect()
+fn orphans(own: &HashSet<i32>) -> io::Result<Vec<Pid>> {
+    let children = procfs::children(Path::new("/proc"), getpid().as_raw_nonzero().get())?;
+    Ok(children.into_iter().filter(|process| !own.contains(process)).filter_map(Pid::from_raw).collect())
 }

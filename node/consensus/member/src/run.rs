@@ -110,9 +110,10 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     };
     tune(&mut engine);
     let cluster_file = settings.admin.as_ref().map(|admin| admin.token_file.with_file_name(CLUSTER_FILE));
+    let mut newest = None;
     if let Some(path) = &cluster_file {
         let unreadable = |source| runtime::StartError::ClusterId { path: path.clone(), source };
-        engine.newest_cluster = newest_cluster::read(path).await.map_err(unreadable)?;
+        newest = newest_cluster::read(path).await.map_err(unreadable)?;
     }
     // Ports first, so that a port in use fails before anything else is started.
     let http = Bounded::bind(settings.http, connections_max()).await?;
@@ -130,7 +131,7 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
         engine,
         store: None,
     };
-    let (handle, replica) = runtime::start(replica, machine).await?;
+    let (handle, replica) = runtime::start_fenced(replica, newest, machine).await?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let about = About { cluster: settings.cluster, ordinal: settings.ordinal, version };
     let shell = Shell::new(about, Arc::new(handle.clone()));

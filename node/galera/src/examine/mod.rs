@@ -221,7 +221,7 @@ fn signs(volume: &Volume) -> Result<Signs, VolumeError> {
         founding: volume.founding()?,
         joining,
         bootstrapping: volume.bootstrap_position()?,
-        witness: joining.map_or(Ok(false), |joining| volume.has_witness(&joining))?,
+        witness: joining.map_or(Ok(false), |joining| volume.witnessed(&joining))?,
         same_boot: joining.is_some_and(|joining| joining.is_of_this_boot()),
         transfer_marker: exists(data.join(TRANSFER_MARKER))?,
         transfer_folder: exists(data.join(TRANSFER_FOLDER))?,

@@ -9,8 +9,8 @@ use crate::decide::Waiting;
 pub(super) const AHEAD: &str =
     "this member has transactions that the cluster does not have, so its data is kept";
 /// How a user can replace data that Quartet does not overwrite.
-pub(super) const REPLACE: &str = "if it is not needed, delete this member's volume claim and pod: the member then \
-     receives a copy of the others' data";
+pub(super) const REPLACE: &str = "if it is not needed, set the reclaim policy of its PersistentVolume to Retain, and \
+     delete this member's volume claim and pod: the member then receives a copy of the others' data";
 const TORN: &str =
     "its server was killed during a DDL statement, so this member needs a copy of another member's data";
 

@@ -97,12 +97,17 @@ pub(super) async fn examine(
     inputs: &Inputs,
     mark: Mark,
 ) -> Result<(Identity, Found), ExamineError> {
-    children.end_orphans().await;
+    end_orphans(&children).await?;
     save_mark(volume, mark)?;
     write_config(volume, options, inputs, &inputs.settings.cluster_name)?;
     let found = examine::examine(volume, &recovery(children, options)).await?;
     save_history(volume, &found)?;
     Ok((volume.identity()?, found))
+}
+
+/// A transfer script that is left over could still change the data.
+async fn end_orphans(children: &Children) -> Result<(), VolumeError> {
+    children.try_end_orphans().await.map_err(|source| VolumeError::Read { path: "/proc".into(), source })
 }
 
 /// Writes the meaning of Galera's mark to the volume, because only this manager knows it.
@@ -132,7 +137,7 @@ pub(super) async fn start(
     inputs: &Inputs,
     start: Start,
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
-    children.end_orphans().await;
+    end_orphans(children).await?;
     let group_name = group_name(&start, inputs);
     write_config(volume, options, inputs, group_name)?;
     let effective = match &start {

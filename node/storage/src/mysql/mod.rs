@@ -110,6 +110,10 @@ pub(crate) async fn keep_copying(storage: &Storage) {
 async fn copy_while_leading(storage: &Storage, url_file: &Path, cluster: Uuid) -> Result<(), CopyError> {
     let read = async || Ok::<_, CopyError>((read_url(url_file).await?, read_ca(url_file).await?));
     let login = read().await?;
+    // Both files may have been removed between the two reads, which would look like a URL without a CA.
+    if read().await? != login {
+        return Ok(());
+    }
     let mut connection = timeout(TIMEOUT, connect(&login.0, login.1.clone(), cluster))
         .await
         .map_err(|_| CopyError::TimedOut)??;

@@ -67,12 +67,15 @@ impl Host {
         let splits = || name.match_indices('.').map(|(at, _)| (&name[..at], &name[at + 1..]));
         let mut starts: Vec<_> =
             splits().filter(|(_, rest)| is_domain(rest)).map(|(start, _)| start).collect();
-        let is_endpoint = is_domain(&name) || is_own(&name);
+        let is_endpoint = is_domain(&name) || is_own(&name) || is_service(&name);
         let bucket = (!is_endpoint && !starts.is_empty()).then(|| starts.remove(0).to_owned());
         let is_unknown = !is_endpoint && bucket.is_none();
         if is_unknown {
-            if let Some((_, own)) = splits().find(|(_, rest)| rest.contains(".svc") && is_own(rest)) {
-                return Err(s3_error!(InvalidRequest, "a bucket in the host name needs {own} in s3.domains"));
+            if let Some((_, rest)) = splits().find(|(start, rest)| is_bucket_before(start, rest, is_own)) {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "the host name begins with a bucket, but {rest} is not in s3.domains"
+                ));
             }
             starts.extend(splits().map(|(start, _)| start));
         }
@@ -98,6 +101,21 @@ fn is_address(name: &str) -> bool {
     name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok()
 }
 
+/// Whether `START.REST` cannot be the name of an endpoint.
+fn is_bucket_before(start: &str, rest: &str, is_own: impl Fn(&str) -> bool) -> bool {
+    // Below a Service, DNS has only its pods: by their address, or by their name in a StatefulSet.
+    let is_pod = is_address(&start.replace('-', "."))
+        || !is_own(rest) && start.rsplit_once('-').is_some_and(|(_, ordinal)| ordinal.parse::<u16>().is_ok());
+    // A single label may be the namespace of another Service.
+    let is_closed = is_address(rest) || is_service(rest) || rest.contains('.') && is_own(rest);
+    is_closed && !is_pod && check_bucket_name(start)
+}
+
+/// Also another Service in front of the cluster.
+fn is_service(name: &str) -> bool {
+    matches!(name.splitn(3, '.').nth(2), Some("svc" | "svc.cluster.local"))
+}
+
 /// Whether Kubernetes gives this name to a Service or to a pod of the cluster.
 fn is_own(name: &str, cluster: &str, namespace: &str) -> bool {
     let is_headless = |label: &str| label.strip_suffix("-members") == Some(cluster);
@@ -106,8 +124,6 @@ fn is_own(name: &str, cluster: &str, namespace: &str) -> bool {
     };
     let labels: Vec<_> = name.split('.').collect();
     let rest = match labels.as_slice() {
-        // Also another Service in front of the cluster.
-        [_, _, "svc"] | [_, _, "svc", "cluster", "local"] => return true,
         [pod, service, rest @ ..] if is_pod(pod) && is_headless(service) => rest,
         [service, rest @ ..] if *service == cluster || is_headless(service) => rest,
         _ => return false,
@@ -178,6 +194,27 @@ mod tests {
         }
         for host in ["files.minio", "files.s3.svc.example.com", "files.shop.example"] {
             assert_eq!(parse(host, &[]).rivals[0], "files", "{host}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_no_endpoint_can_have_is_refused_whether_or_not_its_bucket_exists() {
+        let hosts = S3Hosts { domains: Vec::new(), namespace: Some("shop".into()) };
+        for end in
+            ["files.shop", "files.shop.svc", "files-0.files-members", "gateway.other.svc", "10.0.0.1:9000"]
+        {
+            for bucket in ["absent", "my.app"] {
+                assert!(Host::parse(&format!("{bucket}.{end}"), "files", &hosts).is_err(), "{bucket}.{end}");
+            }
+        }
+        for host in [
+            "minio.localhost",
+            "gateway.files",
+            "s3.files.shop",
+            "proxy-0.proxy.other.svc",
+            "10-0-0-1.files.shop.svc",
+        ] {
+            assert_eq!(parse(host, &[]).bucket, None, "{host}");
         }
     }
 

@@ -46,18 +46,20 @@ pub(crate) const ROUTES: [&str; 2] = ["/", "/{*path}"];
 /// Enough for 10,000 parts, or for 1,000 long keys.
 const XML_BYTES_MAX: usize = 4 << 20;
 
+pub(crate) type Hosts = watch::Receiver<S3Hosts>;
+
 #[derive(Clone)]
 struct Api {
     storage: Arc<Storage>,
     settings: watch::Receiver<S3Settings>,
-    hosts: watch::Receiver<S3Hosts>,
+    hosts: Hosts,
 }
 
 /// Extension of a request: its operation, once that and its bucket are known.
 #[derive(Clone, Default)]
 struct Operation(Arc<OnceLock<String>>);
 
-pub(crate) fn router(storage: Arc<Storage>, S3 { settings, hosts, .. }: S3) -> Router {
+pub(crate) fn router(storage: Arc<Storage>, S3 { settings, .. }: S3, hosts: Hosts) -> Router {
     let api = Api { storage, settings, hosts };
     let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
     routes.with_state(Arc::new(api))

@@ -76,7 +76,12 @@ impl Program {
     }
 
     /// Changes nothing if the replies are too large.
-    pub fn run(&self, slot: &mut Slot) -> Result<List, Oversize> {
+    pub fn run(&self, slot: &mut Slot) -> List {
+        self.try_run(slot).unwrap_or_else(|_| self.steps.iter().map(|_| Reply::too_large()).collect())
+    }
+
+    /// The same, but replies above `reply_bytes_max` are an error, so that the sender can make room.
+    pub fn try_run(&self, slot: &mut Slot) -> Result<List, Oversize> {
         let (before, began) = (slot.clone(), Instant::now());
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for step in &self.steps {

@@ -1,7 +1,8 @@
 //! Whether a key that was made with `NX` could be a lock. Locks and caches use the same command.
 //!
-//! Only two things show that a key is cached data: a [large value](is_large_data), and the [`Fills`] of its client. All
-//! other guesses only decide who gets the last room. None of this is part of the replicated rules.
+//! Only two things show that a key is cached data: a [large value](is_large_data), and the [`Fills`] of its client if
+//! the value is not [short](is_short). All other guesses only decide who gets the last room. None of this is part of the
+//! replicated rules.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ const NAMED_LOCK_BYTES_MAX: usize = 16 << 10;
 const TOKEN_BYTES_MAX: usize = 128;
 /// Computing a value may need other cached values.
 const MISSES_MAX: usize = 16;
+const FAMILIES_MAX: usize = 256;
 /// A later read may be that of a holder who checks its lock.
 const READ_BACK_WITHIN: Duration = Duration::from_secs(1);
 
@@ -26,10 +28,17 @@ pub fn is_large_data(name: &str, value: &[u8]) -> bool {
     value.len() > LOCK_BYTES_MAX && (value.len() > NAMED_LOCK_BYTES_MAX || !names_lock(name))
 }
 
+/// It could be the flag, number, time or owner of a lock, whatever commands have written it.
+pub fn is_short(value: &[u8]) -> bool {
+    value.len() <= TOKEN_BYTES_MAX
+}
+
 /// Keys that probably come from the same place in a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Family {
     pub(crate) resembles_lock: bool,
+    /// Django has written the value, and the name does not say that it is a lock.
+    pub(crate) resembles_cache: bool,
     /// Of the first word of the name that is no number or digest.
     hash: u64,
 }
@@ -43,6 +52,7 @@ impl Family {
         let word = word.and_then(|word| word.split(char::is_numeric).next()).unwrap_or_default();
         (value.len() <= LOCK_BYTES_MAX).then(|| Self {
             resembles_lock: resembles_lock(key, value),
+            resembles_cache: is_serialized(key, value) && !names_lock(key),
             hash: xxh3_64_with_seed(word.as_bytes(), space.bytes().map(u64::from).sum()),
         })
     }
@@ -108,17 +118,35 @@ impl Fills {
     }
 }
 
-/// Django pickles all values but integers, and has a version in its keys: `PREFIX:1:KEY`.
+/// The families of the latest complete fills. Their clients go on without caching if a `SET NX` sets nothing.
+#[derive(Default)]
+pub struct FilledFamilies(VecDeque<Family>);
+
+impl FilledFamilies {
+    pub fn insert(&mut self, name: &str, value: &[u8]) {
+        if let Some(family) = Family::of(name, value).filter(|family| !self.0.contains(family)) {
+            self.0.truncate(FAMILIES_MAX - 1);
+            self.0.push_front(family);
+        }
+    }
+
+    pub fn contains(&self, name: &str, value: &[u8]) -> bool {
+        Family::of(name, value).is_some_and(|family| self.0.contains(&family))
+    }
+}
+
 fn is_small_data(key: &str, value: &[u8]) -> bool {
+    value.len() <= LOCK_BYTES_MAX && is_serialized(key, value) && !resembles_lock(key, value)
+}
+
+/// Django pickles all values but integers, and has a version in its keys: `PREFIX:1:KEY`.
+fn is_serialized(key: &str, value: &[u8]) -> bool {
     let has_version = key.split(':').rev().skip(1).any(|part| integer(part.as_bytes()).is_some());
-    let is_serialized = matches!(value, [0x80, 2..=5, .., b'.']) || (has_version && integer(value).is_some());
-    value.len() <= LOCK_BYTES_MAX && is_serialized && !resembles_lock(key, value)
+    matches!(value, [0x80, 2..=5, .., b'.']) || (has_version && integer(value).is_some())
 }
 
 fn resembles_lock(name: &str, value: &[u8]) -> bool {
-    names_lock(name)
-        || (value.len() <= TOKEN_BYTES_MAX
-            && (has_token(value) || names_lock(&String::from_utf8_lossy(value))))
+    names_lock(name) || (is_short(value) && (has_token(value) || names_lock(&String::from_utf8_lossy(value))))
 }
 
 fn names_lock(name: &str) -> bool {

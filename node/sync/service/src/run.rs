@@ -48,13 +48,12 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
         lock_default_ttl_ms,
         queue: settings.queue,
         cache: quartet_cache::Limits { bytes_max, ..settings.cache },
-        transit_bytes_max: budget.requests,
-        state_bytes_max: budget.state,
+        upload_bytes_max: budget.requests,
         redis: settings.redis.map(|listener| service::RedisSettings { listener, security }),
     };
     let tune = |engine: &mut EngineSettings| engine.state_bytes_max = budget.state;
     quartet_member::start_tuned(settings.member, tune, partition, |shell| {
-        Service::new(service, shell, gauges)
+        Service::with_state_limit(service, budget.state, shell, gauges)
     })
     .await
 }

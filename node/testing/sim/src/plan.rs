@@ -54,7 +54,6 @@ impl Plan {
             ..Settings::default()
         };
         let engine = EngineSettings {
-            newest_cluster: None,
             restores: false,
             groups,
             raft,

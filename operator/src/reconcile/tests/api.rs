@@ -120,6 +120,11 @@ impl Api {
         self.state().rejected = Some((part.to_owned(), (403, answer)));
     }
 
+    /// A webhook does not answer for objects that contain `part`.
+    pub(crate) fn break_webhook(&self, part: &str) {
+        self.state().rejected = Some((part.to_owned(), (500, status(500, "failed calling webhook"))));
+    }
+
     pub(crate) fn fail(&self, request: usize, fault: Fault) {
         let mut state = self.state();
         state.fault = Some((state.requests + request, fault));

@@ -89,6 +89,21 @@ async fn a_spec_with_a_rejected_child_never_takes_effect_and_repair_continues() 
     }
 }
 
+#[tokio::test]
+async fn a_spec_waits_while_its_dry_run_fails_and_repair_continues() {
+    let api = cluster(3);
+    settle(&api).await;
+    api.break_webhook(r#""size":"5""#);
+    set_spec(&api, &json!({"size": 5, "paused": false}));
+    api.remove(CHILD);
+    settle(&api).await;
+    assert_eq!(status(&api)["reason"], "StepFailed spec");
+    assert_eq!((child_size(&api), api.operations().len()), (Some("3".into()), 1));
+    api.break_webhook("for no object");
+    settle(&api).await;
+    assert_settled(&api, 5, "the webhook answers");
+}
+
 /// A child of an accepted spec is rejected later, by a newer API server or by a policy.
 #[tokio::test]
 async fn members_get_commands_even_if_a_child_is_rejected() {

@@ -35,6 +35,7 @@ pub(crate) struct State {
     /// Zones of the pods' hosts.
     pub(super) zones: BTreeMap<u16, String>,
     pub(super) mysql_secrets: BTreeMap<String, Secret>,
+    pub(super) galera_needs_ca: bool,
 }
 
 impl OnRaft for Storage {
@@ -56,7 +57,13 @@ impl OnRaft for Storage {
             report.storage = Some(StorageReport { upgraded: is_upgraded(cluster), ..state.report.clone() });
         }
         let (own_secrets, mysql_secrets) = (cluster.secrets.clone(), state.mysql_secrets.clone());
-        Observed { cluster: members, own_secrets, mysql_secrets, zones: state.zones.clone() }
+        Observed {
+            cluster: members,
+            own_secrets,
+            mysql_secrets,
+            galera_needs_ca: state.galera_needs_ca,
+            zones: state.zones.clone(),
+        }
     }
 
     fn desired(valid: &mut Valid) -> &mut Desired {

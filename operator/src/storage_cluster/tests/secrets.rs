@@ -178,3 +178,18 @@ fn the_port_of_a_url_is_open_and_the_lag_is_reported_without_affecting_ready() {
     let behind = "False MysqlBehind: The lag of the copy in MySQL is more than 1 min. Last error: refused";
     assert_eq!(with(70_000, true, Some("refused")), behind);
 }
+
+#[test]
+fn a_galera_cluster_with_tls_is_reached_only_with_its_ca() {
+    let mut cluster = with_mysql(json!({"galeraClusterRef": {"name": "shop"}, "database": "names"}));
+    cluster.own.state.galera_needs_ca = true;
+    provide(&mut cluster, "shop-passwords", "storage-files", "secret");
+    assert_eq!(read(&cluster, "files-credentials", "mysql-url"), "");
+    assert!(copied(&cluster).contains("waiting for the Secret \"shop-ca\""), "{}", copied(&cluster));
+    provide(&mut cluster, "shop-ca", "ca.crt", "certificate");
+    assert_eq!(read(&cluster, "files-credentials", "mysql-url"), "", "it is not the cluster's Secret");
+    let ca = cluster.own.state.mysql_secrets.get_mut("shop-ca").unwrap();
+    ca.metadata.labels = Some([(names::INSTANCE.to_owned(), "shop".to_owned())].into());
+    cluster.settle();
+    assert!(read(&cluster, "files-credentials", "mysql-url").starts_with("mysql://"));
+}

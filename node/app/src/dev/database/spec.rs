@@ -35,8 +35,6 @@ pub(in crate::dev) struct Spec {
     /// Name of the resource.
     #[serde(skip)]
     pub(in crate::dev) name: String,
-    #[serde(skip)]
-    pub(in crate::dev) is_sample: bool,
     #[serde(deserialize_with = "version")]
     pub(super) version: Option<String>,
     pub(in crate::dev) shards: u16,
@@ -62,7 +60,6 @@ impl Default for Spec {
     fn default() -> Self {
         Self {
             name: String::new(),
-            is_sample: false,
             version: None,
             shards: 2,
             replicas_per_shard: 1,
@@ -150,7 +147,7 @@ struct Metadata {
 
 impl Spec {
     pub(super) fn sample() -> anyhow::Result<Self> {
-        Ok(Self { is_sample: true, ..Self::parse(SAMPLE)? })
+        Self::parse(SAMPLE)
     }
 
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {

@@ -17,8 +17,6 @@ pub struct EngineSettings {
     pub groups: u16,
     /// A new cluster starts from a backup ([`MemberCommand::Load`]), never empty.
     pub restores: bool,
-    /// See [`MemberCommand::Supersede`].
-    pub newest_cluster: Option<u128>,
     pub raft: quartet_raft::Settings,
     /// Length of a Raft tick.
     pub tick: Duration,
@@ -56,7 +54,6 @@ impl Default for EngineSettings {
         Self {
             groups: 8,
             restores: false,
-            newest_cluster: None,
             raft: quartet_raft::Settings::default(),
             tick: Duration::from_millis(50),
             snapshot_after_bytes: 8 << 20,

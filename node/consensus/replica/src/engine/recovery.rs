@@ -60,7 +60,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    pub(super) fn supersede(&mut self, cluster: u128) {
+    pub(crate) fn supersede(&mut self, cluster: u128) {
         let cluster = Uuid::from_u128(cluster);
         if self.identity.cluster.is_some_and(|own| supersedes(cluster, Uuid::from_u128(own))) {
             self.superseded.get_or_insert(Superseded::ByOther { cluster });
@@ -121,15 +121,12 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Applies this member's or another one's recovery to the groups that were just opened.
+    /// Applies this member's recovery to the groups that were just opened.
     pub(super) fn start_recovered(&mut self) {
         if let Some(recovery) = &self.identity.recovery {
             for group in self.groups.values_mut().filter(|group| group.raft.last().term < recovery.term) {
                 group.recover(recovery, &mut self.outbox);
             }
-        }
-        if let Some(cluster) = self.settings.newest_cluster {
-            self.supersede(cluster);
         }
     }
 

@@ -83,6 +83,7 @@ pub(super) const STOPPED: &str = "this member has stopped";
 
 pub(super) struct Driver<S> {
     pub(super) settings: RuntimeSettings,
+    pub(super) newest_cluster: Option<u128>,
     pub(super) make: Arc<dyn Fn(GroupId) -> S + Send + Sync>,
     pub(super) inputs: mpsc::Receiver<Input>,
     pub(super) synced: watch::Receiver<Synced>,
@@ -201,7 +202,12 @@ impl<S: StateMachine> Loop<S> {
             let settings = self.driver.settings.engine.clone();
             let identity = self.driver.identity.borrow().clone();
             match Engine::new(settings, identity, opened, move |group| make(group), self.now()) {
-                Ok(engine) => Member::Active(Box::new(engine)),
+                Ok(mut engine) => {
+                    if let Some(cluster) = self.driver.newest_cluster {
+                        engine.supersede(cluster);
+                    }
+                    Member::Active(Box::new(engine))
+                }
                 Err(corrupt) => Member::Blocked { damage: corrupt.to_string() },
             }
         };

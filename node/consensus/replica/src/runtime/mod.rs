@@ -87,12 +87,22 @@ pub async fn start<S: StateMachine>(
     settings: RuntimeSettings,
     make: impl Fn(GroupId) -> S + Send + 'static,
 ) -> Result<(Handle, Running), StartError> {
+    start_fenced(settings, None, make).await
+}
+
+/// The same. A member of a cluster that `newest_cluster` has replaced takes no part: see
+/// [`crate::engine::MemberCommand::Supersede`].
+pub async fn start_fenced<S: StateMachine>(
+    settings: RuntimeSettings,
+    newest_cluster: Option<u128>,
+    make: impl Fn(GroupId) -> S + Send + 'static,
+) -> Result<(Handle, Running), StartError> {
     if settings.peers.as_ref().is_some_and(|peers| !peers.contains_key(&settings.ordinal)) {
         return Err(StartError::NotListed { ordinal: settings.ordinal });
     }
     let disk = RealDisk::open(&settings.data)
         .map_err(|source| StartError::Data { path: settings.data.clone(), source })?;
-    let volume = open(&settings, disk)?;
+    let volume = Volume { newest_cluster, ..open(&settings, disk)? };
     let listener = TcpListener::bind(settings.listen)
         .await
         .map_err(|source| StartError::Listen { address: settings.listen, source })?;
@@ -109,7 +119,7 @@ fn launch<S: StateMachine, D: Disk>(
     settings.engine.raft.seed = uuid::Uuid::new_v4().as_u64_pair().0;
     let listener =
         listener.into_std().map_err(|source| StartError::Listen { address: settings.listen, source })?;
-    let Volume { store, identity, opened, lock } = volume;
+    let Volume { store, identity, opened, lock, newest_cluster } = volume;
     let (inputs, from_all) = mpsc::channel(INPUTS_MAX);
     let (known_identity, identity) = watch::channel(identity);
     let (known_standings, standings) = watch::channel(BTreeMap::new());
@@ -125,6 +135,7 @@ fn launch<S: StateMachine, D: Disk>(
     let make = Arc::new(Mutex::new(make));
     let driver = Driver {
         settings: settings.clone(),
+        newest_cluster,
         make: Arc::new(move |group| make.lock().unwrap_or_else(PoisonError::into_inner)(group)),
         inputs: from_all,
         synced: from_writer,
@@ -224,6 +235,8 @@ struct Volume<D: Disk> {
     identity: Identity,
     opened: Opened,
     lock: File,
+    /// May have replaced the cluster of this volume.
+    newest_cluster: Option<u128>,
 }
 
 fn open<D: Disk>(settings: &RuntimeSettings, disk: D) -> Result<Volume<D>, StartError> {
@@ -246,7 +259,7 @@ fn open<D: Disk>(settings: &RuntimeSettings, disk: D) -> Result<Volume<D>, Start
             identity
         }
     };
-    Ok(Volume { store, identity, opened, lock })
+    Ok(Volume { store, identity, opened, lock, newest_cluster: None })
 }
 
 fn new_identity(ordinal: u16) -> Identity {

@@ -45,9 +45,7 @@ pub struct Settings {
     pub queue: QueueSettings,
     pub cache: quartet_cache::Limits,
     /// Memory for the requests and answers of all protocols.
-    pub transit_bytes_max: u64,
-    /// Memory for the state of all partitions.
-    pub state_bytes_max: u64,
+    pub upload_bytes_max: u64,
     pub redis: Option<RedisSettings>,
 }
 
@@ -69,10 +67,20 @@ type ServiceState = State<Arc<Service>>;
 impl Service {
     /// `gauges` belong to the state machines of the partitions, in order.
     pub fn new(settings: Settings, shell: Shell, gauges: Vec<Arc<Gauges>>) -> Arc<Self> {
+        Self::with_state_limit(settings, u64::MAX, shell, gauges)
+    }
+
+    /// `state_bytes_max`: memory for the state of all partitions.
+    pub(crate) fn with_state_limit(
+        settings: Settings,
+        state_bytes_max: u64,
+        shell: Shell,
+        gauges: Vec<Arc<Gauges>>,
+    ) -> Arc<Self> {
         let replicated = Replicated { shell: shell.clone() };
-        let cache = cache::Runtime::new(shell, settings.cache, settings.state_bytes_max, gauges.clone());
+        let cache = cache::Runtime::new(shell, settings.cache, state_bytes_max, gauges.clone());
         let redis = redis::Clients::default();
-        let transit = Transit::new(settings.transit_bytes_max);
+        let transit = Transit::new(settings.upload_bytes_max);
         Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis, transit })
     }
 }

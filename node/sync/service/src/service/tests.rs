@@ -24,14 +24,7 @@ const PARTITIONS: u16 = 4;
 fn settings() -> Settings {
     let cache = quartet_cache::Limits { bytes_max: 8 << 20, lease: Duration::from_secs(2) };
     let queue = QueueSettings { visibility_timeout_ms: 15_000, deliveries_max: 2, bytes_max: 10_000 };
-    Settings {
-        lock_default_ttl_ms: 30_000,
-        queue,
-        cache,
-        transit_bytes_max: 8 << 20,
-        state_bytes_max: u64::MAX,
-        redis: None,
-    }
+    Settings { lock_default_ttl_ms: 30_000, queue, cache, upload_bytes_max: 8 << 20, redis: None }
 }
 
 pub(super) struct Bench {

@@ -125,7 +125,7 @@ pub(super) fn no_data(evidence: &Evidence<'_>, cluster: Uuid) -> Decision {
     let all = evidence.without_data(cluster);
     let message = format!(
         "No volume of {} has usable data of the cluster {cluster}{}. Restore the volumes. To start without data, \
-         delete the resource and create it again.{foreign}{}",
+         create a resource with another name.{foreign}{}",
         evidence.names(&all),
         evidence.messages(&all),
         evidence.inconsistent_data()

@@ -218,7 +218,7 @@ fn run_ended(
     first_volume_lost.then(|| {
         let message = format!(
             "{name} lost its volume while it was creating the cluster, and may have served clients before. Restore \
-             the volume, or delete the resource and create it again."
+             the volume, or create a resource with another name."
         );
         Plan::wait(Reason::DataLost, message).after(RECHECK_BLOCKED)
     })
@@ -332,7 +332,7 @@ fn older_volumes(view: &ClusterView<'_>) -> Option<Plan> {
     let highest = older.last()?;
     let message = format!(
         "There are older volumes of members {}, which may have newer data. Set spec.replicas to {} to use them, or \
-         delete their claims to start without them.",
+         create the resource under another name to start without them.",
         list(&older),
         highest + 1 + highest % 2
     );

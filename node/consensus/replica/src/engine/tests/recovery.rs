@@ -118,8 +118,8 @@ fn superseded_members_elect_no_leader_and_keep_their_data() {
     net.execute(member(0), "a").unwrap();
     net.command(member(0), MemberCommand::Supersede { cluster: new_cluster() }).unwrap();
     net.crash(member(1));
-    net.settings.newest_cluster = Some(new_cluster());
     net.restart(member(1));
+    net.nodes.get_mut(&member(1)).unwrap().engine.supersede(new_cluster());
     let data = |net: &Net| [0, 1].map(|ordinal| net.nodes[&member(ordinal)].disk.groups.clone());
     let before = data(&net);
     for ordinal in 0..3 {

@@ -99,11 +99,13 @@ pub(super) async fn update(
 fn failure(outcome: &Outcome) -> Reply {
     match outcome {
         Outcome::Failed(Failure::Unavailable) => unavailable(),
-        Outcome::Failed(Failure::Full) => {
-            Reply::Error("OOM no room for more durable keys or requests; the command had no effect".into())
-        }
+        Outcome::Failed(Failure::Full) => full(),
         _ => Reply::unknown(),
     }
+}
+
+pub(super) fn full() -> Reply {
+    Reply::Error("OOM no room for more durable keys or requests; the command had no effect".into())
 }
 
 pub(super) fn unavailable() -> Reply {

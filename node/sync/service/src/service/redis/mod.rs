@@ -10,12 +10,13 @@ mod database;
 mod session;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use quartet_redis::purpose::FilledFamilies;
 use quartet_security::Security;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
@@ -36,9 +37,14 @@ pub struct Settings {
 #[derive(Default)]
 pub(super) struct Clients {
     connected: AtomicUsize,
+    filled: Mutex<FilledFamilies>,
 }
 
 impl Clients {
+    fn filled(&self) -> MutexGuard<'_, FilledFamilies> {
+        self.filled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn count(&self) -> usize {
         self.connected.load(Ordering::Relaxed)
     }

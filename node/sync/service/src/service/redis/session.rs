@@ -154,19 +154,29 @@ impl Session {
                 transaction.commands.push(arguments);
                 Reply::Status("QUEUED".into())
             }
-            _ => {
-                if let Part::ReadBack(value) = &part
-                    && let Ok(name) = key::name(self.database, &arguments[1])
-                {
-                    self.service.cache.filled(&name, value.clone()).await;
-                }
-                let mut replies =
-                    self.run(vec![arguments], share, false, matches!(part, Part::Write(..))).await;
-                let reply = replies.pop().unwrap_or_else(Reply::unknown);
-                self.fills.end(part, &reply, Instant::now());
-                reply
+            _ => self.run_alone(arguments, part, share).await,
+        }
+    }
+
+    async fn run_alone(&mut self, arguments: Vec<Bytes>, part: Part, share: &mut Share) -> Reply {
+        let mut is_optional = false;
+        if let Part::Write(_, value) | Part::ReadBack(value) = &part
+            && let Ok(name) = key::name(self.database, &arguments[1])
+        {
+            if matches!(part, Part::ReadBack(_)) {
+                self.service.redis.filled().insert(&name, value);
+                self.service.cache.filled(&name, value.clone()).await;
+            } else {
+                // With the option GET, nil would mean success.
+                let has_get = arguments[3..].iter().any(|option| option.eq_ignore_ascii_case(b"get"));
+                is_optional = !has_get && self.service.redis.filled().contains(&name, value);
             }
         }
+        let mut replies = self.run(vec![arguments], share, false, matches!(part, Part::Write(..))).await;
+        let reply = replies.pop().unwrap_or_else(Reply::unknown);
+        self.fills.end(part, &reply, Instant::now());
+        // A cache goes on without the key, and a lock is not acquired.
+        if is_optional && reply == super::cache::full() { Reply::NIL } else { reply }
     }
 
     fn fail(&mut self, error: Reply) -> Reply {

@@ -164,7 +164,7 @@ impl Runtime {
 
 impl Draft {
     fn run(mut self, program: &Program) -> Self {
-        self.answer = match program.run(&mut self.slot) {
+        self.answer = match program.try_run(&mut self.slot) {
             Ok(replies) => replies.encode_to_vec().into(),
             Err(oversize) => oversize.encode_to_vec().into(),
         };

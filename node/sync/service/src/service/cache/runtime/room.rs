@@ -10,6 +10,7 @@ use futures::future::join_all;
 use prost::Message as _;
 use quartet_redis::durable::{Usage, size};
 use quartet_redis::program::{Demote, Program};
+use quartet_redis::purpose::is_short;
 use quartet_replica::GroupId;
 
 use super::Runtime;
@@ -24,7 +25,7 @@ impl Runtime {
         // One of a few keys could still be a lock, unless names are so varied that all families are rare.
         let is_flood =
             |usage: &Usage| usage.bytes > max && (usage.rank(name, &value) == 0 || usage.rare_bytes > max);
-        if self.with_usage(partition, is_flood) {
+        if !is_short(&value) && self.with_usage(partition, is_flood) {
             self.demote(partition, name, Some(value)).await;
         }
     }
@@ -47,6 +48,7 @@ impl Runtime {
     /// The limit of the partition for a key that could be a lock.
     pub(super) fn lock_bytes_max(&self, partition: u32, name: &str, value: &[u8], may_fill: bool) -> u64 {
         // A fill needs its room only for a moment.
+        let may_fill = may_fill && !is_short(value);
         let rank = self.with_usage(partition, |usage| usage.rank(name, value)).max(may_fill.into());
         self.of_partition(self.0.limits.bytes_max as u64 / 2) / 8 * (8 + rank)
     }
