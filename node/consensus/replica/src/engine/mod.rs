@@ -195,7 +195,7 @@ impl<S: StateMachine> Engine<S> {
             group.flush(now, &mut self.outbox);
         }
         self.deliver_results(now);
-        let outbox = std::mem::take(&mut self.outbox);
+        let outbox = self.take_outbox();
         let identity = std::mem::take(&mut self.identity_changed).then(|| self.identity.clone());
         let mut send = outbox.send;
         let mut output = Output { reads: outbox.reads, fatal: outbox.fatal, ..Output::default() };

@@ -130,6 +130,15 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
+    /// Reads overtake batches, so they stay until the packs of a recovery are on disk.
+    pub(super) fn take_outbox(&mut self) -> Outbox {
+        let mut outbox = std::mem::take(&mut self.outbox);
+        if self.synced == 0 && self.identity.recovery.is_some() {
+            self.outbox.reads = std::mem::take(&mut outbox.reads);
+        }
+        outbox
+    }
+
     /// The first batch is on disk, with the snapshots.
     pub(super) fn finish_recovery(&mut self) {
         self.identity_changed |= self.identity.recovery.take().is_some();

@@ -43,7 +43,12 @@ fn run(disk: &MemoryDisk) -> Result<(Store<MemoryDisk>, Engine<Journal>), StoreE
     let mut engine =
         Engine::new(EngineSettings::default(), identity, opened, |_| Journal::default(), now).unwrap();
     for _ in 0..2000 {
-        while let Some(batch) = engine.take_output(now).batch {
+        engine.handle(now, Event::Tick);
+        while let Output { batch: Some(batch), reads, .. } = engine.take_output(now) {
+            // Reads overtake batches.
+            for read in reads {
+                store.read(&read.extents)?;
+            }
             let written = store.write(&batch)?;
             store.sync()?;
             engine.handle(now, Event::Synced { batch: batch.number, written });
@@ -59,7 +64,6 @@ fn run(disk: &MemoryDisk) -> Result<(Store<MemoryDisk>, Engine<Journal>), StoreE
                 Event::Command { id: RequestId(0), command: MemberCommand::Recover(recover(&engine)) },
             );
         }
-        engine.handle(now, Event::Tick);
     }
     panic!("the member never leads");
 }
