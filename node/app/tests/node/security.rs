@@ -5,7 +5,7 @@ use std::cell::Cell;
 use quartet_client::queue::Publish;
 use quartet_client::{Credentials, StorageClient, SyncClient};
 use quartet_security::Mode;
-use quartet_test_support::certificates::{Certificates, STEPS};
+use quartet_test_support::certificates::{Certificates, STEPS, authority};
 use quartet_test_support::{Cluster, MEMBERS, node, pause, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -45,7 +45,11 @@ fn write_tokens(folder: &TempDir, full: &str) {
 
 /// Returns whether it succeeded, and all that it printed.
 fn run(arguments: &[&str]) -> (bool, String) {
-    let ran = node().args(arguments).env("no_proxy", "*").output().unwrap();
+    // The system's CAs. This machine may have none.
+    let trusted = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trusted, authority().certificate).unwrap();
+    let ran =
+        node().args(arguments).env("SSL_CERT_FILE", trusted.path()).env("no_proxy", "*").output().unwrap();
     (ran.status.success(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
 }
 
