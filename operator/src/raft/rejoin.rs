@@ -23,10 +23,11 @@ pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {
     let pods: Vec<_> = former.iter().map(|it| names::member(&view.desired.set.name, it.ordinal)).collect();
     let message = format!(
         "The volumes of {} are from before the recovery, and may have changes that it has lost. They serve no \
-         clients. To give up these changes, run: kubectl annotate pod {} {}=true",
+         clients. To give up these changes, run: kubectl annotate pod {} --overwrite {}={}",
         list(&pods),
         pods.join(" "),
-        names::REJOIN
+        names::REJOIN,
+        view.recorded.cluster?
     );
     Some(Plan::wait(Reason::ForeignMember, message).after(IDLE))
 }
@@ -43,8 +44,9 @@ fn has_nothing_newer(view: &ClusterView<'_>, report: &MemberReport) -> bool {
     })
 }
 
+/// The annotation names the new cluster, so that it does not count for a later recovery.
 fn is_given_up(view: &ClusterView<'_>, report: &MemberReport) -> bool {
     let value =
         view.pod(report.ordinal).and_then(|pod| pod.metadata.annotations.as_ref()?.get(names::REJOIN));
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    value.is_some_and(|value| value.trim().parse().is_ok_and(|id| Some(id) == view.recorded.cluster))
 }

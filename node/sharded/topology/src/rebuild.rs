@@ -148,6 +148,11 @@ impl Shard {
         let hint = match (found, replicas.max_by_key(|instance| rank(instance))) {
             (Some(best), _) => format!(". Instance {} is the last known primary", best.report.id.ordinal),
             (_, Some(best)) => format!(". Instance {} is the most advanced replica", best.report.id.ordinal),
+            (None, None) if blank.len() == self.instances.len() => {
+                return Err(format!(
+                    "{problem}. Bring the volume back, or see \"The routers' volumes are lost\" in the operations guide"
+                ));
+            }
             (None, None) => String::new(),
         };
         Err(format!(
