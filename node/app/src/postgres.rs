@@ -76,7 +76,7 @@ pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
         ordinal: postgres.id,
         address: postgres.address,
         listen: postgres.listen,
-        data: postgres.data,
+        data: std::path::absolute(postgres.data)?,
         run_dir: postgres.run_dir,
         log: None,
         bin_dir: postgres.bin_dir,

@@ -66,7 +66,7 @@ struct Started {
 }
 
 pub(crate) async fn run(dev: Dev) -> anyhow::Result<()> {
-    let (data, _removed_at_the_end) = directory(dev.data.clone())?;
+    let (data, _removed_at_the_end) = directory(dev.data.as_ref().map(std::path::absolute).transpose()?)?;
     let mut signals = stops()?;
     if !dev.verbose {
         eprintln!("Starting. --verbose shows the logs.");
