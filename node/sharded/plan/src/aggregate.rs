@@ -15,9 +15,19 @@ pub(super) fn is_aggregate(name: &str) -> bool {
     )
 }
 
+/// For such a call, the shards return the values, and group their rows by them too.
+pub(super) fn counts_distinct(call: &FuncCall) -> bool {
+    call.agg_distinct && function_name(call) == "count" && call.args.len() == 1
+}
+
 /// The calls that each shard runs for an aggregate.
 pub(super) fn partial_calls(call: &FuncCall) -> Result<Vec<String>, SqlError> {
     let name = function_name(call);
+    if counts_distinct(call) {
+        let value = sql(&call.args[0])?;
+        let filter = call.agg_filter.as_deref().map(sql).transpose()?.unwrap_or("true".into());
+        return Ok(vec![format!("CASE WHEN {filter} THEN {value} END")]);
+    }
     if call.agg_distinct && !matches!(&name[..], "min" | "max") {
         return Err(multi_shard_error(&format!("{name}(DISTINCT …)")));
     }
@@ -34,7 +44,9 @@ pub(super) fn final_call(call: &FuncCall, at: usize, partial: &[Column]) -> Resu
     let result = partial.get(at).and_then(|column| Type::from_oid(column.oid));
     let name = function_name(call);
     match (&name[..], result) {
-        ("count", _) | ("sum", Some(Type::INT8)) => Ok(format!("sum(c{at})::int8")),
+        ("count", _) if counts_distinct(call) => Ok(format!("count(DISTINCT c{at})")),
+        ("count", _) => Ok(format!("coalesce(sum(c{at}), 0)::int8")),
+        ("sum", Some(Type::INT8)) => Ok(format!("sum(c{at})::int8")),
         ("sum", Some(Type::NUMERIC | Type::INTERVAL | Type::MONEY)) => Ok(format!("sum(c{at})")),
         ("avg", Some(Type::INT8 | Type::NUMERIC)) => {
             Ok(format!("sum(c{at})::numeric / nullif(sum(c{})::numeric, 0)", at + 1))

@@ -5,8 +5,9 @@
 use pg_query::NodeEnum;
 use pg_query::protobuf::{DoStmt, ScanToken, Token};
 
+use super::action::{Action, Command};
 use super::expression::{is_one_of, is_random, names, only_reads};
-use super::statement::{Action, Command, Statement, read_one, tokens};
+use super::statement::{Statement, read_one, tokens};
 
 const CATALOGS: &str = "pg_type pg_enum pg_class pg_namespace pg_attribute pg_constraint pg_index pg_indexes pg_proc \
     pg_trigger pg_tables pg_views pg_policy pg_policies pg_roles pg_extension";
@@ -66,6 +67,8 @@ fn is_about_names(word: &str) -> bool {
 /// The router prepares the others in ways that it cannot inside of a block.
 fn is_plain_definition(statement: &Statement) -> bool {
     let is_plain = match &statement.node {
+        NodeEnum::RefreshMatViewStmt(_) => false,
+        _ if statement.check_support(2).is_err() => false,
         NodeEnum::CreateStmt(create) => {
             !create.table_elts.iter().any(|part| matches!(part.node, Some(NodeEnum::TableLikeClause(_))))
         }

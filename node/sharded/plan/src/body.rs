@@ -77,6 +77,13 @@ impl Body {
         named.map(|(_, name)| name).chain(&self.unclear)
     }
 
+    /// The names of the relations whose defaults it may use.
+    pub fn filled(&self) -> impl Iterator<Item = &String> {
+        let scans =
+            self.statements.iter().map(|it| &it.scan).filter(|it| it.says_default || !it.inserts.is_empty());
+        scans.flat_map(|scan| &scan.targets).chain(&self.unclear)
+    }
+
     /// Whether it may write a row with a default that only shard 0 may compute.
     pub fn uses_central_default(&self, schema: &Schema) -> bool {
         self.statements.iter().any(|statement| schema.uses_central_default(&statement.scan))

@@ -19,7 +19,9 @@ impl Creation {
     pub fn of(statement: &Statement) -> Result<Option<Self>, SqlError> {
         statement.depth.with_stack(|| {
             let (query, into, if_not_exists) = match &statement.node {
-                NodeEnum::CreateTableAsStmt(it) => (it.query.clone(), it.into.clone(), it.if_not_exists),
+                NodeEnum::CreateTableAsStmt(it) if it.objtype() == ObjectType::ObjectTable => {
+                    (it.query.clone(), it.into.clone(), it.if_not_exists)
+                }
                 NodeEnum::SelectStmt(select) => {
                     let mut query = select.clone();
                     let into = query.into_clause.take();

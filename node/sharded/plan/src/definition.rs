@@ -1,13 +1,14 @@
 //! Checks DDL before it runs, and adapts it for the shards.
 
-use pg_query::protobuf::{AlterTableType, IndexElem, RangeVar, Token};
+use pg_query::protobuf::{AlterTableType, IndexElem, ObjectType, RangeVar, Token};
 use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
+use super::action::{Action, Command};
 use super::block;
 use super::effects::Effects;
 use super::expression::{is_one_of, names, statement_sql};
-use super::placement::KeyType;
+use super::placement::{KeyType, Sharding};
 use super::scan::Scan;
 use super::schema::Schema;
 use super::statement::{Statement, tokens};
@@ -15,6 +16,14 @@ use super::statement::{Statement, tokens};
 impl Statement {
     /// The text for shards other than 0. An object may be missing there, after a CREATE INDEX CONCURRENTLY that failed.
     pub fn lenient_text(&self) -> Result<String, SqlError> {
+        if let NodeEnum::CreateTableAsStmt(create) = &self.node
+            && create.objtype() == ObjectType::ObjectMatview
+        {
+            // Only shard 0 has the rows. On the others, reading it is an error.
+            let mut create = create.clone();
+            create.into.iter_mut().for_each(|into| into.skip_data = true);
+            return self.depth.with_stack(|| statement_sql(NodeEnum::CreateTableAsStmt(create)));
+        }
         let NodeEnum::DropStmt(drop) = &self.node else { return Ok(self.text.clone()) };
         // The deparser puts IF EXISTS before this word, where PostgreSQL rejects it.
         if let Some(word) = tokens(&self.text).iter().find(|token| token.token() == Token::Concurrently) {
@@ -52,6 +61,7 @@ impl Statement {
             NodeEnum::AlterTableStmt(_)
             | NodeEnum::AlterDomainStmt(_)
             | NodeEnum::IndexStmt(_)
+            | NodeEnum::CreateTableAsStmt(_)
             | NodeEnum::TruncateStmt(_) => schema.effects(&Scan { changes: 1, ..self.scan.clone() }),
             _ => Effects::default(),
         }
@@ -94,6 +104,29 @@ impl Statement {
         Ok(())
     }
 
+    fn check_unsharded(&self, schema: &Schema, what: &str) -> Result<(), SqlError> {
+        let Some((_, name)) = self.scan.relations.iter().find(|(_, name)| !is_unsharded(schema, name)) else {
+            return Ok(());
+        };
+        Err(SqlError::unsupported(
+            format!("{what} cannot involve \"{name}\", which is on several shards"),
+            "It works for unsharded tables.",
+        ))
+    }
+
+    /// For ATTACH PARTITION to a sharded table: the quoted name of the partition, and the table's rule.
+    pub fn attached<'a>(&self, schema: &'a Schema) -> Option<(String, &'a Sharding)> {
+        let NodeEnum::AlterTableStmt(alter) = &self.node else { return None };
+        let NodeEnum::AlterTableCmd(command) = alter.cmds.first()?.node.as_ref()? else { return None };
+        let NodeEnum::PartitionCmd(attach) = command.def.as_ref()?.node.as_ref()? else { return None };
+        let partition = attach
+            .name
+            .as_ref()
+            .filter(|it| attach.bound.is_some() && schema.table(&it.relname).is_none())?;
+        let rule = schema.table(&alter.relation.as_ref()?.relname)?.placement.sharding.as_ref()?;
+        Some((schema.shapes.get(&partition.relname)?.path.clone(), rule))
+    }
+
     /// Rejects DDL that cannot be checked after it has run.
     pub fn check_definition(&self, schema: &Schema) -> Result<(), SqlError> {
         self.check_code(schema)?;
@@ -106,6 +139,10 @@ impl Statement {
             {
                 let why = "a temporary function is not supported on several shards";
                 return Err(SqlError::unsupported(why, "Create a regular function, and drop it afterwards."));
+            }
+            NodeEnum::RuleStmt(_) => return self.check_unsharded(schema, "a rule"),
+            NodeEnum::AlterTableStmt(_) if self.action == Action::AllShards(Command::Maintenance) => {
+                return self.check_unsharded(schema, "DETACH PARTITION CONCURRENTLY");
             }
             NodeEnum::AlterTableStmt(alter) => (&alter.relation, &alter.cmds),
             NodeEnum::DoStmt(block) => {

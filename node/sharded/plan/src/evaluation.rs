@@ -10,6 +10,7 @@ use quartet_pgwire::SqlError;
 use super::expression::{multi_shard_error, names, parse, sql, statement_sql};
 use super::insert::values;
 use super::merge::{is_star, value};
+use super::moved::{Carrier, Stored, weighted};
 use super::schema::{Location, Schema, Table};
 use super::shape::Shape;
 use super::statement::{Statement, read_one};
@@ -32,6 +33,10 @@ impl<'a> Evaluation<'a> {
         known().ok_or_else(|| multi_shard_error("this INSERT"))
     }
 
+    pub fn carrier(&self) -> Carrier {
+        Carrier::Rows(self.shape.path.clone())
+    }
+
     /// A query that has as many columns as the statement gives values for. `None` if the statement shows how many.
     pub fn probe(&self) -> Result<Option<String>, SqlError> {
         let is_unknown = self.statement.cols.is_empty() && values(self.statement).is_none();
@@ -41,7 +46,12 @@ impl<'a> Evaluation<'a> {
 
     /// The query for the rows, and the INSERT that reads them from the array `$parameter`. The query returns the key as
     /// text, and the row in the binary format of the table's row type. `width`: the number of columns of the probe.
-    pub fn statements(&self, width: usize, parameter: usize) -> Result<(String, String), SqlError> {
+    pub fn statements(
+        &self,
+        width: usize,
+        parameter: usize,
+        stored: Stored,
+    ) -> Result<(String, String), SqlError> {
         let given = self.given(width)?;
         let key = self.table.placement.sharding.as_ref().map(|sharding| &sharding.column);
         let ignores_identities = self.statement.r#override() == OverridingKind::OverridingUserValue;
@@ -67,14 +77,13 @@ impl<'a> Evaluation<'a> {
         }
         // OFFSET keeps PostgreSQL from computing the key twice.
         let query = format!(
-            "{} {}::text, pg_catalog.record_send(ROW({})) FROM (SELECT {}{} OFFSET 0) AS computed",
-            self.select()?,
+            "SELECT {}::text, pg_catalog.record_send(ROW({})) FROM (SELECT {}{} OFFSET 0) AS computed",
             key.map_or("NULL".into(), |key| format!("computed.{}", escape_identifier(key))),
             row.join(", "),
             outputs.join(", "),
             self.from(&given)?,
         );
-        Ok((query, self.insert(&inserted, parameter)?))
+        Ok((format!("{} {}", self.select()?, weighted(&query)), self.insert(&inserted, parameter, stored)?))
     }
 
     fn source(&self) -> Option<&'a NodeEnum> {
@@ -132,13 +141,13 @@ impl<'a> Evaluation<'a> {
         Ok(format!(" FROM ({source}) AS source{names}"))
     }
 
-    fn insert(&self, columns: &[&String], parameter: usize) -> Result<String, SqlError> {
+    fn insert(&self, columns: &[&String], parameter: usize, stored: Stored) -> Result<String, SqlError> {
         let target = |name: &&String| {
             let target = ResTarget { name: (*name).clone(), ..Default::default() };
             Node { node: Some(NodeEnum::ResTarget(Box::new(target))) }
         };
         let list = columns.iter().map(|name| escape_identifier(name)).collect::<Vec<_>>().join(", ");
-        let rows = read_one(&format!("SELECT {list} FROM {}", self.shape.rows_in(parameter)))?.node;
+        let rows = read_one(&format!("SELECT {list} FROM {}", self.shape.rows_in(parameter, stored)))?.node;
         let sql = statement_sql(NodeEnum::InsertStmt(Box::new(InsertStmt {
             relation: self.statement.relation.clone(),
             cols: columns.iter().map(target).collect(),

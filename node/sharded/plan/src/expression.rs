@@ -1,8 +1,12 @@
 //! Checks that expressions have the same value on all shards.
 
-use pg_query::protobuf::{self, FuncCall, RawStmt, ResTarget, SelectStmt};
-use pg_query::{Node, NodeEnum};
+use std::mem::{Discriminant, discriminant};
+
+use pg_query::protobuf::{self, AExprKind, FuncCall, RawStmt, ResTarget, SelectStmt};
+use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_pgwire::{SqlError, SqlState};
+
+use crate::tree::{Part, walk};
 
 /// Functions without side effects whose result depends only on their arguments and the session's settings.
 const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat array_length array_position array_prepend array_remove \
@@ -18,11 +22,14 @@ const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat arr
     strpos substr substring tan timezone to_char to_date to_hex to_json to_jsonb to_number to_timestamp translate trim \
     trim_scale trunc upper width_bucket";
 
-/// Functions that only read, but depend on the instance, return sets, or work on several rows.
-const OTHER_READS: &str = "now transaction_timestamp version current_database generate_series unnest string_agg \
-    array_agg json_agg jsonb_agg json_object_agg jsonb_object_agg row_number rank dense_rank percent_rank ntile lag lead \
-    first_value last_value stddev variance percentile_cont percentile_disc mode row_to_json jsonb_array_elements \
-    jsonb_array_elements_text jsonb_each jsonb_each_text jsonb_to_recordset json_to_recordset";
+/// Functions that only read, but depend on the instance or return sets.
+const OTHER_READS: &str = "now transaction_timestamp version current_database generate_series unnest row_to_json \
+    jsonb_array_elements jsonb_array_elements_text jsonb_each jsonb_each_text jsonb_to_recordset json_to_recordset";
+/// Aggregates that need all rows of a group in one place.
+const WHOLE_AGGREGATES: &str = "string_agg array_agg json_agg jsonb_agg json_object_agg jsonb_object_agg stddev variance \
+    percentile_cont percentile_disc mode";
+const WINDOW_FUNCTIONS: &str =
+    "row_number rank dense_rank percent_rank ntile lag lead first_value last_value";
 
 /// Random values per row, which are fine on any shard.
 const RANDOM_FUNCTIONS: &str = "gen_random_uuid random";
@@ -42,6 +49,14 @@ pub(super) fn is_random(function: &str) -> bool {
     is_one_of(RANDOM_FUNCTIONS, function)
 }
 
+pub(super) fn is_any_aggregate(function: &str) -> bool {
+    super::aggregate::is_aggregate(function) || is_one_of(WHOLE_AGGREGATES, function)
+}
+
+pub(super) fn is_window_function(function: &str) -> bool {
+    is_one_of(WINDOW_FUNCTIONS, function)
+}
+
 pub(super) fn is_system_column(name: &str) -> bool {
     is_one_of(SYSTEM_COLUMNS, name)
 }
@@ -54,7 +69,8 @@ pub(super) fn is_local_type(name: &str) -> bool {
 pub fn only_reads(function: &str) -> bool {
     is_one_of(FUNCTIONS, function)
         || is_one_of(RANDOM_FUNCTIONS, function)
-        || super::aggregate::is_aggregate(function)
+        || is_any_aggregate(function)
+        || is_window_function(function)
         || is_one_of(OTHER_READS, function)
 }
 
@@ -123,6 +139,16 @@ parts!(parts_mut, iter_mut, as_mut, as_deref_mut, mut);
 
 /// Rejects expressions that may have different values on different shards.
 pub(super) fn check(node: &Node) -> Result<(), SqlError> {
+    check_outermost(node)?;
+    let Some(parts) = parts(node) else {
+        let kind = node.node.as_ref().map(kind).unwrap_or_default();
+        return Err(multi_shard_error(&format!("this expression ({kind})")));
+    };
+    parts.into_iter().try_for_each(check)
+}
+
+/// Like [`check`], without the parts of the expression.
+pub(super) fn check_outermost(node: &Node) -> Result<(), SqlError> {
     match &node.node {
         Some(NodeEnum::FuncCall(call)) => {
             let name = function_name(call);
@@ -148,11 +174,7 @@ pub(super) fn check(node: &Node) -> Result<(), SqlError> {
         }
         _ => {}
     }
-    let Some(parts) = parts(node) else {
-        let kind = node.node.as_ref().map(kind).unwrap_or_default();
-        return Err(multi_shard_error(&format!("this expression ({kind})")));
-    };
-    parts.into_iter().try_for_each(check)
+    Ok(())
 }
 
 pub(super) fn kind(node: &NodeEnum) -> String {
@@ -220,6 +242,24 @@ pub(super) fn statement_sql(node: NodeEnum) -> Result<String, SqlError> {
     })
 }
 
+/// False if the SQL that is printed for a query with subqueries has another structure, for example without parentheses.
+pub(super) fn is_printable(select: &SelectStmt) -> bool {
+    fn kinds(node: &NodeEnum) -> Vec<Discriminant<NodeRef<'_>>> {
+        let mut kinds = Vec::new();
+        walk(node, |part| {
+            if let Part::Node(node) = part {
+                kinds.push(discriminant(&node));
+            }
+        });
+        kinds
+    }
+    let node = NodeEnum::SelectStmt(Box::new(select.clone()));
+    let own = kinds(&node);
+    let again =
+        || pg_query::parse(&statement_sql(node.clone()).ok()?, 0).ok()?.protobuf.stmts.pop()?.stmt?.node;
+    !own[1..].contains(&own[0]) || again().as_ref().is_some_and(|again| kinds(again) == kinds(&node))
+}
+
 /// Parses an expression that the router has generated.
 pub(super) fn parse(text: &str) -> Result<Node, SqlError> {
     let broken = || {
@@ -232,4 +272,15 @@ pub(super) fn parse(text: &str) -> Result<Node, SqlError> {
     let target = select.target_list.into_iter().next().and_then(|node| node.node);
     let Some(NodeEnum::ResTarget(target)) = target else { return Err(broken()) };
     target.val.map(|value| *value).ok_or_else(broken)
+}
+
+/// Both readings of `left = right`.
+pub(super) fn sides(node: &Node) -> impl Iterator<Item = (&Node, &Node)> {
+    let pair = match &node.node {
+        Some(NodeEnum::AExpr(it)) if it.kind() == AExprKind::AexprOp && names(&it.name) == ["="] => {
+            it.lexpr.as_deref().zip(it.rexpr.as_deref())
+        }
+        _ => None,
+    };
+    pair.into_iter().flat_map(|(left, right)| [(left, right), (right, left)])
 }

@@ -128,20 +128,30 @@ impl Keys {
                 return BTreeSet::from_iter(self.rows(schema, parameters)).into_iter().collect();
             }
         };
+        let Some(known) = Self::known_shards(references, schema, parameters) else { return every() };
+        shards.extend(known);
+        // No row can match, so any shard returns the right result.
+        if shards.is_empty() { vec![0] } else { shards.into_iter().collect() }
+    }
+
+    /// `None` if a key is not known.
+    pub(super) fn known_shards(
+        references: &[TableReference],
+        schema: &Schema,
+        parameters: Parameters<'_>,
+    ) -> Option<BTreeSet<u16>> {
+        let mut shards = BTreeSet::new();
         for TableReference { table, keys, is_inserted } in references {
-            let (Some(sharding), Some(keys)) = (schema.trusted_sharding(*table), keys) else {
-                return every();
-            };
-            for key in keys {
+            let sharding = schema.trusted_sharding(*table)?;
+            for key in keys.as_ref()? {
                 match parameters.value(key).cast(sharding.key) {
                     Value::Text(text) => shards.extend(sharding.shard_of(&text)),
                     Value::Null => shards.extend(is_inserted.then_some(0)),
-                    Value::Unknown => return every(),
+                    Value::Unknown => return None,
                 }
             }
         }
-        // No row can match, so any shard returns the right result.
-        if shards.is_empty() { vec![0] } else { shards.into_iter().collect() }
+        Some(shards)
     }
 
     /// The shard of each row. It is 0 for a key that is invalid or has no shard: PostgreSQL then rejects the value, or

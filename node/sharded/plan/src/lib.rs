@@ -5,14 +5,16 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `statement`, `tree`, `scan` | parses a text, walks its syntax tree with the scopes of names, and lists what it contains |
-//! | `route`, `pruning`, `key` | the shards of a statement |
-//! | `merge`, `fetch`, `insert`, `evaluation` | the statements for several shards |
+//! | `statement`, `action`, `tree`, `scan` | parses a text, walks its syntax tree with the scopes of names, and lists what it contains |
+//! | `route`, `pruning`, `key`, `tenant` | the shards of a statement |
+//! | `local`, `view` | what shards can compute from their own rows |
+//! | `merge`, `fetch`, `moved`, `insert`, `evaluation` | the statements for several shards |
 //! | `catalog` | makes the planner's [`Schema`] from a shard's description. No other module imports it |
 //! | `body`, `block`, `words` | PL/pgSQL, which has no syntax tree here |
 //!
 //! `src/tests/` has statements with their expected plans.
 
+mod action;
 mod aggregate;
 mod block;
 mod body;
@@ -29,7 +31,9 @@ mod fetch;
 mod foreign_key;
 mod insert;
 mod key;
+mod local;
 mod merge;
+mod moved;
 mod placement;
 mod pruning;
 mod route;
@@ -38,12 +42,15 @@ mod schema;
 mod shape;
 mod statement;
 mod template;
+mod tenant;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod utility;
+mod view;
 mod words;
 
+pub use action::{Action, Command, Step};
 pub use body::Body;
 pub use clock::{is_now_input, now_literals, shared_time};
 pub use creation::Creation;
@@ -55,15 +62,18 @@ pub use fetch::{Fetch, Site, inline};
 pub use insert::Insert;
 pub use key::{Keys, Parameters};
 pub use merge::{Column, Merge};
+pub use moved::{Carrier, MOVED_SQL, Stored, WEIGHT_BYTES};
 pub use placement::{Hash, KeyType, Method, Placement, Sharding};
 use quartet_pgwire::SqlError;
 pub use route::several;
 use schema::Location;
 pub use schema::{RelationEffects, Schema, Table};
 pub use shape::Shape;
-pub use statement::{Action, Command, Statement, Step, read, read_one, tokens};
+pub use statement::{Statement, read, read_one, tokens};
 pub use template::{Parsed, Templates, may_have_template};
+pub use tenant::{KEY_SETTINGS, plan_for_key, shard_of_key};
 pub use utility::{Outline, TableCopy, read_part};
+pub use view::ShardedView;
 pub use words::is_custom_setting;
 
 #[derive(Clone, Debug)]
@@ -78,8 +88,9 @@ pub struct Plan {
 pub enum Route {
     /// Shard 0 has all required data.
     FirstShard,
-    /// The shards of the keys. If there is more than one, call [`several`] with `colocated`.
-    Sharded { keys: Keys, colocated: bool },
+    /// The shards of the keys. If there is more than one, call [`several`] with `needs_first`: whether it uses
+    /// a table, a sequence or a lock of shard 0, or computes the keys of new rows.
+    Sharded { keys: Keys, needs_first: bool },
     /// A change of a reference table.
     AllShards(Strategy),
     /// It reads views of sharded tables. The plan depends on their queries.
@@ -108,33 +119,19 @@ pub enum Strategy {
 
 pub fn plan(schema: &Schema, statement: &Statement) -> Result<Plan, SqlError> {
     if statement.scan.relations.iter().any(|(space, name)| schema.is_view(space, name)) {
-        schema.check(&statement.scan)?;
         return Ok(Plan { route: Route::Views, reads: false, effects: schema.effects(&statement.scan) });
     }
-    with_views_as_tables(schema, statement)
-}
 
-/// Requires that [`is_computed_by_each_shard`] is true for all views of sharded tables in the statement.
-pub fn with_views_as_tables(schema: &Schema, statement: &Statement) -> Result<Plan, SqlError> {
     let scan = &statement.scan;
     schema.check(scan)?;
     let locations: Vec<Location> =
         scan.relations.iter().map(|(space, name)| schema.location(space, name)).collect();
-    let effects = schema.effects(scan);
+    let effects = schema.effects(scan) | statement.effects_of_command(schema);
     let reads = !scan.writes
+        && !matches!(statement.action, Action::AllShards(_))
         && effects == Effects::default()
         && !locations.contains(&Location::Catalog)
         && scan.functions.iter().all(|it| only_reads(it));
     let route = statement.depth.with_stack(|| route::route(schema, statement, &locations))?;
     Ok(Plan { route, reads, effects })
-}
-
-/// Whether the result of a query is that of one shard after the other.
-pub fn is_computed_by_each_shard(schema: &Schema, query: &Statement) -> bool {
-    plan(schema, query).is_ok_and(|plan| match plan.route {
-        Route::Sharded { colocated, .. } => {
-            plan.reads && matches!(several(schema, query, colocated), Ok(Strategy::Rows))
-        }
-        _ => false,
-    })
 }

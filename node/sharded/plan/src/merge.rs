@@ -13,12 +13,12 @@ use pg_query::protobuf::{self, FuncCall, ResTarget, SelectStmt, SortByDir, SortB
 use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
-use super::aggregate::{final_call, is_aggregate, partial_calls};
+use super::aggregate::{counts_distinct, final_call, is_aggregate, partial_calls};
 use super::expression::{
-    check, function_name, multi_shard_error, names, parse, parts, parts_mut, sql, statement_sql,
+    check, function_name, is_printable, multi_shard_error, names, parse, parts, parts_mut, sql, statement_sql,
 };
-use super::scan::Scan;
-use super::schema::Schema;
+use super::local::Rest;
+use super::moved::Stored;
 
 /// A result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,15 +44,6 @@ struct Aggregated {
     calls: Vec<(String, FuncCall)>,
 }
 
-pub(super) fn is_needed(select: &SelectStmt) -> bool {
-    let clauses = [&select.distinct_clause, &select.group_clause, &select.sort_clause];
-    clauses.iter().any(|clause| !clause.is_empty())
-        || select.having_clause.is_some()
-        || select.limit_count.is_some()
-        || select.limit_offset.is_some()
-        || select.target_list.iter().any(has_aggregate)
-}
-
 /// The sum of LIMIT and OFFSET. The final statement rejects negative values.
 pub(super) fn first_rows(select: &SelectStmt) -> Result<Option<String>, SqlError> {
     let Some(count) = select.limit_count.as_deref().map(sql).transpose()? else { return Ok(None) };
@@ -69,31 +60,25 @@ pub(super) fn is_constant(node: &Node) -> bool {
         && parts(node).into_iter().flatten().all(is_constant)
 }
 
-fn has_aggregate(node: &Node) -> bool {
-    matches!(&node.node, Some(NodeEnum::FuncCall(call)) if is_aggregate(&function_name(call)))
-        || parts(node).into_iter().flatten().any(has_aggregate)
-}
-
 impl Merge {
-    /// Requires that the expressions were checked.
-    pub(super) fn new(schema: &Schema, select: SelectStmt) -> Result<Self, SqlError> {
+    pub(super) fn new(select: SelectStmt, rest: Rest) -> Result<Self, SqlError> {
         if select.limit_option() == protobuf::LimitOption::WithTies {
             return Err(multi_shard_error("FETCH FIRST … WITH TIES"));
         }
-        if select.distinct_clause.iter().any(|node| node.node.is_some()) {
-            return Err(multi_shard_error("DISTINCT ON"));
+        if select.target_list.is_empty() || !is_printable(&select) {
+            return Err(multi_shard_error("this form of a query"));
         }
         if select.group_distinct {
             return Err(multi_shard_error("GROUP BY DISTINCT"));
         }
-        if !select.limit_count.iter().chain(&select.limit_offset).all(|it| is_constant(it)) {
-            return Err(multi_shard_error("LIMIT or OFFSET with an expression"));
-        }
-        let needed = !select.group_clause.is_empty()
-            || select.having_clause.is_some()
-            || select.target_list.iter().chain(&select.sort_clause).any(has_aggregate);
-        let aggregated = if needed { Some(Aggregated::read(schema, &select)?) } else { None };
+        let aggregated =
+            if let Rest::Groups(groups) = rest { Some(Aggregated::read(&select, &groups)?) } else { None };
         Ok(Self { select, aggregated })
+    }
+
+    /// The shards have applied DISTINCT ON themselves.
+    fn is_distinct(&self) -> bool {
+        self.select.distinct_clause.iter().any(|item| item.node.is_none())
     }
 
     /// The statement for each shard. `output`: the columns of the whole statement.
@@ -109,21 +94,26 @@ impl Merge {
                 select.limit_option = protobuf::LimitOption::Count.into();
             } else {
                 select.limit_option = protobuf::LimitOption::Default.into();
-                // Rows are locked in the order that the client asks for.
-                select.sort_clause.retain(|_| !select.locking_clause.is_empty());
+                // The order matters for locks and for DISTINCT ON.
+                select
+                    .sort_clause
+                    .retain(|_| !select.locking_clause.is_empty() || !select.distinct_clause.is_empty());
             }
             select.limit_offset = None;
             return statement_sql(NodeEnum::SelectStmt(Box::new(select)));
         };
         let mut columns = aggregated.groups.clone();
+        let mut positions: Vec<usize> = (1..=columns.len()).collect();
         for (_, call) in &aggregated.calls {
+            positions.extend(counts_distinct(call).then_some(columns.len() + 1));
             columns.extend(partial_calls(call)?);
         }
         let columns =
             columns.iter().enumerate().map(|(at, text)| Ok(target(parse(text)?, &format!("quartet_{at}"))));
-        let positions = (1..=aggregated.groups.len()).map(|position| parse(&position.to_string()));
+        let positions = positions.iter().map(|position| parse(&position.to_string()));
         let partial = SelectStmt {
             target_list: columns.collect::<Result<_, SqlError>>()?,
+            with_clause: select.with_clause,
             from_clause: select.from_clause,
             where_clause: select.where_clause,
             group_clause: positions.collect::<Result<_, _>>()?,
@@ -135,13 +125,19 @@ impl Merge {
     }
 
     /// The final statement, which combines all partial results. They are parameters from `first`, one array per column.
-    pub fn combined(&self, output: &[Column], partial: &[Column], first: usize) -> Result<String, SqlError> {
+    pub fn combined(
+        &self,
+        output: &[Column],
+        partial: &[Column],
+        first: usize,
+        stored: Stored,
+    ) -> Result<String, SqlError> {
         let numbers = || 0..partial.len();
         let join = |text: &dyn Fn(usize) -> String| numbers().map(text).collect::<Vec<_>>().join(", ");
         let source = format!(
-            "((SELECT * FROM ({}) AS p LIMIT 0) UNION ALL SELECT * FROM unnest({})) AS q({})",
+            "((SELECT * FROM ({}) AS p LIMIT 0) UNION ALL {}) AS q({})",
             self.partial(output)?,
-            join(&|at| format!("${}", first + at)),
+            stored.columns(first, partial.len()),
             join(&|at| format!("c{at}"))
         );
         let rewrite = |node: &Node| match &self.aggregated {
@@ -157,14 +153,14 @@ impl Merge {
                 }
             }
         }
-        let distinct = if self.select.distinct_clause.is_empty() { "" } else { "DISTINCT " };
+        let distinct = if self.is_distinct() { "DISTINCT " } else { "" };
         let mut text = format!("SELECT {distinct}{} FROM {source}", columns.join(", "));
         if let Some(aggregated) = self.aggregated.as_ref().filter(|aggregated| !aggregated.groups.is_empty())
         {
             let groups: Vec<String> = (0..aggregated.groups.len()).map(|at| format!("c{at}")).collect();
             let _ = write!(text, " GROUP BY {}", groups.join(", "));
         }
-        if let Some(having) = &self.select.having_clause {
+        if let (Some(having), Some(_)) = (&self.select.having_clause, &self.aggregated) {
             let _ = write!(text, " HAVING {}", rewrite(having)?);
         }
         text.push_str(&self.order(output, &rewrite)?);
@@ -248,7 +244,7 @@ impl Merge {
                 sort_only.push(expression.clone());
             }
         }
-        if !sort_only.is_empty() && !self.select.distinct_clause.is_empty() {
+        if !sort_only.is_empty() && self.is_distinct() {
             return Err(multi_shard_error("DISTINCT with this ORDER BY"));
         }
         Ok(sort_only)
@@ -256,10 +252,10 @@ impl Merge {
 }
 
 impl Aggregated {
-    fn read(schema: &Schema, select: &SelectStmt) -> Result<Self, SqlError> {
+    fn read(select: &SelectStmt, groups: &[Node]) -> Result<Self, SqlError> {
         let mut read = Self { table: only_table(select).map(str::to_owned), ..Self::default() };
-        for node in &select.group_clause {
-            let text = comparable(grouped(schema, select, node)?, read.table.as_deref())?;
+        for node in groups {
+            let text = comparable(node, read.table.as_deref())?;
             if !read.groups.contains(&text) {
                 read.groups.push(text);
             }
@@ -308,29 +304,6 @@ impl Aggregated {
             *part = self.rewrite(part, partial)?;
         }
         Ok(node)
-    }
-}
-
-/// The expression that a GROUP BY item refers to, by the rules of PostgreSQL.
-fn grouped<'a>(schema: &Schema, select: &'a SelectStmt, node: &'a Node) -> Result<&'a Node, SqlError> {
-    if let Some(number) = integer(node) {
-        if select.target_list.iter().any(is_star) {
-            return Err(multi_shard_error("GROUP BY a position in a select list with *"));
-        }
-        let target =
-            usize::try_from(number - 1).ok().and_then(|at| select.target_list.get(at)).and_then(value);
-        return target.ok_or_else(|| multi_shard_error("this GROUP BY"));
-    }
-    let Some(NodeEnum::ColumnRef(column)) = &node.node else { return Ok(node) };
-    let [name] = &names(&column.fields)[..] else { return Ok(node) };
-    let tables = Scan::of(&NodeEnum::SelectStmt(Box::new(select.clone()))).relations;
-    let mut columns =
-        tables.iter().filter_map(|(_, table)| schema.table(table)).flat_map(|table| &table.columns);
-    let is_column = columns.any(|column| column == name);
-    let named = |target: &&Node| matches!(&target.node, Some(NodeEnum::ResTarget(it)) if it.name == *name);
-    match select.target_list.iter().find(named).and_then(value) {
-        Some(target) if !is_column => Ok(target),
-        _ => Ok(node),
     }
 }
 
@@ -388,4 +361,10 @@ pub(super) fn integer(node: &Node) -> Option<i32> {
 fn target(value: Node, name: &str) -> Node {
     let target = ResTarget { name: name.to_owned(), val: Some(Box::new(value)), ..Default::default() };
     Node { node: Some(NodeEnum::ResTarget(Box::new(target))) }
+}
+
+/// The expression of the list that a number means.
+pub(super) fn at_position<'a>(select: &'a SelectStmt, item: &Node) -> Option<&'a Node> {
+    let targets = select.target_list.get(..usize::try_from(integer(item)?).ok()?)?;
+    value(targets.last()?).filter(|_| !targets.iter().any(is_star))
 }

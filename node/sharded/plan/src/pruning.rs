@@ -1,4 +1,4 @@
-//! Finds the keys that each reference to a sharded table is restricted to, and joins on sharding columns.
+//! Finds the keys that each reference to a sharded table is restricted to.
 //!
 //! References in unsupported places are omitted. The caller detects that by counting them.
 
@@ -31,7 +31,7 @@ pub struct TableReference {
 pub(super) struct Relation {
     alias: String,
     table: Option<usize>,
-    reference: bool,
+
     keys: Option<Vec<Key>>,
     /// Of a subquery: columns that have only constants, with those.
     constants: Vec<(String, Vec<Key>)>,
@@ -48,8 +48,7 @@ struct Level<'a> {
     conditions: Vec<(&'a Node, Range<usize>)>,
     /// Pairs of relations. The second one has only rows whose sharding column equals that of the first.
     links: Vec<(usize, usize)>,
-    /// An outer join preserves rows of a reference table. They would be returned once by each shard.
-    repeats: bool,
+
     /// The query has unsupported FROM items. Their names may hide those of enclosing queries.
     opaque: bool,
 }
@@ -60,28 +59,27 @@ struct Found {
     query_uses: Vec<i32>,
 }
 
-/// The references in a statement and its subqueries, and whether the shards can evaluate FROM and WHERE
-/// separately: the statement has one sharded table, or several that are joined on their sharding columns.
-pub(super) fn references(schema: &Schema, statement: &Statement) -> (Vec<TableReference>, bool) {
+/// The references in a statement and its subqueries.
+pub(super) fn references(schema: &Schema, statement: &Statement) -> Vec<TableReference> {
     let mut found = Found { references: Vec::new(), query_uses: statement.scan.query_uses.clone() };
-    let colocated = of_statement(schema, &statement.node, &mut found);
-    (found.references, colocated)
+    of_statement(schema, &statement.node, &mut found);
+    found.references
 }
 
-fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Found) -> bool {
+fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Found) {
     let (with, target, from, condition, rest) = match statement {
         NodeEnum::SelectStmt(select) => return of_select(schema, select, &[], found),
         NodeEnum::InsertStmt(insert) => {
             of_insert(schema, insert, found);
-            return false;
+            return;
         }
         NodeEnum::CreateTableAsStmt(create) => {
             nested(schema, create.query.as_deref(), &[], found);
-            return false;
+            return;
         }
         NodeEnum::MergeStmt(merge) => {
             of_merge(schema, merge, found);
-            return false;
+            return;
         }
         NodeEnum::UpdateStmt(it) => {
             (&it.with_clause, &it.relation, &it.from_clause, &it.where_clause, &it.target_list[..])
@@ -89,7 +87,7 @@ fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Found) -> boo
         NodeEnum::DeleteStmt(it) => {
             (&it.with_clause, &it.relation, &it.using_clause, &it.where_clause, &[][..])
         }
-        _ => return false,
+        _ => return,
     };
     of_with(schema, with.as_ref(), found);
     let mut level = Level::new(schema, &[], found);
@@ -99,7 +97,7 @@ fn of_statement(schema: &Schema, statement: &NodeEnum, found: &mut Found) -> boo
     for node in from {
         level.from(node);
     }
-    level.finish(condition.as_deref(), rest.iter())
+    level.finish(condition.as_deref(), rest.iter());
 }
 
 fn of_with(schema: &Schema, with: Option<&WithClause>, found: &mut Found) {
@@ -173,19 +171,19 @@ fn constant_columns(subquery: &RangeSubselect) -> Vec<(String, Vec<Key>)> {
     columns.into_iter().enumerate().filter_map(|(at, name)| Some((name, constants(select, at)?))).collect()
 }
 
-fn of_select(schema: &Schema, select: &SelectStmt, outer: &[Relation], found: &mut Found) -> bool {
+fn of_select(schema: &Schema, select: &SelectStmt, outer: &[Relation], found: &mut Found) {
     of_with(schema, select.with_clause.as_ref(), found);
     if let (Some(left), Some(right)) = (&select.larg, &select.rarg) {
         of_select(schema, left, outer, found);
         of_select(schema, right, outer, found);
-        return false;
+        return;
     }
     let mut level = Level::new(schema, outer, found);
     for node in &select.from_clause {
         level.from(node);
     }
     let rest = select.target_list.iter().chain(&select.values_lists).chain(select.having_clause.as_deref());
-    level.finish(select.where_clause.as_deref(), rest)
+    level.finish(select.where_clause.as_deref(), rest);
 }
 
 impl<'a> Level<'a> {
@@ -197,7 +195,7 @@ impl<'a> Level<'a> {
             relations: Vec::new(),
             conditions: Vec::new(),
             links: Vec::new(),
-            repeats: false,
+
             opaque: false,
         }
     }
@@ -233,8 +231,7 @@ impl<'a> Level<'a> {
         if renamed && at.is_some() {
             self.opaque = true;
         } else {
-            let reference = location == Some(Location::Reference);
-            self.relations.push(Relation { alias, table: at, reference, ..Relation::default() });
+            self.relations.push(Relation { alias, table: at, ..Relation::default() });
         }
     }
 
@@ -246,16 +243,12 @@ impl<'a> Level<'a> {
     fn join(&mut self, join: &'a JoinExpr) {
         let (Some(left), Some(right)) = (join.larg.as_deref(), join.rarg.as_deref()) else { return };
         let (left, right) = (self.from(left), self.from(right));
-        let sharded = |side: &Range<usize>| {
-            self.relations[side.clone()].iter().any(|relation| relation.table.is_some())
+        let of = match join.jointype() {
+            JoinType::JoinInner => left.start..right.end,
+            JoinType::JoinLeft => right.clone(),
+            JoinType::JoinRight => left.clone(),
+            _ => 0..0,
         };
-        let (of, keeps, other) = match join.jointype() {
-            JoinType::JoinInner => (left.start..right.end, None, None),
-            JoinType::JoinLeft => (right.clone(), Some(sharded(&left)), Some(sharded(&right))),
-            JoinType::JoinRight => (left.clone(), Some(sharded(&right)), Some(sharded(&left))),
-            _ => (0..0, Some(false), Some(sharded(&left) || sharded(&right))),
-        };
-        self.repeats |= keeps == Some(false) && other == Some(true);
         if join.alias.is_some() || join.join_using_alias.is_some() {
             // The alias hides the names of the joined tables.
             self.opaque = true;
@@ -282,7 +275,7 @@ impl<'a> Level<'a> {
         self.links.extend(links.into_iter().filter(|(_, to)| of.contains(to)));
     }
 
-    fn finish(mut self, condition: Option<&'a Node>, rest: impl Iterator<Item = &'a Node>) -> bool {
+    fn finish(mut self, condition: Option<&'a Node>, rest: impl Iterator<Item = &'a Node>) {
         let mut conditions = std::mem::take(&mut self.conditions);
         conditions.extend(condition.map(|condition| (condition, 0..self.relations.len())));
         let seen = self.seen();
@@ -302,7 +295,6 @@ impl<'a> Level<'a> {
             keys,
             is_inserted: false,
         }));
-        !self.repeats && !self.opaque && self.is_linked()
     }
 
     /// Uses an equality condition on sharding columns.
@@ -367,36 +359,6 @@ impl<'a> Level<'a> {
                 }
             }
         }
-    }
-
-    /// Whether all sharded parts of each joined row are on the same shard.
-    fn is_linked(&self) -> bool {
-        let sharded: Vec<usize> =
-            (0..self.relations.len()).filter(|at| self.relations[*at].table.is_some()).collect();
-        let mut others = self.relations.iter().filter(|relation| relation.table.is_none());
-        if !others.all(|relation| relation.reference) {
-            return false;
-        }
-        sharded.iter().any(|first| {
-            let mut linked = vec![*first];
-            for _ in &sharded {
-                for (from, to) in &self.links {
-                    if linked.contains(from) && !linked.contains(to) && self.are_colocated(*from, *to) {
-                        linked.push(*to);
-                    }
-                }
-            }
-            linked.len() == sharded.len()
-        })
-    }
-
-    /// Whether equal keys of both tables are on the same shard.
-    fn are_colocated(&self, one: usize, other: usize) -> bool {
-        let (Some(one), Some(other)) = (self.relations[one].table, self.relations[other].table) else {
-            return false;
-        };
-        let both = self.schema.trusted_sharding(one).zip(self.schema.trusted_sharding(other));
-        both.is_some_and(|(one, other)| one.is_colocated_with(other))
     }
 }
 

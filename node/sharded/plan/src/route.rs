@@ -1,13 +1,14 @@
 //! Chooses the shards for a statement, and the strategy if there are several.
 
-use pg_query::protobuf::{CmdType, RangeVar, SelectStmt};
+use pg_query::protobuf::{CmdType, RangeVar};
 use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
 use super::expression::{check, is_random, multi_shard_error, only_reads};
 use super::insert::{self, Insert};
 use super::key::Keys;
-use super::merge::{self, Merge};
+use super::local::{Proof, Rest};
+use super::merge::Merge;
 use super::schema::{Location, Schema, Table};
 use super::statement::Statement;
 use super::{Route, Strategy, pruning};
@@ -19,7 +20,7 @@ pub(super) fn route(
 ) -> Result<Route, SqlError> {
     let (node, scan) = (&statement.node, &statement.scan);
     let sharded = locations.iter().filter(|location| matches!(location, Location::Sharded(_))).count();
-    let has_views = scan.relations.iter().any(|(space, name)| schema.is_view(space, name));
+
     let target = changed(node).map(|table| schema.location(&table.schemaname, &table.relname));
     let copied = scan.targets.iter().filter(|name| schema.location("", name) == Location::Reference).count();
     if copied > 0 && (scan.changes > 1 || target != Some(Location::Reference)) {
@@ -27,7 +28,7 @@ pub(super) fn route(
             "a change of a reference table in WITH, or together with another change,",
         ));
     }
-    if sharded + copied == 0 && !has_views {
+    if sharded + copied == 0 {
         return Ok(Route::FirstShard);
     }
     let has_local = locations.iter().any(|it| matches!(it, Location::FirstShard | Location::Catalog));
@@ -41,40 +42,45 @@ pub(super) fn route(
         && !needs_first
         && let Some(keys) = insert::keys(schema, insert, table)
     {
-        return Ok(Route::Sharded { keys: Keys::Rows { table, keys }, colocated: true });
+        return Ok(Route::Sharded { keys: Keys::Rows { table, keys }, needs_first });
     }
-    let (mut references, colocated) = pruning::references(schema, statement);
+    let mut references = pruning::references(schema, statement);
     // The table's constraint rejects the rows of such an INSERT if they belong to another shard than the rest.
     let may_guess = scan.changes > 1 && references.iter().any(|it| it.keys.is_some());
     for reference in references.iter_mut().filter(|it| it.is_inserted && may_guess) {
         reference.keys.get_or_insert_default();
     }
-    Ok(match references.len() == sharded && !has_views {
-        false => Route::Sharded { keys: Keys::All, colocated: false },
-        true if needs_first => Route::Sharded { keys: Keys::WithFirstShard(references), colocated: false },
-        true => Route::Sharded { keys: Keys::References(references), colocated },
-    })
+    let keys = match references.len() == sharded {
+        false => Keys::All,
+        true if needs_first => Keys::WithFirstShard(references),
+        true => Keys::References(references),
+    };
+    Ok(Route::Sharded { keys, needs_first: needs_first || matches!(node, NodeEnum::InsertStmt(_)) })
 }
 
 /// Plans a statement with [`Route::Sharded`] for multiple shards.
-pub fn several(schema: &Schema, statement: &Statement, colocated: bool) -> Result<Strategy, SqlError> {
+pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Result<Strategy, SqlError> {
     let target = changed(&statement.node).and_then(|table| schema.table(&table.relname));
     let distributed = statement.scan.targets.iter().filter(|name| schema.table(name).is_some());
     if distributed.count() > usize::from(target.is_some()) {
         return Err(multi_shard_error("INSERT, UPDATE or DELETE of a sharded table in WITH"));
     }
+    let proof = Proof::new(schema, &statement.scan);
     statement.depth.with_stack(|| match (&statement.node, target) {
-        (NodeEnum::SelectStmt(select), _) if colocated => {
-            Ok(plan_select(schema, select).unwrap_or(Strategy::Fetched))
-        }
+        (NodeEnum::SelectStmt(select), _) if !needs_first => Ok(match proof.query(select) {
+            Some((_, Rest::Nothing)) => Strategy::Rows,
+            Some((_, rest)) => Merge::new((**select).clone(), rest)
+                .map_or(Strategy::Fetched, |it| Strategy::Merged(Box::new(it))),
+            None => Strategy::Fetched,
+        }),
         (_, None) => Ok(Strategy::Fetched),
-        (NodeEnum::InsertStmt(_), _) if !colocated => Ok(Strategy::Evaluated),
+        (NodeEnum::InsertStmt(_), _) if needs_first => Ok(Strategy::Evaluated),
         (NodeEnum::InsertStmt(insert), Some(table)) => {
             table.check_triggers().map(|()| Strategy::Split(Box::new(Insert::new(insert))))
         }
         (other, Some(table)) => {
             table.check_triggers()?;
-            if colocated && is_self_contained(other) {
+            if !needs_first && proof.change(other).is_some() {
                 return Ok(Strategy::Modify);
             }
             check_broadcast(schema, statement).map(|()| Strategy::Broadcast)
@@ -98,7 +104,7 @@ fn uses_first_shard(schema: &Schema, statement: &Statement) -> bool {
 }
 
 /// A table's constraint rejects keys of other shards that the planner does not see. Without it, there must be none.
-fn check_guards(schema: &Schema, statement: &Statement) -> Result<(), SqlError> {
+pub(super) fn check_guards(schema: &Schema, statement: &Statement) -> Result<(), SqlError> {
     let (scan, is_merge) = (&statement.scan, matches!(statement.node, NodeEnum::MergeStmt(_)));
     let is_at_risk = |table: &&Table| {
         let key = table.placement.sharding.as_ref().map(|sharding| &sharding.column);
@@ -110,47 +116,6 @@ fn check_guards(schema: &Schema, statement: &Statement) -> Result<(), SqlError> 
             format!("this change of \"{}\" is not supported until its shards check their rows", table.name);
         Err(SqlError::unsupported(why, "Try again when the ShardedDatabase is Ready."))
     })
-}
-
-/// An error if the shards cannot do the work on their own rows.
-fn plan_select(schema: &Schema, select: &SelectStmt) -> Result<Strategy, SqlError> {
-    if select.with_clause.is_some() || !select.window_clause.is_empty() || select.target_list.is_empty() {
-        return Ok(Strategy::Fetched);
-    }
-    select.from_clause.iter().try_for_each(check_from)?;
-    let lists = select.target_list.iter().chain(&select.group_clause).chain(&select.sort_clause);
-    lists.chain(select.where_clause.as_deref()).chain(select.having_clause.as_deref()).try_for_each(check)?;
-    if merge::is_needed(select) {
-        return Ok(Strategy::Merged(Box::new(Merge::new(schema, select.clone())?)));
-    }
-    Ok(Strategy::Rows)
-}
-
-fn check_from(node: &Node) -> Result<(), SqlError> {
-    match &node.node {
-        Some(NodeEnum::RangeVar(_)) => Ok(()),
-        Some(NodeEnum::JoinExpr(join)) => {
-            join.larg.as_deref().into_iter().chain(join.rarg.as_deref()).try_for_each(check_from)?;
-            join.quals.as_deref().map_or(Ok(()), check)
-        }
-        _ => Err(multi_shard_error("this item of FROM")),
-    }
-}
-
-/// Whether it is an UPDATE or DELETE without subqueries, and with only known functions.
-fn is_self_contained(statement: &NodeEnum) -> bool {
-    let (targets, from, condition, returning) = match statement {
-        NodeEnum::UpdateStmt(it) if it.with_clause.is_none() => {
-            (&it.target_list[..], &it.from_clause, &it.where_clause, &it.returning_clause)
-        }
-        NodeEnum::DeleteStmt(it) if it.with_clause.is_none() => {
-            (&[][..], &it.using_clause, &it.where_clause, &it.returning_clause)
-        }
-        _ => return false,
-    };
-    let returned = returning.iter().flat_map(|clause| &clause.exprs);
-    from.iter().all(|item| check_from(item).is_ok())
-        && targets.iter().chain(condition.as_deref()).chain(returned).all(|it| check(it).is_ok())
 }
 
 /// Each shard runs the whole statement for its own rows of the target, so all else must have one value everywhere.
@@ -197,7 +162,10 @@ fn plan_copies(schema: &Schema, statement: &Statement, needs_others: bool) -> Re
         let why = format!("{random}() would return different values on each shard of a reference table");
         return Err(SqlError::unsupported(why, "Generate the value in the application."));
     }
-    if !needs_others && is_self_contained(&statement.node) {
+    if !needs_others
+        && !statement.scan.has_queries
+        && Proof::new(schema, &statement.scan).change(&statement.node).is_some()
+    {
         return Ok(Strategy::Identical);
     }
     check_broadcast(schema, statement).map(|()| Strategy::Broadcast)

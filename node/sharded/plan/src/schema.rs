@@ -21,7 +21,7 @@ pub struct Schema {
     pub relations: HashMap<String, RelationEffects>,
     /// Views, partitions and other relations that would return the rows of only one shard.
     pub partial: BTreeSet<String>,
-    /// Those of `partial` that are views. They can be read.
+    /// Those of `partial` that are views. Their queries decide how they are planned.
     pub views: BTreeSet<String>,
     /// Of the relations whose names are unique in all schemas.
     pub shapes: HashMap<String, Shape>,
@@ -187,15 +187,30 @@ impl Schema {
 
     /// Rejects relations and functions that would see or check only some of their rows.
     pub(super) fn check(&self, scan: &Scan) -> Result<(), SqlError> {
+        self.check_relations(scan)?;
+        let uses_one =
+            |name: &&String| self.functions.get(bare(name)).is_some_and(|it| it.has_any(Effects::SHARDED));
+        // The shard checks all other code, but PostgreSQL may inline this function into the statement.
+        if let Some(name) = scan.functions.iter().find(uses_one).filter(|_| !scan.is_block) {
+            let why = format!("function {name}() uses a sharded table, but would see only one shard");
+            return Err(SqlError::unsupported(
+                why,
+                "If it needs the rows of one key only, call it after SET LOCAL quartet.key.",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_relations(&self, scan: &Scan) -> Result<(), SqlError> {
         let refused = |why: String, hint| Err(SqlError::unsupported(why, hint));
-        let is_readable = |name: &String| self.views.contains(name) && !scan.targets.contains(name);
+
         let mut names = scan
             .relations
             .iter()
             .filter(|(schema, _)| !is_system(schema))
             .map(|(_, name)| name)
             .chain(&scan.targets);
-        if let Some(name) = names.find(|name| self.partial.contains(*name) && !is_readable(name)) {
+        if let Some(name) = names.find(|name| self.partial.contains(*name)) {
             let why = format!("\"{name}\" depends on a distributed table, and would see only one shard");
             return refused(why, "Query the distributed table itself.");
         }
@@ -203,13 +218,7 @@ impl Schema {
             let why = format!("table \"{name}\" cannot be written: {why}");
             return refused(why, "Change the table's definition. Its rows can be read and deleted.");
         }
-        let uses_one =
-            |name: &&String| self.functions.get(bare(name)).is_some_and(|it| it.has_any(Effects::SHARDED));
-        // The shard checks all other code, but PostgreSQL may inline this function into the statement.
-        if let Some(name) = scan.functions.iter().find(uses_one).filter(|_| !scan.is_block) {
-            let why = format!("function {name}() uses a sharded table, but would see only one shard");
-            return refused(why, "Run the statements of the function separately.");
-        }
+
         self.check_settings(scan, self.effects(scan))
     }
 

@@ -3,6 +3,8 @@
 use postgres_protocol::escape::escape_identifier;
 use serde::Deserialize;
 
+use crate::moved::Stored;
+
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// The quoted name with its schema. It also names the type of the rows.
@@ -44,10 +46,10 @@ impl Shape {
 
     /// An item of FROM with the rows in the array `$parameter`. The names follow the positions that the rows were made
     /// with, also if the table has changed since.
-    pub(super) fn rows_in(&self, parameter: usize) -> String {
+    pub(super) fn rows_in(&self, parameter: usize, stored: Stored) -> String {
         let names: Vec<String> = self.columns.iter().map(|column| escape_identifier(&column.name)).collect();
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        format!("pg_catalog.unnest(${parameter}::{}[]) AS quartet_rows{names}", self.path)
+        format!("{} AS quartet_rows{names}", stored.table(&self.path, parameter))
     }
 }
 

@@ -1,17 +1,16 @@
-//! Parses and classifies statements.
+//! Parses statements.
 
-use pg_query::protobuf::{
-    DiscardMode, ObjectType, ScanToken, SelectStmt, TransactionStmt, TransactionStmtKind, VariableSetKind,
-    VariableSetStmt,
-};
-use pg_query::{Node, NodeEnum};
+use pg_query::NodeEnum;
+use pg_query::protobuf::{ScanToken, TransactionStmtKind};
 use quartet_pgwire::{SqlError, SqlState};
 
+use super::action::{Action, action, check_support, creates_table};
 use super::block;
 use super::depth::Depth;
-use super::expression::{is_one_of, kind, names};
+use super::expression::names;
 use super::insert::items;
 use super::scan::Scan;
+use super::tenant::with_quoted_setting;
 
 #[derive(Clone, Debug)]
 pub struct Statement {
@@ -25,62 +24,6 @@ pub struct Statement {
     pub action: Action,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Needs a plan.
-    Query,
-    /// Needs the plan of the explained statement.
-    Explain,
-    Transaction(Step),
-    /// Changes the session or the transaction. With the name of the setting, if it is about one.
-    Set(Option<String>),
-    DiscardAll,
-    CloseAll,
-    /// One prepared statement, or all of them.
-    Deallocate(Option<String>),
-    Declare,
-    /// FETCH or MOVE.
-    Fetch,
-    Close,
-    Copy,
-    Prepare,
-    Execute,
-    /// LISTEN or UNLISTEN.
-    Listen,
-    /// Runs on shard 0.
-    FirstShard,
-    AllShards(Command),
-    /// Fails when it is its turn.
-    Refused(SqlError),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// DDL.
-    Definition,
-    Truncate,
-    Lock,
-    /// PostgreSQL may not allow it in a transaction.
-    Maintenance,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    Begin,
-    Commit,
-    Rollback,
-    Savepoint(String),
-    Release(String),
-    RollbackTo(String),
-}
-
-const DEFINITIONS: &str = "AlterCollationStmt AlterDefaultPrivilegesStmt AlterDomainStmt AlterEnumStmt AlterExtensionStmt \
-    AlterFunctionStmt AlterObjectSchemaStmt AlterOwnerStmt AlterPolicyStmt AlterRoleSetStmt AlterRoleStmt AlterSeqStmt \
-    AlterStatsStmt AlterTableStmt AlterTypeStmt CommentStmt CompositeTypeStmt CreateCastStmt CreateDomainStmt CreateEnumStmt \
-    CreateExtensionStmt CreateFunctionStmt CreatePolicyStmt CreateRangeStmt CreateRoleStmt CreateSchemaStmt CreateSeqStmt \
-    CreateStatsStmt CreateStmt CreateTrigStmt DefineStmt DropOwnedStmt DropRoleStmt DropStmt GrantRoleStmt GrantStmt IndexStmt \
-    ReassignOwnedStmt RenameStmt ViewStmt";
-
 /// The tokens of a text, and one after its end. None if it is not valid.
 pub fn tokens(text: &str) -> Vec<ScanToken> {
     // `scan_tokens` has undefined behavior for a text without tokens.
@@ -89,6 +32,10 @@ pub fn tokens(text: &str) -> Vec<ScanToken> {
 
 /// Parses the statements of a text, in order.
 pub fn read(text: &str) -> Result<Vec<Statement>, SqlError> {
+    parse(text).or_else(|error| with_quoted_setting(text).map_or(Err(error), |quoted| parse(&quoted)))
+}
+
+fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
     let depth = Depth::of(text)?;
     depth.with_stack(|| {
         let parsed = pg_query::parse(text, 0).map_err(|why| match why {
@@ -141,16 +88,33 @@ impl Statement {
             scan.relations
                 .extend(block::definitions(block).into_iter().flatten().flat_map(|it| it.scan.relations));
         }
-        let creates = matches!(&node, NodeEnum::CreateTableAsStmt(_))
-            || matches!(&node, NodeEnum::SelectStmt(select) if into_table(select));
-        match (&action, &scan.temporary) {
-            (Action::AllShards(_), Some(_)) if creates => action = Action::Query,
-            (Action::Explain, None) if creates => {
-                action = Action::Refused(unsupported("EXPLAIN of CREATE TABLE AS", "Explain its query."));
-            }
-            _ => {}
+
+        if creates_table(&node) && scan.temporary.is_some() && matches!(action, Action::AllShards(_)) {
+            action = Action::Query;
         }
         Self { text: text.to_owned(), offset, node, depth, scan, action }
+    }
+
+    /// Rejects what is never supported, and what is supported only if there is one shard.
+    pub fn check_support(&self, shards: u16) -> Result<(), SqlError> {
+        check_support(&self.action, &self.node, self.scan.temporary.is_some(), shards)
+    }
+
+    /// Whether it has AND CHAIN.
+    pub fn chains(&self) -> bool {
+        matches!(&self.node, NodeEnum::TransactionStmt(step) if step.chain)
+    }
+
+    /// The name of the prepared statement in EXPLAIN EXECUTE or CREATE TABLE AS EXECUTE.
+    pub fn inner_execute(&self) -> Option<&str> {
+        let inner = match &self.node {
+            NodeEnum::CreateTableAsStmt(create) => create.query.as_ref()?.node.as_ref()?,
+            other => other,
+        };
+        match inner {
+            NodeEnum::ExecuteStmt(call) if self.action != Action::Execute => Some(&call.name),
+            _ => None,
+        }
     }
 
     /// Whether PostgreSQL returns the result. The router runs all other statements itself.
@@ -215,126 +179,9 @@ impl Statement {
                 | NodeEnum::IndexStmt(_)
                 | NodeEnum::ReindexStmt(_)
                 | NodeEnum::ClusterStmt(_)
+                | NodeEnum::RefreshMatViewStmt(_)
         );
-        builds || !self.scan.adds_to.is_empty()
-    }
-}
-
-fn action(node: &NodeEnum) -> Result<Action, SqlError> {
-    Ok(match node {
-        NodeEnum::SelectStmt(select) if select.into_clause.is_some() => {
-            Action::AllShards(Command::Definition)
-        }
-        NodeEnum::SelectStmt(select) if into_table(select) => {
-            return Err(unsupported("SELECT INTO with UNION, INTERSECT or EXCEPT", "Use CREATE TABLE AS."));
-        }
-        NodeEnum::CreateTableAsStmt(create) if create.objtype() == ObjectType::ObjectTable => {
-            Action::AllShards(Command::Definition)
-        }
-        NodeEnum::DoStmt(block) if block::definitions(block).is_some() => {
-            Action::AllShards(Command::Definition)
-        }
-        NodeEnum::SelectStmt(_)
-        | NodeEnum::InsertStmt(_)
-        | NodeEnum::UpdateStmt(_)
-        | NodeEnum::DeleteStmt(_)
-        | NodeEnum::MergeStmt(_)
-        | NodeEnum::DoStmt(_)
-        | NodeEnum::CallStmt(_) => Action::Query,
-        NodeEnum::ExplainStmt(explain) if !super::utility::is_explainable(explain.query.as_deref()) => {
-            return Err(unsupported("EXPLAIN of EXECUTE or DECLARE", "Explain the query itself."));
-        }
-        NodeEnum::ExplainStmt(_) => Action::Explain,
-        NodeEnum::TransactionStmt(step) => Action::Transaction(transaction(step)?),
-        NodeEnum::VariableSetStmt(set) => setting(set)?,
-        NodeEnum::ConstraintsSetStmt(_) => Action::Set(None),
-        NodeEnum::DiscardStmt(discard) if discard.target() == DiscardMode::DiscardAll => Action::DiscardAll,
-        NodeEnum::DiscardStmt(_) | NodeEnum::VariableShowStmt(_) | NodeEnum::NotifyStmt(_) => {
-            Action::FirstShard
-        }
-        NodeEnum::ClosePortalStmt(close) if close.portalname.is_empty() => Action::CloseAll,
-        NodeEnum::ListenStmt(_) | NodeEnum::UnlistenStmt(_) => Action::Listen,
-        NodeEnum::DeallocateStmt(one) => Action::Deallocate((!one.isall).then(|| one.name.clone())),
-        NodeEnum::TruncateStmt(_) => Action::AllShards(Command::Truncate),
-        NodeEnum::LockStmt(_) => Action::AllShards(Command::Lock),
-        NodeEnum::IndexStmt(index) if index.concurrent => Action::AllShards(Command::Maintenance),
-        NodeEnum::DropStmt(drop) if drop.concurrent => Action::AllShards(Command::Maintenance),
-        NodeEnum::VacuumStmt(_) | NodeEnum::ReindexStmt(_) | NodeEnum::ClusterStmt(_) => {
-            Action::AllShards(Command::Maintenance)
-        }
-        NodeEnum::AlterRoleStmt(alter) if alter.options.iter().any(is_password) => {
-            return Err(unsupported("changing a password in SQL", "Change it in the user's Secret."));
-        }
-        NodeEnum::CopyStmt(copy) if copy.is_program || !copy.filename.is_empty() => {
-            return Err(unsupported(
-                "COPY with a file or program",
-                "Use STDIN or STDOUT, or \\copy in psql.",
-            ));
-        }
-        NodeEnum::CopyStmt(_) => Action::Copy,
-        NodeEnum::CreateTableAsStmt(_) => {
-            return Err(unsupported("CREATE MATERIALIZED VIEW", "Use a view, or CREATE TABLE AS."));
-        }
-        NodeEnum::PrepareStmt(_) => Action::Prepare,
-        NodeEnum::ExecuteStmt(_) => Action::Execute,
-        NodeEnum::DeclareCursorStmt(_) => Action::Declare,
-        NodeEnum::FetchStmt(_) => Action::Fetch,
-        NodeEnum::ClosePortalStmt(_) => Action::Close,
-        NodeEnum::CreatedbStmt(_) | NodeEnum::DropdbStmt(_) => {
-            return Err(unsupported(
-                "creating or dropping a database",
-                "Add the database to spec.databases of the ShardedDatabase.",
-            ));
-        }
-        other => {
-            let kind = kind(other);
-            if !is_one_of(DEFINITIONS, &kind) {
-                let hint = "The documentation of ShardedDatabase lists the supported statements.";
-                return Err(unsupported(&format!("this kind of statement ({kind})"), hint));
-            }
-            Action::AllShards(Command::Definition)
-        }
-    })
-}
-
-fn into_table(select: &SelectStmt) -> bool {
-    select.into_clause.is_some() || select.larg.as_deref().is_some_and(into_table)
-}
-
-fn is_password(option: &Node) -> bool {
-    matches!(&option.node, Some(NodeEnum::DefElem(option)) if option.defname == "password")
-}
-
-fn unsupported(what: &str, hint: &str) -> SqlError {
-    SqlError::unsupported(format!("{what} is not supported by ShardedDatabase"), hint)
-}
-
-fn transaction(step: &TransactionStmt) -> Result<Step, SqlError> {
-    use TransactionStmtKind as Kind;
-    let name = step.savepoint_name.clone();
-    match step.kind() {
-        _ if step.chain => Err(unsupported("AND CHAIN", "Start the next transaction with BEGIN.")),
-        Kind::TransStmtBegin | Kind::TransStmtStart => Ok(Step::Begin),
-        Kind::TransStmtCommit => Ok(Step::Commit),
-        Kind::TransStmtRollback => Ok(Step::Rollback),
-        Kind::TransStmtSavepoint => Ok(Step::Savepoint(name)),
-        Kind::TransStmtRelease => Ok(Step::Release(name)),
-        Kind::TransStmtRollbackTo => Ok(Step::RollbackTo(name)),
-        _ => Err(unsupported("PREPARE TRANSACTION", "Use COMMIT. It is atomic over all shards.")),
-    }
-}
-
-fn setting(set: &VariableSetStmt) -> Result<Action, SqlError> {
-    match set.kind() {
-        _ if set.name == "TRANSACTION SNAPSHOT" => Err(unsupported(
-            "SET TRANSACTION SNAPSHOT",
-            "A snapshot belongs to one shard. Run pg_dump without --jobs.",
-        )),
-        _ if set.name.to_lowercase().starts_with("quartet.") => {
-            Err(unsupported(&format!("setting {}", set.name), "The router uses this setting."))
-        }
-        VariableSetKind::VarSetMulti | VariableSetKind::VarResetAll => Ok(Action::Set(None)),
-        _ => Ok(Action::Set(Some(set.name.to_lowercase()))),
+        builds || creates_table(&self.node) || !self.scan.adds_to.is_empty()
     }
 }
 

@@ -99,7 +99,7 @@ impl Templates {
             Route::FirstShard => Route::FirstShard,
             Route::Sharded { keys, .. } if keys.without_shard(schema, parameters).is_none() => {
                 let [shard] = keys.shards(schema, parameters)[..] else { return None };
-                Route::Sharded { keys: Keys::Shard(shard), colocated: true }
+                Route::Sharded { keys: Keys::Shard(shard), needs_first: false }
             }
             _ => return None,
         };

@@ -1,7 +1,6 @@
 //! Reads the parts of COPY, PREPARE, EXECUTE and DECLARE that are passed on as the client wrote them.
 
 use pg_query::protobuf::{CopyStmt, ScanToken, Token};
-use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::{SqlError, SqlState};
 
@@ -97,12 +96,6 @@ impl<'a> TableCopy<'a> {
             effects: schema.effects(&scan),
         })
     }
-}
-
-/// Whether EXPLAIN can be passed on with this statement.
-pub(super) fn is_explainable(statement: Option<&Node>) -> bool {
-    let statement = statement.and_then(|it| it.node.as_ref());
-    !matches!(statement, Some(NodeEnum::ExecuteStmt(_) | NodeEnum::DeclareCursorStmt(_)))
 }
 
 #[cfg(test)]

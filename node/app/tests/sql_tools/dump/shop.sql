@@ -51,3 +51,8 @@ CREATE VIEW spending AS SELECT customer, sum(price) FROM purchases GROUP BY cust
 CREATE POLICY past ON visits USING (seen < now());
 COMMENT ON TABLE customers IS 'Who buys';
 GRANT SELECT ON countries TO PUBLIC;
+CREATE TABLE payments (customer int, year int) PARTITION BY LIST (year);
+CREATE TABLE payments_2030 PARTITION OF payments FOR VALUES IN (2030);
+INSERT INTO payments SELECT generate_series(1, 9), 2030;
+CREATE MATERIALIZED VIEW audit.size AS SELECT count(*) FROM audit.notes;
+SELECT lo_from_bytea(7, 'a large object');

@@ -3,4 +3,5 @@ sharding:
   - {table: customers, column: id, hash: {}}
   - {table: purchases, column: customer, hash: {}}
   - {table: visits, column: page, hash: {}}
+  - {table: payments, column: customer, hash: {}}
 referenceTables: [countries]

@@ -38,7 +38,7 @@ impl Code {
             }
             *code.functions.entry(function.name.clone()).or_default() |= own;
             let relations: BTreeSet<String> = body.relations().cloned().collect();
-            bodies.push((function, BTreeSet::from_iter(words), relations));
+            bodies.push((function, BTreeSet::from_iter(words), relations, body));
         }
         // Repeated, because functions and views use each other.
         loop {
@@ -46,12 +46,20 @@ impl Code {
             code.add_implied(snapshot);
             code.add_relations(snapshot, sharded);
             let named = code.by_word();
-            for (function, words, relations) in &bodies {
+            for (function, words, relations, body) in &bodies {
                 let mut found: Effects = words.iter().filter_map(|word| named.get(word).copied()).collect();
                 found |= code.of_operators(&function.body);
                 found |= relations.iter().map(|name| code.of_relation(name, sharded)).collect();
                 if WRITES.iter().any(|word| words.contains(*word)) {
                     found |= relations.iter().map(|name| code.of_change(name)).collect();
+                }
+                // The table behind a view may have a default with a sequence.
+                if body
+                    .filled()
+                    .filter_map(|name| code.relations.get(name))
+                    .any(|it| it.read.has_any(Effects::SHARDED))
+                {
+                    found |= Effects::SEQUENCE;
                 }
                 *code.functions.entry(function.name.clone()).or_default() |= found;
             }

@@ -3,7 +3,7 @@
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
 -- that must be rewritten are printed, and defaults, which need no table for it.
 CREATE OR REPLACE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
-SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off
+SET search_path = pg_catalog, pg_temp SET jit = off SET enable_mergejoin = off SET quote_all_identifiers = off
 SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
 DECLARE
   -- A node tree that reads the shard's own time.
@@ -42,7 +42,8 @@ WITH RECURSIVE schemas AS (
   SELECT proname, unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[])
     FROM pg_aggregate JOIN pg_proc ON pg_proc.oid = aggfnoid WHERE aggfnoid::oid >= 16384
   UNION SELECT oprname, oprcode::oid FROM pg_operator WHERE oid >= 16384
-  UNION SELECT typname, castfunc FROM pg_cast JOIN types ON types.oid IN (castsource, casttarget)
+  UNION SELECT typname, castfunc FROM pg_cast JOIN pg_type ON pg_type.oid IN (castsource, casttarget)
+    WHERE pg_cast.oid >= 16384 AND typnamespace IN (TABLE schemas)
   UNION SELECT typname, called FROM type_code JOIN types ON oid = type
   UNION SELECT proname, p.oid FROM pg_proc AS p JOIN pg_type ON pg_type.oid = proargtypes[0]
     WHERE p.oid >= 16384 AND pronargs - pronargdefaults <= 1 AND typtype IN ('c', 'p')
@@ -107,9 +108,12 @@ SELECT json_build_object(
       LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
       WHERE attrelid = r.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
     'primary', coalesce((SELECT conkey FROM pg_constraint WHERE conrelid = r.oid AND contype = 'p' AND NOT condeferrable), '{}'),
-    'guard', (SELECT json_build_object('comment', obj_description(oid, 'pg_constraint'), 'column', conkey[1],
+    'guard', (SELECT json_build_object('comment', (SELECT obj_description(own.oid, 'pg_constraint') FROM pg_constraint AS own
+          WHERE own.conname = 'quartet_shard' AND own.conislocal AND own.conrelid IN (
+            SELECT r.oid UNION ALL SELECT pg_partition_ancestors(r.oid) WHERE relispartition) LIMIT 1),
+        'inherited', NOT conislocal, 'column', conkey[1],
         'validated', convalidated)
-      FROM pg_constraint WHERE conrelid = r.oid AND conname = 'quartet_shard' AND conislocal),
+      FROM pg_constraint WHERE conrelid = r.oid AND conname = 'quartet_shard' AND (conislocal OR relispartition AND conkey IS NOT NULL)),
     'triggers', ARRAY(SELECT json_build_object('name', tgname, 'enabled', tgenabled <> 'D',
         'once', tgtype & 1 = 0 AND tgtype & 28 <> 0)
       FROM pg_trigger WHERE tgrelid = r.oid AND NOT tgisinternal ORDER BY tgname),
@@ -121,7 +125,7 @@ SELECT json_build_object(
             WHERE conindid = indexrelid AND contype = 'x' AND pg_operator.oid = conexclop[i + 1])
           ELSE (SELECT oid < 16384 AND (opcintype <> 'bpchar'::regtype OR opcintype = atttypid) FROM pg_opclass, pg_attribute
             WHERE oid = indclass[i] AND attrelid = indrelid AND attnum = indkey[i]) END))
-      FROM pg_index WHERE indrelid = r.oid AND (indisunique OR indisexclusion) ORDER BY indexrelid),
+      FROM pg_index WHERE indrelid = r.oid AND (indisunique OR indisexclusion) ORDER BY indexrelid::int8),
     'foreign', ARRAY(SELECT json_build_object('name', conname, 'target', confrelid::int8, 'columns', conkey, 'targets', confkey,
         'cascades', confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
       FROM pg_constraint WHERE conrelid = r.oid AND contype = 'f' AND conparentid = 0 ORDER BY conname),
@@ -151,8 +155,8 @@ SELECT json_build_object(
       UNION ALL SELECT oid, 'collation ' || oid::regcollation FROM pg_collation
       UNION ALL SELECT oid, 'configuration ' || oid::regconfig FROM pg_ts_config
       UNION ALL SELECT oid, 'dictionary ' || oid::regdictionary FROM pg_ts_dict) AS objects (oid, name)
-    WHERE oid >= 16384 AND EXISTS (SELECT FROM pg_type WHERE oid < 16384 AND typname ~ '^_?reg' AND oid IN (
-      SELECT atttypid FROM pg_attribute WHERE attrelid >= 16384 UNION ALL SELECT typbasetype FROM types))),
+    WHERE oid >= 16384 AND ARRAY(SELECT oid FROM pg_type WHERE oid < 16384 AND typname ~ '^_?reg')
+        && ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid >= 16384 UNION SELECT typbasetype FROM types)),
   'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
     SELECT r.oid::regclass::text AS path, '' AS body,
            format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, adrelid)) AS sql

@@ -36,7 +36,7 @@ pub struct Catalog {
     /// Stored code reads the time of the transaction.
     pub timed: bool,
     /// By shard. Each is read when it is first needed.
-    pub oids: Vec<OnceLock<Arc<Oids>>>,
+    pub oids: Arc<[OnceLock<Arc<Oids>>]>,
 }
 
 impl Catalog {
@@ -113,6 +113,25 @@ impl Catalog {
             timed,
             oids,
         }
+    }
+
+    /// For one statement.
+    #[must_use]
+    pub fn with_schema(&self, schema: Schema) -> Self {
+        Self {
+            schema,
+            snapshot: self.snapshot.clone(),
+            placements: self.placements.clone(),
+            settings: self.settings.clone(),
+            timed: self.timed,
+            oids: self.oids.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// The array type in which values of a type can move between shards.
+    pub fn array_of(&self, oid: u32) -> Option<u32> {
+        self.snapshot.arrays.get(&oid).copied().filter(|_| !self.snapshot.may_refer(oid))
     }
 
     /// Names of the trigger functions of reference tables.

@@ -84,6 +84,9 @@ pub struct Guard {
     comment: Option<String>,
     column: Option<i16>,
     pub validated: bool,
+    /// The table is a partition of a sharded table, and has its rule.
+    #[serde(default)]
+    pub inherited: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -189,7 +192,7 @@ impl Snapshot {
 
     /// What the spec says about a table. `None` if it is not listed, an error if it cannot be sharded that way.
     pub fn listed(&self, relation: &Relation, settings: &Settings) -> Option<Result<Placement, String>> {
-        if !relation.table || settings.shards == 1 {
+        if !relation.table || relation.inherits_rule() || settings.shards == 1 {
             return None;
         }
         if settings.reference_tables.iter().any(|name| bare(name) == relation.name) {
@@ -209,6 +212,10 @@ impl Snapshot {
 }
 
 impl Relation {
+    pub fn inherits_rule(&self) -> bool {
+        self.guard.as_ref().is_some_and(|guard| guard.inherited)
+    }
+
     pub fn placement(&self) -> Option<Placement> {
         let guard = self.guard.as_ref()?;
         let mut placement: Placement = serde_json::from_str(guard.comment.as_ref()?).ok()?;

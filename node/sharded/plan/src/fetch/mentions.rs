@@ -4,17 +4,17 @@
 
 use std::ops::Range;
 
-use pg_query::NodeRef;
-use pg_query::protobuf::{RangeVar, ScanToken, Token};
+use pg_query::protobuf::{RangeVar, ScanToken, SelectStmt, Token};
+use pg_query::{NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
-use crate::expression::{multi_shard_error, names};
-use crate::statement::{Statement, tokens};
+use crate::expression::{multi_shard_error, names, statement_sql};
+use crate::statement::{Statement, read_one, tokens};
 use crate::tree::{Part, walk};
 
 pub(super) struct Mentions<'a> {
-    text: &'a str,
+    pub(super) text: &'a str,
     tokens: Vec<ScanToken>,
     /// The relations that it reads, without WITH queries.
     pub(super) tables: Vec<Mention>,
@@ -38,7 +38,7 @@ pub(super) struct Mention {
 }
 
 impl Mention {
-    fn of(table: &RangeVar) -> Self {
+    pub(super) fn of(table: &RangeVar) -> Self {
         let (schema, name) = (table.schemaname.clone(), table.relname.clone());
         let parts = [&schema, &name].into_iter().filter(|part| !part.is_empty());
         Self {
@@ -113,6 +113,59 @@ impl<'a> Mentions<'a> {
         }
         self.edits.push((self.span(first - usize::from(is_query), last), sql));
         Ok(())
+    }
+
+    /// Where a query with FROM is in the text. `None` if it was replaced, or is not in one piece.
+    pub(super) fn of_query(&self, select: &SelectStmt) -> Option<Range<usize>> {
+        let mut inside = select.with_clause.as_ref().map(|with| with.location);
+        for node in
+            select.target_list.iter().chain(&select.from_clause).take(1).filter_map(|it| it.node.as_ref())
+        {
+            walk(node, |part| match part {
+                Part::Node(NodeRef::ResTarget(it)) => inside = inside.or(Some(it.location)),
+                Part::Node(NodeRef::RangeVar(it)) => inside = inside.or(Some(it.location)),
+                _ => {}
+            });
+        }
+        let before = &self.tokens[..=self.token_at(inside?).ok()?];
+        let first = before.iter().rposition(|it| matches!(it.token(), Token::Select | Token::With))?;
+        let mut depth = 0;
+        let length = self.tokens[first..].iter().map(ScanToken::token).position(|token| {
+            depth += i32::from(token == Token::Ascii40) - i32::from(token == Token::Ascii41);
+            depth < 0
+                || depth == 0
+                    && match token {
+                        Token::Ascii59
+                        | Token::Union
+                        | Token::Intersect
+                        | Token::Except
+                        | Token::Returning => true,
+                        Token::Order => select.sort_clause.is_empty(),
+                        Token::Limit | Token::Fetch => select.limit_count.is_none(),
+                        Token::Offset => select.limit_offset.is_none(),
+                        _ => false,
+                    }
+        })?;
+        let span = self.span(first, first + length - 1);
+        if self.edits.iter().any(|(edited, _)| edited.contains(&span.start)) {
+            return None;
+        }
+        // The grammar confirms the guess.
+        let found = statement_sql(read_one(self.text.get(span.clone())?).ok()?.node).ok()?;
+        (found == statement_sql(NodeEnum::SelectStmt(Box::new(select.clone()))).ok()?).then_some(span)
+    }
+
+    /// Also forgets what the query mentions.
+    pub(super) fn replace_query(&mut self, span: Range<usize>, sql: String) {
+        let is_outside = |position: i32| usize::try_from(position).ok().is_none_or(|at| !span.contains(&at));
+        self.tables.retain(|table| is_outside(table.position));
+        self.columns.retain(|(_, position)| is_outside(*position));
+        self.edits.push((span, sql));
+    }
+
+    /// The original text with only this change.
+    pub(super) fn text_with(&self, span: Range<usize>, sql: &str) -> String {
+        format!("{} {sql} {}", &self.text[..span.start], &self.text[span.end..])
     }
 
     pub(super) fn insert(&mut self, position: i32, sql: String) {

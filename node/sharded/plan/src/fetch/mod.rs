@@ -1,43 +1,52 @@
 //! The plan for any statement that needs rows of several shards in one place.
 //!
-//! Each shard returns the needed rows of all tables with one query, so that they come from one snapshot. The statement
-//! then runs with an array parameter in the place of each table. The rows are in PostgreSQL's binary format of the
-//! table's row type, so their values, types and collations do not depend on any setting.
+//! Each shard returns the needed rows of all tables, and the results of the subqueries that it can compute, with one
+//! query, so that they come from one snapshot. The statement then runs with these rows in their places. They are in
+//! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
 
+mod decorrelate;
 mod mentions;
 mod pushdown;
+mod subqueries;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use mentions::{Mention, Mentions};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
-use pushdown::Findings;
 use quartet_pgwire::{SqlError, Type};
 
 use super::expression::{is_system_column, multi_shard_error};
 use super::schema::{Location, Schema};
 use super::shape::Shape;
 use super::statement::{Statement, read_one};
+use crate::moved::{Carrier, Stored, weighted};
 use crate::shape::Column;
+use mentions::{Mention, Mentions};
+use pushdown::Findings;
 
 /// GROUP BY cannot compare them.
 const WITHOUT_EQUALITY: [Type; 5] = [Type::JSON, Type::JSON_ARRAY, Type::XML, Type::POINT, Type::POLYGON];
 
-#[derive(Debug)]
+/// Planning begins again after each subquery that has become a join.
+const JOINS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
 pub struct Fetch {
+    /// The plan is valid only if there are none. Add these queries to [`Site::described`], and plan again.
+    pub undescribed: Vec<String>,
     pub sources: Vec<Source>,
-    /// The statement with one more parameter for each source.
+    /// The statement with one more parameter for each carrier.
     pub sql: String,
     /// Quoted names of the tables that it updates or deletes from.
     pub changed: Vec<String>,
 }
 
-/// The rows for one mention of a table.
+/// The rows for one mention of a table, or for a subquery.
 #[derive(Debug)]
 pub struct Source {
     /// False if the first of the statement's shards has all rows.
     pub is_sharded: bool,
+    pub carriers: Vec<Carrier>,
     /// An item for each column of the table, NULL if it is not needed.
     values: Vec<String>,
     /// From FROM to the end of the query.
@@ -53,16 +62,45 @@ pub struct Site<'a> {
     pub sees_first_shard: bool,
     /// Names of the session's temporary relations.
     pub temporary: &'a BTreeSet<String>,
+    /// The columns of queries, as PostgreSQL describes them.
+    pub described: &'a HashMap<String, Vec<crate::Column>>,
+    /// The array type in which values of a type can move.
+    pub array_of: &'a (dyn Fn(u32) -> Option<u32> + Sync),
+    /// For each source, once the rows have been fetched.
+    pub stored: &'a [Stored],
 }
 
 impl Fetch {
     pub fn new(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
-        let statement = read_one(text)?;
-        statement.depth.with_stack(|| Self::of(schema, text, &statement, site))
+        let (mut text, mut joins) = (text.to_owned(), 0);
+        loop {
+            let (statement, mut fetch) = (read_one(&text)?, Self::default());
+            let mut mentions = statement.depth.with_stack(|| Mentions::of(&text, &statement));
+            match statement.depth.with_stack(|| fetch.add_subqueries(schema, &statement, &mut mentions, site))
+            {
+                Some(better) if joins < JOINS_MAX => (text, joins) = (better, joins + 1),
+                _ => {
+                    return statement
+                        .depth
+                        .with_stack(|| fetch.add_tables(schema, &statement, mentions, site));
+                }
+            }
+        }
     }
 
-    fn of(schema: &Schema, text: &str, statement: &Statement, site: Site<'_>) -> Result<Self, SqlError> {
-        let (mut mentions, mut sources) = (Mentions::of(text, statement), Vec::new());
+    /// The number of its first parameter, and where its rows are.
+    fn next_source(&self, site: Site<'_>) -> (usize, Stored) {
+        let used: usize = self.sources.iter().map(|source| source.carriers.len()).sum();
+        (site.parameters + used + 1, site.stored.get(self.sources.len()).copied().unwrap_or_default())
+    }
+
+    fn add_tables(
+        mut self,
+        schema: &Schema,
+        statement: &Statement,
+        mut mentions: Mentions<'_>,
+        site: Site<'_>,
+    ) -> Result<Self, SqlError> {
         let findings = pushdown::findings(schema, statement);
         let locks = statement.scan.locks;
         if locks && !locks_while_fetching(&statement.node, &mentions, &findings) {
@@ -71,21 +109,20 @@ impl Fetch {
         for table in mentions.tables.clone() {
             let is_sharded = match schema.location(&table.schema, &table.name) {
                 Location::Sharded(_) => true,
-                _ if schema.is_view(&table.schema, &table.name) => true,
+
                 Location::Catalog => continue,
                 _ if site.sees_first_shard || site.temporary.contains(&table.name) => continue,
                 Location::Reference | Location::FirstShard => false,
             };
-            let parameter = site.parameters + sources.len() + 1;
-            if parameter > usize::from(u16::MAX) {
-                return Err(multi_shard_error("this number of parameters"));
-            }
-            let found = findings.get(&table.position);
-            let values =
-                replace(&mut mentions, &table, schema.shapes.get(&table.name), found, parameter, locks)?;
-            sources.push(Source { is_sharded, values, rest: rest(&table, found) });
+            let (found, shape) = (findings.get(&table.position), schema.shapes.get(&table.name));
+            let values = replace(&mut mentions, &table, shape, found, self.next_source(site), locks)?;
+            let carriers = vec![Carrier::Rows(shape.map_or(&table.path, |shape| &shape.path).clone())];
+            self.sources.push(Source { is_sharded, carriers, values, rest: rest(&table, found) });
         }
-        Ok(Self { sources, changed: std::mem::take(&mut mentions.changed), sql: mentions.edited() })
+        if self.next_source(site).0 > usize::from(u16::MAX) {
+            return Err(multi_shard_error("this number of parameters"));
+        }
+        Ok(Self { changed: std::mem::take(&mut mentions.changed), sql: mentions.edited(), ..self })
     }
 
     /// The query for a shard. Each of its rows has the index of a source, and one row of that. `None` if it has none.
@@ -94,7 +131,8 @@ impl Fetch {
         let query = |(at, Source { values, rest, .. }): (usize, &Source)| {
             format!("(SELECT {at}, pg_catalog.record_send(ROW({})) {rest})", values.join(", "))
         };
-        Some(own.map(query).collect::<Vec<_>>().join(" UNION ALL ")).filter(|query| !query.is_empty())
+        let query = own.map(query).collect::<Vec<_>>().join(" UNION ALL ");
+        (!query.is_empty()).then(|| format!("SELECT {}", weighted(&query)))
     }
 }
 
@@ -138,7 +176,7 @@ fn replace(
     table: &Mention,
     shape: Option<&Shape>,
     found: Option<&Findings>,
-    parameter: usize,
+    (parameter, stored): (usize, Stored),
     locks: bool,
 ) -> Result<Vec<String>, SqlError> {
     let alias = escape_identifier(table.alias());
@@ -146,7 +184,7 @@ fn replace(
     let named = names(mentions, table)?;
     let Some((shape, found)) = shape.zip(found) else {
         let path = shape.map_or(&table.path, |shape| &shape.path);
-        mentions.replace(table, &format!("pg_catalog.unnest(${parameter}::{path}[])"))?;
+        mentions.replace(table, &stored.table(path, parameter))?;
         return Ok(vec![format!("{alias}.*")]);
     };
     // Any other name after the alias is the whole row, or a function of it.
@@ -163,11 +201,11 @@ fn replace(
     }
     // FOR UPDATE OF can name a subquery, but no function.
     if is_whole && !locks {
-        mentions.replace(table, &format!("pg_catalog.unnest(${parameter}::{}[])", shape.path))?;
+        mentions.replace(table, &stored.table(&shape.path, parameter))?;
         return Ok(vec![format!("{alias}.*")]);
     }
     let list = needed().map(|column| escape_identifier(&column.name)).collect::<Vec<_>>().join(", ");
-    mentions.replace(table, &format!("(SELECT {list} FROM {})", shape.rows_in(parameter)))?;
+    mentions.replace(table, &format!("(SELECT {list} FROM {})", shape.rows_in(parameter, stored)))?;
     // A domain may reject NULL.
     let value = |it: &Column| if is_needed(it) || it.domain { qualified(it) } else { it.cast_sql("NULL") };
     Ok(shape.columns.iter().map(value).collect())

@@ -5,16 +5,16 @@
 use std::collections::HashMap;
 
 use pg_query::protobuf::{
-    AExprKind, JoinType, LimitOption, LockClauseStrength, LockWaitPolicy, RangeVar, ResTarget, SelectStmt,
-    SortByDir, SortByNulls,
+    JoinType, LimitOption, LockClauseStrength, LockWaitPolicy, RangeVar, ResTarget, SelectStmt, SortByDir,
+    SortByNulls,
 };
 use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
 
 use crate::aggregate::is_aggregate;
-use crate::expression::{check, function_name, is_random, names, parts, sql};
+use crate::expression::{check, function_name, is_random, names, parts, sides, sql};
 use crate::key::Key;
-use crate::merge::{first_rows, integer, is_constant, is_star, value};
+use crate::merge::{at_position, first_rows, is_constant, value};
 use crate::placement::KeyType;
 use crate::pruning::conjuncts;
 use crate::scan::Scan;
@@ -260,17 +260,6 @@ fn locking(clause: &Node) -> Option<String> {
     Some(format!(" FOR {strength}{wait}"))
 }
 
-/// Both readings of `left = right`.
-fn sides(node: &Node) -> impl Iterator<Item = (&Node, &Node)> {
-    let pair = match &node.node {
-        Some(NodeEnum::AExpr(it)) if it.kind() == AExprKind::AexprOp && names(&it.name) == ["="] => {
-            it.lexpr.as_deref().zip(it.rexpr.as_deref())
-        }
-        _ => None,
-    };
-    pair.into_iter().flat_map(|(left, right)| [(left, right), (right, left)])
-}
-
 /// The expression that an item of ORDER BY refers to. `None` if that is not certain.
 fn sorted<'a>(select: &'a SelectStmt, item: &'a Node) -> Option<&'a Node> {
     let Some(words) = column_of(Some(item)) else { return at_position(select, item) };
@@ -287,11 +276,6 @@ fn sorted<'a>(select: &'a SelectStmt, item: &'a Node) -> Option<&'a Node> {
         [target] if target.name == *name => target.val.as_deref(),
         _ => None,
     }
-}
-
-fn at_position<'a>(select: &'a SelectStmt, item: &Node) -> Option<&'a Node> {
-    let targets = select.target_list.get(..usize::try_from(integer(item)?).ok()?)?;
-    value(targets.last()?).filter(|_| !targets.iter().any(is_star))
 }
 
 fn column_of(node: Option<&Node>) -> Option<Vec<String>> {

@@ -3,19 +3,19 @@
 
 mod database;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
-use pg_query::NodeRef;
+use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_pgwire::{Bind, SqlError, Type};
 
 use crate::tree::{Part, walk};
 use crate::{
-    Action, Column, Evaluation, Fetch, Parameters, Route, Schema, Site, Statement, Strategy, plan, read_one,
-    several,
+    Action, Column, Evaluation, Fetch, Parameters, Route, Schema, Site, Statement, Stored, Strategy, plan,
+    read_one, several,
 };
 
-const FILES: [&str; 4] = ["pruning", "routes", "merging", "fetching"];
+const FILES: [&str; 5] = ["pruning", "routes", "merging", "fetching", "subqueries"];
 const PLAN: &str = "  -- ";
 
 #[test]
@@ -33,6 +33,7 @@ fn statements_have_their_expected_plans() {
         let found = found.join("\n") + "\n";
         if std::env::var_os("QUARTET_UPDATE").is_some() {
             std::fs::write(&path, &found).unwrap();
+            continue;
         }
         let same =
             found.lines().zip(expected.lines()).take_while(|(found, expected)| found == expected).count();
@@ -70,10 +71,9 @@ fn is_statement(line: &str) -> bool {
 /// `$1` is 1, and `$2` is 11.
 fn explain(schema: &Schema, sql: &str) -> Result<Vec<String>, SqlError> {
     let statement = read_one(sql)?;
-    match &statement.action {
-        Action::Query => {}
-        Action::Refused(error) => return Err(error.clone()),
-        other => return statement.check_definition(schema).map(|()| vec![format!("{other:?}")]),
+    statement.check_support(schema.shards)?;
+    if statement.action != Action::Query {
+        return statement.check_definition(schema).map(|()| vec![format!("{:?}", statement.action)]);
     }
     let (plan, mut bind) = (plan(schema, &statement)?, Bind::default());
     bind.values = vec![Some("1".into()), Some("11".into())];
@@ -81,9 +81,10 @@ fn explain(schema: &Schema, sql: &str) -> Result<Vec<String>, SqlError> {
         Route::Views => return Ok(vec!["depends on its views".into()]),
         Route::FirstShard => (vec![0], None),
         Route::AllShards(strategy) => ((0..schema.shards).collect(), Some(strategy)),
-        Route::Sharded { keys, colocated } => {
+        Route::Sharded { keys, needs_first } => {
             let shards = keys.shards(schema, Parameters { bind: &bind, types: &[] });
-            let strategy = (shards.len() > 1).then(|| several(schema, &statement, colocated)).transpose()?;
+            let strategy =
+                (shards.len() > 1).then(|| several(schema, &statement, needs_first)).transpose()?;
             (shards, strategy)
         }
     };
@@ -100,16 +101,26 @@ fn steps(schema: &Schema, statement: &Statement, strategy: &Strategy) -> Result<
             let partial = merge.partial(&output)?;
             vec![
                 format!("each: {partial}"),
-                format!("merge: {}", merge.combined(&output, &columns(&partial), 1)?),
+                format!("merge: {}", merge.combined(&output, &columns(&partial), 1, Stored::default())?),
             ]
         }
         Strategy::Fetched | Strategy::Broadcast => {
-            let site = Site {
-                parameters: statement.scan.parameters.into(),
-                sees_first_shard: false,
-                temporary: &BTreeSet::new(),
+            let mut described = HashMap::new();
+            let fetch = loop {
+                let site = Site {
+                    parameters: statement.scan.parameters.into(),
+                    sees_first_shard: false,
+                    temporary: &BTreeSet::new(),
+                    described: &described,
+                    array_of: &Some,
+                    stored: &[],
+                };
+                let fetch = Fetch::new(schema, &statement.text, site)?;
+                if fetch.undescribed.is_empty() {
+                    break fetch;
+                }
+                described.extend(fetch.undescribed.into_iter().map(|query| (query.clone(), columns(&query))));
             };
-            let fetch = Fetch::new(schema, &statement.text, site)?;
             let sources = fetch
                 .sources
                 .iter()
@@ -117,7 +128,7 @@ fn steps(schema: &Schema, statement: &Statement, strategy: &Strategy) -> Result<
             sources.chain([format!("{strategy:?}: {}", fetch.sql)]).collect()
         }
         Strategy::Evaluated => {
-            let (query, insert) = Evaluation::new(schema, statement)?.statements(0, 1)?;
+            let (query, insert) = Evaluation::new(schema, statement)?.statements(0, 1, Stored::default())?;
             vec![format!("compute: {query}"), format!("each: {insert}")]
         }
     })
@@ -125,16 +136,14 @@ fn steps(schema: &Schema, statement: &Statement, strategy: &Strategy) -> Result<
 
 /// In the place of PostgreSQL's description of a query: all its columns are `bigint`.
 fn columns(sql: &str) -> Vec<Column> {
-    let mut columns = Vec::new();
-    walk(&read_one(sql).unwrap().node, |part| {
-        if let Part::Node(NodeRef::ResTarget(target)) = part {
-            let name = if target.name.is_empty() {
-                crate::expression::sql(target.val.as_ref().unwrap()).unwrap()
-            } else {
-                target.name.clone()
-            };
-            columns.push(Column { name, oid: Type::INT8.oid(), modifier: u32::MAX });
-        }
-    });
-    columns
+    let NodeEnum::SelectStmt(select) = read_one(sql).unwrap().node else { panic!("{sql}") };
+    let name = |target: &Node| match &target.node {
+        Some(NodeEnum::ResTarget(target)) if !target.name.is_empty() => target.name.clone(),
+        _ => crate::expression::sql(crate::merge::value(target).unwrap()).unwrap(),
+    };
+    select
+        .target_list
+        .iter()
+        .map(|it| Column { name: name(it), oid: Type::INT8.oid(), modifier: u32::MAX })
+        .collect()
 }

@@ -30,8 +30,7 @@ SELECT a FROM orders WHERE k = 11.0
   -- Rows
 SELECT a FROM orders AS o (a, k) WHERE k = 11
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "o".* FROM "orders" AS "o"
-  -- Fetched: SELECT a FROM  pg_catalog.unnest($1::orders[])  AS o (a, k) WHERE k = 11
+  -- Rows
 
 -- Keys pass through joins and into subqueries
 SELECT 1 FROM orders JOIN items USING (k) WHERE orders.k = 11
@@ -53,18 +52,18 @@ MERGE INTO orders o USING (VALUES (11)) AS v (k) ON o.k = v.k WHEN MATCHED THEN 
 -- A table in any other place needs all shards
 SELECT 1 FROM orders WHERE k = 11 LIMIT (SELECT count(*) FROM items)
   -- any instance of [0, 1, 2]
+  -- from each: SELECT result.* FROM (SELECT count(*) AS quartet_0 FROM items) AS result
   -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (k = 11)
-  -- from each: SELECT "items"."k" FROM "items" AS "items"
-  -- Fetched: SELECT 1 FROM  (SELECT "k" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11 LIMIT (SELECT count(*) FROM  (SELECT "k" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" )
+  -- Fetched: SELECT 1 FROM  (SELECT "k" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11 LIMIT ( SELECT c0 AS "count(*)" FROM (SELECT COALESCE(sum(c0), 0)::int8 FROM ((SELECT * FROM (SELECT count(*) AS quartet_0 FROM items) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) )
 SELECT xmlelement(NAME x, (SELECT max(a) FROM items))
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "items"."a" FROM "items" AS "items"
-  -- Fetched: SELECT xmlelement(NAME x, (SELECT max(a) FROM  (SELECT "a" FROM pg_catalog.unnest($1::items[]) AS quartet_rows ("k", "a", "b")) AS "items" ))
+  -- from each: SELECT result.* FROM (SELECT max(a) AS quartet_0 FROM items) AS result
+  -- Fetched: SELECT xmlelement(NAME x, ( SELECT c0 AS "max(a)" FROM (SELECT max(c0) FROM ((SELECT * FROM (SELECT max(a) AS quartet_0 FROM items) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) ))
 SELECT rank() OVER w FROM countries WINDOW w AS (ORDER BY (SELECT max(a) FROM items))
   -- any instance of [0, 1, 2]
-  -- from one: SELECT "countries"."a" FROM "countries" AS "countries"
-  -- from each: SELECT "items"."a" FROM "items" AS "items"
-  -- Fetched: SELECT rank() OVER w FROM  (SELECT "a" FROM pg_catalog.unnest($1::countries[]) AS quartet_rows ("k", "a", "b")) AS "countries"  WINDOW w AS (ORDER BY (SELECT max(a) FROM  (SELECT "a" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" ))
+  -- from each: SELECT result.* FROM (SELECT max(a) AS quartet_0 FROM items) AS result
+  -- from one: SELECT  FROM "countries" AS "countries"
+  -- Fetched: SELECT rank() OVER w FROM  (SELECT  FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b")) AS "countries"  WINDOW w AS (ORDER BY ( SELECT c0 AS "max(a)" FROM (SELECT max(c0) FROM ((SELECT * FROM (SELECT max(a) AS quartet_0 FROM items) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) ))
 
 -- Names have a scope
 WITH orders AS (SELECT 1) TABLE orders
@@ -79,5 +78,4 @@ WITH RECURSIVE x AS (TABLE orders), orders AS (SELECT 1) TABLE x
   -- any instance of [0]
 WITH orders AS (SELECT a AS k FROM orders) SELECT 1 FROM orders WHERE k = 11
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders"
-  -- Fetched: WITH orders AS (SELECT a AS k FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders" ) SELECT 1 FROM orders WHERE k = 11
+  -- Rows

@@ -14,12 +14,12 @@ pub(crate) mod prepared;
 
 use std::time::Instant;
 
-use prepared::Prepared;
 use quartet_pgwire::SqlState;
 
 use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
 use crate::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
+use prepared::Prepared;
 
 /// Runs last in a transaction. Whatever the client has set, the commit then waits for a synchronous replica, and warns
 /// if it stops waiting.

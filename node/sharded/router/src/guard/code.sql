@@ -37,6 +37,8 @@ BEGIN
   END IF;
   IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = name AND conname = 'quartet_shard') THEN
     RETURN quartet.check_repeated(name);
+  ELSIF current_setting('quartet.confined', true) = 'on' THEN
+    RETURN true;
   END IF;
   -- The router accepts a trigger of a distributed table only if each of its own statements stays on one shard.
   caller := substring(callers[2] FROM '^PL/pgSQL function ([^\n]*)\(\) line \d+ (?![^\n]*EXECUTE)');
@@ -46,7 +48,7 @@ BEGIN
   END IF;
   RAISE assert_failure USING SCHEMA = 'quartet',
     MESSAGE = format('a function or trigger uses the sharded table %s, but would see only one shard', name),
-    HINT = 'Send its statements to the router one by one.';
+    HINT = 'Send its statements to the router one by one. If it needs the rows of one key only, use SET LOCAL quartet.key.';
 END $$;
 
 CREATE OR REPLACE FUNCTION quartet.check_repeated(name regclass) RETURNS boolean LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$

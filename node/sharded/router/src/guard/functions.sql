@@ -1,6 +1,7 @@
 -- The functions that routers need in every database of every shard. After a change, increase `VERSION`.
 --
--- Routers set `quartet.session` when they connect: `routed` for the whole database, `direct` for a single shard.
+-- Routers set `quartet.session` when they connect: `routed` for all shards, `direct` for one of them, `whole` if there is only one.
+-- `quartet.confined` is on where `quartet.key` has sent a transaction.
 -- They set `quartet.scope` while a statement runs on all shards: `definition` for DDL, `copies` for a reference table.
 -- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows. It is `inserts` for TRUNCATE.
 --
@@ -77,20 +78,24 @@ END $$;
 CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
   callers text;
+  session text := coalesce(current_setting('quartet.session', true), '');
 BEGIN
   GET DIAGNOSTICS callers = PG_CONTEXT;
-  IF TG_EVENT = 'ddl_command_end' THEN
+  IF TG_EVENT = 'ddl_command_end' AND session <> 'whole' THEN
     PERFORM quartet.check_new_objects(current_setting('search_path'));
   END IF;
-  IF strpos(callers, E'\n') = 0 OR current_setting('quartet.session', true) IS DISTINCT FROM 'routed'
-     OR current_setting('quartet.scope', true) = 'definition' THEN
+  IF session <> 'whole'
+     AND (strpos(callers, E'\n') = 0 OR session <> 'routed' OR current_setting('quartet.scope', true) = 'definition') THEN
     RETURN;
   ELSIF TG_EVENT = 'sql_drop' THEN
     PERFORM FROM pg_event_trigger_dropped_objects() WHERE original AND NOT is_temporary;
   ELSE
     PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp';
   END IF;
-  IF FOUND THEN
+  IF FOUND AND session = 'whole' THEN
+    -- Tells the router to read the catalog again. No setting holds back INFO.
+    RAISE INFO 'defined' USING SCHEMA = 'quartet';
+  ELSIF FOUND THEN
     RAISE assert_failure USING SCHEMA = 'quartet',
       MESSAGE = format('%s in a function would run on only one shard', TG_TAG),
       HINT = 'Send it to the router as a statement of its own.';

@@ -23,6 +23,7 @@ use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
 use quartet_plan::Placement;
 use quartet_plan::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Oids, Placements};
+pub(crate) use statements::add_constraint;
 use statements::{CONSTRAINT, Wanted};
 
 use crate::instance::{Instance, QueryError, value_on_each};
@@ -99,7 +100,7 @@ impl Definition<'_> {
             return Err(refused(name, &fault.why).into());
         }
         let wanted = Wanted { first, placements: &after.placements, unchecked: &[] };
-        for ((instance, own), place) in instances.iter_mut().zip(&snapshots).zip(&after.oids) {
+        for ((instance, own), place) in instances.iter_mut().zip(&snapshots).zip(&*after.oids) {
             let statements = wanted.statements(instance.target.shard, own).into_values().flatten();
             let statements = statements.collect::<Vec<_>>().join(";\n");
             if self.settings.shards > 1 && !statements.is_empty() {
@@ -123,9 +124,12 @@ impl Definition<'_> {
         let mut placements = Placements::new();
         for table in &after.relations {
             let earlier = self.before.snapshot.relation(table.oid);
-            let is_copy = earlier.is_none() && self.created == Some(&table.name);
-            let stored = table.placement().filter(|_| !is_copy);
+            let is_copy = earlier.is_none() && self.created == Some(&table.name) && !table.inherits_rule();
             let was = self.before.placements.get(&table.oid);
+            // A partition that is detached keeps the constraint, but not the comment of its table.
+            let is_detached = table.guard.is_some() && earlier.is_some_and(Relation::inherits_rule);
+            let stored =
+                table.placement().filter(|_| !is_copy).or_else(|| was.filter(|_| is_detached).cloned());
             if was.is_some() && stored.is_none() {
                 return Err(refused(
                     &table.name,

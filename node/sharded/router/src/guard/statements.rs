@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot, Timed};
 use quartet_plan::catalog::{Placements, relatives};
-use quartet_plan::{Placement, shared_time};
+use quartet_plan::{Placement, Sharding, shared_time};
 
 /// The name of the constraint that every distributed table has.
 pub(super) const CONSTRAINT: &str = "quartet_shard";
@@ -52,24 +52,26 @@ impl Wanted<'_> {
     }
 }
 
+pub(crate) fn add_constraint(path: &str, rule: Option<&Sharding>, shard: u16) -> String {
+    let condition =
+        rule.map_or("true".into(), |it| format!("{} OR quartet.misplaced()", it.condition(shard)));
+    format!("ALTER TABLE {path} ADD CONSTRAINT {CONSTRAINT} CHECK ({condition})")
+}
+
 /// The constraint that rejects rows of other shards, and triggers that reject changes of only one shard.
 fn guard(table: &Relation, wanted: Option<&Placement>, shard: u16, unchecked: bool) -> Vec<String> {
     let (path, stored, mut statements) = (&table.path, table.placement(), Vec::new());
-    let is_other = stored.as_ref().map(|it| &it.sharding) != wanted.map(|it| &it.sharding);
+    let is_other =
+        !table.inherits_rule() && stored.as_ref().map(|it| &it.sharding) != wanted.map(|it| &it.sharding);
     if table.guard.is_some() && (is_other || wanted.is_none()) {
         statements.push(format!("ALTER TABLE {path} DROP CONSTRAINT {CONSTRAINT}"));
     }
     if let Some(wanted) = wanted {
         if is_other {
-            let condition = wanted
-                .sharding
-                .as_ref()
-                .map_or("true".into(), |it| format!("{} OR quartet.misplaced()", it.condition(shard)));
             let later = if unchecked && wanted.sharding.is_some() { " NOT VALID" } else { "" };
-            statements
-                .push(format!("ALTER TABLE {path} ADD CONSTRAINT {CONSTRAINT} CHECK ({condition}){later}"));
+            statements.push(add_constraint(path, wanted.sharding.as_ref(), shard) + later);
         }
-        if stored.as_ref() != Some(wanted) {
+        if stored.as_ref() != Some(wanted) && !table.inherits_rule() {
             // Plain data can always be serialized.
             let comment = escape_literal(&serde_json::to_string(wanted).unwrap_or_default());
             statements.push(format!("COMMENT ON CONSTRAINT {CONSTRAINT} ON {path} IS {comment}"));

@@ -87,6 +87,7 @@ impl Instance {
             failure: None,
             in_transaction: false,
             broken: false,
+            has_defined: false,
         };
         instance.frames.trust();
         let mut hello = BytesMut::new();

@@ -61,6 +61,8 @@ pub(crate) struct Instance {
     failure: Option<QueryError>,
     in_transaction: bool,
     broken: bool,
+    /// The only shard has reported DDL since this was last cleared.
+    pub(crate) has_defined: bool,
 }
 
 impl Instance {
@@ -116,9 +118,40 @@ impl Instance {
     /// Closes a prepared statement.
     pub(crate) fn close(&mut self, number: u64) {
         if self.prepared.remove(&number) {
-            // Fails only for a zero byte in the name.
-            let _ = frontend::close(Subject::Statement.into(), &format!("q{number}"), &mut self.queued);
+            self.close_named(&format!("q{number}"));
         }
+    }
+
+    /// Prepares a statement under a name of the client. The caller must close it.
+    pub(crate) async fn prepare_as(
+        &mut self,
+        name: &str,
+        sql: &str,
+        types: Vec<u32>,
+    ) -> Result<(), QueryError> {
+        if let Some(number) = name.strip_prefix('q').and_then(|number| number.parse().ok()) {
+            self.close(number);
+        }
+        let mut request = BytesMut::new();
+        frontend::parse(name, sql, types, &mut request)?;
+        frontend::sync(&mut request);
+        self.send(&request).await?;
+        self.skip_responses().await
+    }
+
+    pub(crate) fn close_named(&mut self, name: &str) {
+        // Fails only for a zero byte in the name.
+        let _ = frontend::close(Subject::Statement.into(), name, &mut self.queued);
+    }
+
+    /// Reads the responses to all requests so far. PostgreSQL takes no large request while it sends one.
+    pub(crate) async fn skip_responses(&mut self) -> Result<(), QueryError> {
+        if self.unread > 0 {
+            let queued = self.queued.split();
+            self.write(&queued).await?;
+            while self.next_message().await?.is_some() {}
+        }
+        Ok(())
     }
 
     /// Closes the portal with the first request after its name was dropped.
@@ -182,6 +215,9 @@ impl Instance {
                     }
                     // The error of a skipped response is the cause of later ones in its transaction.
                     self.failure.take_if(|_| status != TransactionStatus::Failed);
+                }
+                Backend::NoticeResponse if field_of(&frame.body, Field::Schema) == "quartet" => {
+                    self.has_defined = true;
                 }
                 _ if self.unread > 1 => {}
                 // PostgreSQL only warns if it has stopped waiting for a replica.

@@ -78,27 +78,12 @@ fn a_trigger_cannot_use_the_sequence_of_its_own_shard() {
 }
 
 #[test]
-fn only_needed_rows_and_columns_count_for_the_limit() {
+fn explain_shows_the_route_and_the_conditions_of_fetched_rows() {
     test(async |cluster| {
         let client = cluster.client().await;
-        run(&client, "INSERT INTO data SELECT n, '' FROM generate_series(1, 70) AS n").await;
-        run(&client, "UPDATE data SET value = repeat('x', 1 << 20)").await;
-        let lengths = "SELECT array_length(array_agg(length(value)), 1) FROM data";
-        let error = client.simple_query(lengths).await.unwrap_err();
-        assert!(error.as_db_error().unwrap().message().contains("more than 64 MiB"), "{error:?}");
-        let few = format!("{lengths} WHERE id % 35 = 1");
-        assert_eq!(lines(&client, &few).await, ["2"]);
-        assert_eq!(lines(&client, "SELECT count(DISTINCT id) FROM data").await, ["70"]);
-        assert_eq!(
-            lines(&client, "SELECT ARRAY[length(value)] FROM data d ORDER BY d.id LIMIT 1").await,
-            ["{1048576}"]
-        );
-        let route = lines(&client, &format!("EXPLAIN {few}")).await;
+        let route = lines(&client, "EXPLAIN SELECT array_agg(value) FROM data WHERE id % 35 = 1").await;
         assert!(route[0].starts_with("Route: shards 0, 1") && route[1].contains("% 35"), "{route:?}");
         assert_eq!(lines(&client, "EXPLAIN SELECT * FROM data WHERE id = 7").await[0], "Route: shard 1");
-        // More rows than one request returns.
-        run(&client, "INSERT INTO data SELECT generate_series(71, 25000)").await;
-        assert_eq!(lines(&client, "SELECT count(DISTINCT id) FROM data").await, ["25000"]);
     });
 }
 
@@ -126,5 +111,27 @@ fn a_change_does_not_judge_new_rows_by_fetched_ones() {
         };
         tokio::join!(run(&client, "DELETE FROM data WHERE id NOT IN (SELECT id FROM kept)"), commit);
         assert_eq!(ids(&client).await, [9]);
+    });
+}
+
+#[test]
+fn a_change_that_joins_an_unsharded_table_does_not_block_other_keys() {
+    test(async |cluster| {
+        let (client, other) = (cluster.client().await, cluster.other_client().await);
+        run(
+            &client,
+            "CREATE TABLE names AS SELECT 8 AS id, 'new' AS name; INSERT INTO data VALUES (1), (8), (9)",
+        )
+        .await;
+        run(
+            &client,
+            "BEGIN; UPDATE data SET value = name FROM names WHERE data.id = 8 AND names.id = data.id",
+        )
+        .await;
+        run(&other, "SET lock_timeout = '5s'; UPDATE data SET value = 'other' WHERE id <> 8").await;
+        assert_eq!(
+            lines(&client, "COMMIT; SELECT value FROM data ORDER BY id").await,
+            ["other", "new", "other"]
+        );
     });
 }

@@ -12,6 +12,8 @@ mod isolation;
 #[cfg(test)]
 mod literals;
 #[cfg(test)]
+mod nested;
+#[cfg(test)]
 mod parts;
 #[cfg(test)]
 mod pool;
@@ -115,8 +117,12 @@ async fn compare(one: &Server, cluster: &Cluster, name: &str, with_extended: boo
     let (one, many) = (one.client("postgres").await, cluster.client().await);
     let mut wrong = Vec::new();
     for line in file(name).lines() {
-        let Some((kind @ ("=" | "!"), sql)) = line.split_once(' ') else { continue };
+        let Some((kind @ ("=" | "!" | ">"), sql)) = line.split_once(' ') else { continue };
         let found = if with_extended { extended(&many, sql).await } else { simple(&many, sql).await };
+        if kind == ">" {
+            assert_eq!(found, Answer::Changed(0), "{sql}");
+            continue;
+        }
         if kind == "!" {
             if found != Answer::Error("0A000".into()) {
                 wrong.push(format!("{sql}\n  is not rejected: {found:?}"));
@@ -127,7 +133,7 @@ async fn compare(one: &Server, cluster: &Cluster, name: &str, with_extended: boo
         let expected = if with_extended { extended(&one, sql).await } else { simple(&one, sql).await };
         let (expected, found) = (expected.sorted(ordered), found.sorted(ordered));
         if expected != found {
-            wrong.push(format!("{sql}\n  one server:  {expected:?}\n  two shards: {found:?}"));
+            wrong.push(format!("{sql}\n  one server:  {expected:?}\n  the router: {found:?}"));
         }
     }
     wrong
@@ -140,7 +146,12 @@ fn file(name: &str) -> String {
 
 #[cfg(test)]
 async fn check(name: &str, with_extended: bool) {
-    let (one, cluster) = (Server::start(), Cluster::start().await);
+    check_on(Cluster::start().await, name, with_extended).await;
+}
+
+#[cfg(test)]
+async fn check_on(cluster: Cluster, name: &str, with_extended: bool) {
+    let one = Server::start();
     let schema = file("schema.sql");
     one.client("postgres").await.batch_execute(&schema).await.unwrap();
     let client = cluster.client().await;
@@ -165,4 +176,23 @@ fn two_shards_return_the_same_results_as_one_server_in_the_extended_protocol() {
 fn stored_code_gives_the_result_of_one_server_or_is_rejected() {
     shared()
         .block_on(async { tokio::join!(check("stored_code.sql", false), check("stored_code.sql", true)) });
+}
+
+#[test]
+fn code_for_one_key_views_and_partitions_give_the_result_of_one_server() {
+    shared().block_on(async { tokio::join!(check("tenants.sql", false), check("tenants.sql", true)) });
+}
+
+#[test]
+fn statements_can_need_more_rows_than_the_router_holds() {
+    shared().block_on(check("large.sql", false));
+}
+
+#[test]
+fn one_shard_rejects_only_what_quartet_owns() {
+    shared().block_on(async {
+        let cluster =
+            Cluster::over(vec![Server::start()], |it| (it.shards, it.tables) = (1, Vec::new())).await;
+        check_on(cluster, "one_shard.sql", false).await;
+    });
 }

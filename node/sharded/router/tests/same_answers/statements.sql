@@ -1,5 +1,5 @@
 -- One statement per line. `=`: returns the same result as one PostgreSQL server, which may be an error. `!`: rejected
--- with 0A000.
+-- with 0A000. `>`: only the router gets it, and it must succeed.
 
 -- One shard, selected by the sharding column
 = SELECT * FROM data WHERE id = 3
@@ -257,8 +257,8 @@
 = SELECT * FROM late WHERE id IN (3, 7)
 = SELECT t.total FROM public.totals t WHERE customer = 1
 = SELECT * FROM both_views ORDER BY loud
-! UPDATE late SET id = id
-! WITH orders AS (SELECT 1) SELECT * FROM totals
+= UPDATE late SET id = id
+= WITH orders AS (SELECT 1) SELECT * FROM totals
 = DROP VIEW late, totals CASCADE
 = SELECT id, row_number() OVER (ORDER BY id) FROM data
 = SELECT id, sum(id) OVER (ORDER BY id) FROM data

@@ -64,14 +64,21 @@ impl Changes {
         self.connections.is_empty()
     }
 
+    pub(in crate::session) fn has(&self, name: &str) -> bool {
+        self.names.contains_key(name)
+    }
+
     pub(in crate::session) fn add(
         &mut self,
         connection: Connection,
         names: impl IntoIterator<Item = String>,
     ) {
         let names = names.into_iter().map(|name| name.to_lowercase());
-        let names =
-            names.filter(|name| name != "seed" && !name.starts_with("quartet.") && !name.contains('\0'));
+        let names = names.filter(|name| {
+            name != "seed"
+                && (!name.starts_with("quartet.") || quartet_plan::KEY_SETTINGS.contains(&&name[..]))
+                && !name.contains('\0')
+        });
         self.names.extend(names.map(|name| (name, connection)));
         self.connections.retain(|it| *it != connection);
         self.connections.push(connection);

@@ -29,10 +29,11 @@ impl Array {
         self.count += 1;
     }
 
-    /// PostgreSQL reads a dimension without items as the empty array.
-    pub(super) fn finish(mut self) -> Bytes {
-        self.bytes[12..16].copy_from_slice(&self.count.to_be_bytes());
-        self.bytes.freeze()
+    /// Leaves the empty array: a dimension without items.
+    pub(super) fn take(&mut self) -> Bytes {
+        let empty = BytesMut::from(&self.bytes[..20]);
+        self.bytes[12..16].copy_from_slice(&std::mem::take(&mut self.count).to_be_bytes());
+        std::mem::replace(&mut self.bytes, empty).freeze()
     }
 }
 
@@ -43,7 +44,7 @@ pub(super) fn arrays(responses: Vec<Buffered>, columns: &[Column]) -> Result<Vec
             array.push(value.as_ref());
         }
     }
-    Ok(arrays.into_iter().map(|array| Some(array.finish())).collect())
+    Ok(arrays.iter_mut().map(|array| Some(array.take())).collect())
 }
 
 #[cfg(test)]

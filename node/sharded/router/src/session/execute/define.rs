@@ -12,6 +12,7 @@ use super::prepared::Prepared;
 use super::response::{Describe, rows_of, without_position};
 use super::{Execution, Executor};
 use crate::commit::confirmed;
+use crate::guard;
 use crate::guard::{Definition, Effort};
 use crate::instance::{Instance, QueryError, value_on_each};
 use crate::session::connections::{Access, Connection};
@@ -34,11 +35,35 @@ const RESTORE_POLICIES: &str =
 const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
 
 impl Executor<'_> {
-    pub(in crate::session) async fn command(
+    pub(in crate::session) async fn run_command(
         &mut self,
-        statement: &Statement,
+        execution: Execution<'_>,
         command: Command,
     ) -> Result<String, QueryError> {
+        let (statement, is_whole) = (execution.statement, self.context.router.shards.count() == 1);
+        if self.transaction.may_have_key() && command != Command::Lock {
+            let catalog = self.catalog().await?;
+            if self.transaction.shard_of_key(&catalog.schema).await?.is_some() {
+                let why = "this command concerns all shards, and cannot run with quartet.key";
+                return Err(SqlError::unsupported(why, "Run it in another transaction.").into());
+            }
+        }
+        if is_whole && matches!(command, Command::Maintenance | Command::Lock) {
+            self.context.check_space(&[0][..statement.adds_data().into()])?;
+            return self.maintain(statement, &[0]).await;
+        }
+        if !is_whole && !matches!(statement.node, NodeEnum::RefreshMatViewStmt(_)) {
+            return self.command(statement, command).await;
+        }
+        self.transaction.connections.settings.note_change();
+        let tag = self.route(execution.of_command()).await?;
+        if self.may_use_temporary(statement) {
+            self.read_temporary().await?;
+        }
+        Ok(tag)
+    }
+
+    async fn command(&mut self, statement: &Statement, command: Command) -> Result<String, QueryError> {
         let settings = self.context.router.shards.settings.borrow().clone();
         let mut before = self.catalog().await?;
         let only = self.context.direct.or(statement.truncates_only_first_shard(&before.schema).then_some(0));
@@ -85,7 +110,7 @@ impl Executor<'_> {
             &before,
             statement.effects_of_command(&before.schema),
         );
-        let mut tag = String::new();
+        let mut tags = Vec::new();
         for connection in &connections {
             if only.is_none() {
                 begin_scope(self.transaction.connections.get(*connection)?, statement, &before)?;
@@ -94,9 +119,17 @@ impl Executor<'_> {
             if has_policies {
                 self.transaction.connections.get(*connection)?.queue(ALLOW_POLICIES)?;
             }
-            tag = self
-                .command_at(*connection, statement, time && !self.transaction.has_own_time(*connection))
-                .await?;
+            if let Some((partition, rule)) = statement.attached(&before.schema) {
+                self.transaction
+                    .connections
+                    .get(*connection)?
+                    .query(&guard::add_constraint(&partition, Some(rule), connection.shard))
+                    .await?;
+            }
+            tags.push(
+                self.command_at(*connection, statement, time && !self.transaction.has_own_time(*connection))
+                    .await?,
+            );
             if has_policies {
                 self.transaction.connections.get(*connection)?.queue(RESTORE_POLICIES)?;
             }
@@ -125,7 +158,7 @@ impl Executor<'_> {
             .into_iter()
             .try_for_each(|instance| instance.queue(END_SCOPE))?;
         self.transaction.share_settings_of_code(self.client, connections[0]).await?;
-        Ok(tag)
+        Ok(tags.swap_remove(0))
     }
 
     async fn create_with_rows(&mut self, creation: Creation) -> Result<String, QueryError> {
@@ -195,7 +228,10 @@ impl Executor<'_> {
             }
             tag = done?;
         }
-        if matches!(statement.node, NodeEnum::IndexStmt(_) | NodeEnum::DropStmt(_)) {
+        if matches!(
+            statement.node,
+            NodeEnum::IndexStmt(_) | NodeEnum::DropStmt(_) | NodeEnum::AlterTableStmt(_)
+        ) {
             self.context.router.catalogs.announce_change(&self.context.database).await;
         }
         Ok(tag)

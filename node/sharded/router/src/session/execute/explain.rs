@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use quartet_pgwire::{Backend, SqlError, put_list, put_value};
-use quartet_plan as plan;
-use quartet_plan::{Fetch, Site, Strategy};
+use quartet_plan::{self as plan, Strategy};
 
 use super::response::Describe;
 use super::{Execution, Executor, Planned};
 use crate::instance::QueryError;
+use crate::session::connections::Access;
 
 impl Executor<'_> {
     /// `strategy` is `None` for one shard.
@@ -25,7 +25,7 @@ impl Executor<'_> {
             let why = "EXPLAIN with ANALYZE or FORMAT is not supported in a statement on multiple shards";
             return Err(SqlError::unsupported(why, "Use EXPLAIN without these options.").into());
         }
-        let parameters = self.describe_to_client(planned.execution).await?.parameters.len();
+        let types = &self.describe_to_client(planned.execution).await?.parameters;
         let list = shards.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let how = match strategy {
             None => "",
@@ -46,10 +46,15 @@ impl Executor<'_> {
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
         }
-        let has_snapshot = self.transaction.has_snapshot();
-        let sees_first_shard = has_snapshot && !matches!(strategy, Some(Strategy::Broadcast));
-        let site = Site { parameters, sees_first_shard, temporary: self.temporary };
-        for source in Fetch::new(&planned.catalog.schema, &planned.execution.statement.text, site)?.sources {
+        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        let readers =
+            if matches!(strategy, Some(Strategy::Broadcast)) { &connections } else { &connections[..1] };
+        for source in self
+            .plan_fetch(planned, &planned.execution.statement.text, types, &connections, readers)
+            .await?
+            .plan
+            .sources
+        {
             let from = if source.is_sharded { "each shard" } else { "one shard" };
             self.line(format!("  Fetch from {from}: {}", source.shown()));
         }

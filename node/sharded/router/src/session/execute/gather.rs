@@ -5,7 +5,7 @@ use std::sync::Arc;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{Backend, Frame, SqlError, SqlState};
 use quartet_plan::catalog::{Catalog, Oids};
-use quartet_plan::{Column, Merge, Statement, Strategy, shared_time};
+use quartet_plan::{Column, Merge, Statement, Stored, Strategy, shared_time};
 
 use super::arrays::arrays;
 use super::prepared::Description;
@@ -18,6 +18,9 @@ use crate::instance::QueryError;
 use crate::session::connections::{Access, Connection};
 use crate::session::shared::Shared;
 use crate::session::transaction::Kind;
+
+/// Larger results are read again as fetched rows, which the router does not hold. Not all rows can be locked that way.
+const MERGED_BYTES_MAX: usize = 16 << 20;
 
 impl Executor<'_> {
     /// A read outside of a transaction is repeated on the primaries if an instance fails.
@@ -78,6 +81,10 @@ impl Executor<'_> {
                 {
                     if is_own {
                         self.transaction.roll_back(self.client).await;
+                    } else {
+                        for instance in self.transaction.connections.all() {
+                            instance.skip_responses().await?;
+                        }
                     }
                     strategy = &Strategy::Fetched;
                     continue;
@@ -237,7 +244,8 @@ impl Executor<'_> {
         let binary = bind.with_results(vec![1]);
         self.start(planned, Request { number: None, sql: &sql, types: &types, bind: &binary }, connections)
             .await?;
-        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
+        let (mut space_left, mut responses) =
+            (if statement.scan.locks { BUFFER_LIMIT } else { MERGED_BYTES_MAX }, Vec::new());
         for connection in connections {
             self.take_turn(planned, *connection).await?;
             let instance = self.transaction.connections.get(*connection)?;
@@ -247,15 +255,12 @@ impl Executor<'_> {
             return Ok(String::new());
         };
         let (columns, oids) = (first.columns.clone(), self.context.oids(catalog, connection.shard).await?);
-        let sql = timed(
-            statement.depth.with_stack(|| merge.combined(&description.columns, &columns, types.len() + 1))?,
-        );
+        let sql = timed(statement.depth.with_stack(|| {
+            merge.combined(&description.columns, &columns, types.len() + 1, Stored::default())
+        })?);
         for column in &columns {
-            if catalog.snapshot.may_refer(column.oid) {
-                return Err(SqlError::unsupported("a column refers to objects of its shard", "").into());
-            }
-            let unknown = || SqlError::unsupported("the type of a column has no arrays", "");
-            types.push(*catalog.snapshot.arrays.get(&oids.to_client(column.oid)).ok_or_else(unknown)?);
+            let unknown = || SqlError::unsupported("a column cannot move in an array", "");
+            types.push(catalog.array_of(oids.to_client(column.oid)).ok_or_else(unknown)?);
         }
         let bind = bind.and(arrays(responses, &columns)?);
         let request = Request { number: None, sql: &sql, types: &types, bind: &bind };

@@ -3,23 +3,26 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quartet_pgwire::{SqlError, Type};
-use quartet_plan as plan;
+use pg_query::NodeEnum;
+use quartet_pgwire::SqlError;
 use quartet_plan::catalog::Oids;
-use quartet_plan::{Effects, Evaluation, Parameters, Route};
+use quartet_plan::{self as plan, Effects, Evaluation, Parameters, Route, Stored};
 
-use super::arrays::Array;
-use super::fetch::{Filled, not_rewritable, read_batches, request_batch};
+use super::fetch::{Filled, not_rewritable};
 use super::modify::Part;
+use super::spool::{HELD_BYTES_MAX, Spool, in_portal, read_rows, request_rows};
 use super::{Execution, Executor, Planned};
 use crate::guard;
 use crate::instance::QueryError;
-use crate::session::connections::Connection;
+use crate::session::connections::{Access, Connection};
 use crate::session::transaction::Kind;
 
 /// A sequence writes its advance to the WAL once for many values, maybe in another transaction that never commits. This
 /// makes the transaction one that has written on shard 0, so its commit waits until all earlier WAL is safe there.
-const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'quartet', '')";
+pub(super) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'quartet', '')";
+
+/// By the shards that get them: the rows, and for RETURNING their original positions.
+type Spools = BTreeMap<Vec<u16>, (Spool, Vec<usize>)>;
 
 impl Executor<'_> {
     pub(super) async fn insert_evaluated(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
@@ -32,32 +35,23 @@ impl Executor<'_> {
             let first = self.transaction.enter_for_more(&[0], false).await?[0];
             width = self.ask_at(first, &probe, types, catalog).await?.columns.len();
         }
-        let (query, insert) = statement.depth.with_stack(|| evaluation.statements(width, types.len() + 1))?;
-        let rows = self.evaluate(planned, &query, types).await?;
-        let (table, mut homeless) = (evaluation.table, None);
-        let mut arrays: BTreeMap<u16, (Array, Vec<usize>)> = BTreeMap::new();
-        for (at, (key, row)) in rows.into_iter().enumerate() {
-            // Without a place, the constraint of shard 0 rejects the row.
-            let place = table.place(key.as_deref().and_then(|key| std::str::from_utf8(key).ok()));
-            let shard = place.map_err(|error| homeless = homeless.take().or(Some(error))).unwrap_or(0);
-            let (array, positions) = arrays.entry(shard).or_insert_with(no_rows);
-            array.push(Some(&row));
-            positions.push(at);
+        let statements =
+            |stored| statement.depth.with_stack(|| evaluation.statements(width, types.len() + 1, stored));
+        let (query, insert) = statements(Stored::default())?;
+        let (spools, homeless) = self.evaluate(planned, &evaluation, &query, types).await?;
+        if spools.len() > 1 {
+            evaluation.table.check_triggers()?;
         }
-        if arrays.is_empty() {
-            arrays.insert(0, no_rows());
-        }
-        let insert = self.with_shared_time(statement)(insert);
-        let part = |(shard, (array, rows))| Part {
-            shard,
-            filled: Filled::new(insert.clone(), types, bind, vec![array]),
-            rows,
-        };
-        let mut parts: Vec<Part> = arrays.into_iter().map(part).collect();
-        if table.placement.sharding.is_none() {
-            parts = (0..schema.shards).map(|shard| Part { shard, ..parts[0].clone() }).collect();
-        } else if parts.len() > 1 {
-            table.check_triggers()?;
+        let mut parts = Vec::new();
+        for (shards, (spool, rows)) in spools {
+            let sql = if spool.stored.batches == 0 { insert.clone() } else { statements(spool.stored)?.1 };
+            let mut filled = Filled::new(self.with_shared_time(statement)(sql), types, bind);
+            spool.fill(&mut filled);
+            parts.extend(shards.into_iter().map(|shard| Part {
+                shard,
+                filled: filled.clone(),
+                rows: rows.clone(),
+            }));
         }
         self.change(planned, parts)
             .await
@@ -72,15 +66,65 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Returns the key and the values of each row.
+    /// Computes the rows, and sorts them by their shards. Also returns the error for the first key that has no shard.
     async fn evaluate(
+        &mut self,
+        planned: Planned<'_>,
+        evaluation: &Evaluation<'_>,
+        sql: &str,
+        types: &[u32],
+    ) -> Result<(Spools, Option<SqlError>), QueryError> {
+        let (filled, home, effects) = self.start_query(planned, sql, types).await?;
+        let (table, portal) = (evaluation.table, filled.bind.server_portal());
+        let returns = matches!(&planned.execution.statement.node, NodeEnum::InsertStmt(it) if it.returning_clause.is_some());
+        let shards_of = |shard| {
+            if table.placement.sharding.is_some() {
+                vec![shard]
+            } else {
+                (0..planned.catalog.schema.shards).collect()
+            }
+        };
+        let no_rows = || (Spool::new(&[evaluation.carrier()]), Vec::new());
+        let (mut spools, mut homeless, mut positions, mut has_more) = (Spools::new(), None, 0.., true);
+        while has_more {
+            self.context.handle.interrupts.check()?;
+            let add = |key: Option<Bytes>, row| {
+                // Without a place, the constraint of shard 0 rejects the row.
+                let place = table.place(key.as_deref().and_then(|key| std::str::from_utf8(key).ok()));
+                let shard = place.map_err(|error| homeless = homeless.take().or(Some(error))).unwrap_or(0);
+                let (spool, rows) = spools.entry(shards_of(shard)).or_insert_with(no_rows);
+                rows.extend(positions.next().filter(|_| returns));
+                spool.push(row)
+            };
+            let instance = self.transaction.connections.get(home)?;
+            request_rows(instance, portal, 1).await?;
+            has_more = read_rows(&mut self.client.out, instance, portal, add).await?;
+            let is_full = spools.values().map(|(spool, _)| spool.held_bytes).sum::<usize>() > HELD_BYTES_MAX;
+            for (shards, (spool, _)) in &mut spools {
+                if is_full || (!has_more && spool.stored.batches > 0) {
+                    let readers = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+                    self.store(spool, planned.catalog, &readers).await?;
+                }
+            }
+        }
+        if spools.is_empty() {
+            spools.insert(shards_of(0), no_rows());
+        }
+        if effects.changes_session() {
+            self.transaction.share_settings(self.client, home).await?;
+        }
+        Ok((spools, homeless))
+    }
+
+    /// Opens a portal for the query on shard 0.
+    async fn start_query(
         &mut self,
         planned: Planned<'_>,
         sql: &str,
         types: &[u32],
-    ) -> Result<Vec<(Option<Bytes>, Bytes)>, QueryError> {
+    ) -> Result<(Filled, Connection, Effects), QueryError> {
         let (Planned { execution, catalog, .. }, query) = (planned, plan::read_one(sql)?);
-        let plan = plan::with_views_as_tables(&catalog.schema, &query)?;
+        let plan = plan::plan(&catalog.schema, &query)?;
         if catalog.schema.changes_distributed(&query.scan) {
             let why = "INSERT with computed rows cannot change a sharded or reference table in WITH";
             return Err(SqlError::unsupported(why, "Run the statements separately.").into());
@@ -104,28 +148,16 @@ impl Executor<'_> {
         );
         let sql = self.with_shared_time(&query)(sql.to_owned());
         let mut filled = match shards[..] {
-            [_] => Filled::new(sql, types, execution.bind, Vec::new()),
-            _ => self.fetch(planned, &sql, types, &connections, true).await?,
+            [_] => Filled::new(sql, types, execution.bind),
+            _ => self.fetch_to_home(planned, &sql, types, &connections).await?,
         };
-        filled.bind.results = vec![1];
+        filled.bind = in_portal(filled.bind.with_results(vec![1]));
+        let restore = self.avoid_loops(planned, &filled, connections[0]).await?;
         self.secure_sequences(plan.effects, connections[0])?;
         let instance = self.transaction.connections.get(connections[0])?;
         filled.request().parse(instance, &Oids::default()).await.map_err(not_rewritable)?;
         filled.request().bind(instance, &Oids::default()).await?;
-        request_batch(instance).await?;
-        let mut rows = Vec::new();
-        let add = |key, row| {
-            rows.push((key, row));
-            Ok(())
-        };
-        read_batches(&mut self.client.out, instance, &mut 0, add).await?;
-        if plan.effects.changes_session() {
-            self.transaction.share_settings(self.client, connections[0]).await?;
-        }
-        Ok(rows)
+        restore.iter().try_for_each(|sql| instance.queue(sql))?;
+        Ok((filled, connections[0], plan.effects))
     }
-}
-
-fn no_rows() -> (Array, Vec<usize>) {
-    (Array::new(Type::RECORD.oid()), Vec::new())
 }

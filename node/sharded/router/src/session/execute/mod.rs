@@ -10,11 +10,13 @@ mod fetch;
 mod gather;
 mod insert;
 mod introspect;
+mod large_objects;
 mod modify;
 mod now;
 pub(super) mod parts;
 pub(super) mod prepared;
 pub(super) mod response;
+mod spool;
 mod temporary;
 mod views;
 
@@ -22,9 +24,10 @@ use std::collections::BTreeSet;
 
 use pg_query::NodeEnum;
 use quartet_pgwire::{Bind, SqlState};
-use quartet_plan as plan;
 use quartet_plan::catalog::Catalog;
-use quartet_plan::{Action, Effects, Parameters, Plan, Route, Statement, Strategy, shared_time};
+use quartet_plan::{
+    self as plan, Action, Effects, Parameters, Plan, Route, Schema, Statement, Strategy, shared_time,
+};
 
 use self::parts::Source;
 use self::prepared::Prepared;
@@ -37,7 +40,7 @@ use super::transaction::participants::Needs;
 use super::transaction::{Kind, Transaction};
 use crate::commit::{confirmed, is_sync};
 use crate::guard;
-use crate::instance::QueryError;
+use crate::instance::{QueryError, outcome_unknown};
 use crate::topology::Role;
 
 /// Exists for one request of the client.
@@ -60,6 +63,13 @@ pub(super) struct Execution<'a> {
     pub(super) statement: &'a Statement,
     pub(super) bind: &'a Bind,
     pub(super) describe: Describe,
+}
+
+impl Execution<'_> {
+    /// The client already has the description of a statement without a result.
+    fn of_command(self) -> Self {
+        if self.statement.returns_result() { self } else { Self { describe: Describe::Nothing, ..self } }
+    }
 }
 
 /// An execution with its plan.
@@ -101,6 +111,29 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// With one shard: runs a statement that has EXECUTE of `prepared` inside.
+    pub(super) async fn run_with_prepared(
+        &mut self,
+        execution: Execution<'_>,
+        name: &str,
+        prepared: &Prepared,
+    ) -> Result<String, QueryError> {
+        let Some(inner) = &prepared.statement else { return self.run_at_home(execution).await };
+        let ((catalog, own), (_, of_inner)) =
+            (self.plan(execution.prepared, execution.statement).await?, self.plan(prepared, inner).await?);
+        let plan = Plan { route: Route::FirstShard, reads: false, effects: own.effects | of_inner.effects };
+        self.temporary.extend(execution.statement.scan.temporary.clone());
+        self.transaction.begin(Kind::Statement);
+        let home = self.transaction.enter_for_more(&[0], false).await?[0];
+        self.transaction.note_effects(&[home], inner, execution.bind, &catalog, plan.effects);
+        self.transaction.connections.get(home)?.prepare_as(name, &inner.text, prepared.types()).await?;
+        let tag = self
+            .on_one_shard(Planned { execution: execution.of_command(), catalog: &catalog, plan: &plan }, 0)
+            .await;
+        self.transaction.connections.get(home)?.close_named(name);
+        tag
+    }
+
     /// Runs a statement that needs none.
     pub(super) async fn run_at_home(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let plan = Plan { route: Route::FirstShard, reads: false, effects: Effects::default() };
@@ -124,6 +157,14 @@ impl<'a> Executor<'a> {
     }
 
     async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        if self.transaction.may_have_key() {
+            let catalog = self.catalog_for(execution.statement).await?;
+            if let Some(plan) = Box::pin(self.plan_for_key(execution, &catalog.schema)).await? {
+                self.transaction.connections.note_plan(execution.statement, &catalog, &plan, false);
+                return Box::pin(self.run_planned(Planned { execution, catalog: &catalog, plan: &plan }))
+                    .await;
+            }
+        }
         let (catalog, plan) = self.plan(execution.prepared, execution.statement).await?;
         let planned = Planned { execution, catalog: &catalog, plan: &plan };
         if self.may_use_temporary(execution.statement) {
@@ -141,25 +182,44 @@ impl<'a> Executor<'a> {
         Ok(tag)
     }
 
+    async fn plan_for_key(
+        &mut self,
+        execution: Execution<'_>,
+        schema: &Schema,
+    ) -> Result<Option<Plan>, QueryError> {
+        let Some(shard) = self.transaction.shard_of_key(schema).await? else { return Ok(None) };
+        if self.may_use_temporary(execution.statement) {
+            return Ok(None);
+        }
+        let parameters = Parameters { bind: execution.bind, types: &self.parameter_types(execution).await? };
+        Ok(plan::plan_for_key(schema, execution.statement, shard, parameters)?)
+    }
+
+    /// As far as they are needed to read the values.
+    async fn parameter_types(&mut self, execution: Execution<'_>) -> Result<Vec<u32>, QueryError> {
+        let (bind, types) = (execution.bind, execution.prepared.types());
+        if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
+            return Ok(self.describe(execution.prepared).await?.parameters.clone());
+        }
+        Ok(types)
+    }
+
     async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
-        let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+        let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
         let schema = &catalog.schema;
-        if plan.effects.changes_session() {
+        if plan.effects.changes_session() || may_commit(statement) {
             self.transaction.begin(Kind::Statement);
         }
-        let (keys, colocated) = match &plan.route {
+        let (keys, needs_first) = match &plan.route {
             Route::FirstShard => return self.on_one_shard(planned, self.context.home()).await,
             Route::Views => return Box::pin(self.through_views(planned)).await,
             Route::AllShards(strategy) => {
                 let shards: Vec<u16> = (0..schema.shards).collect();
                 return Box::pin(self.on_several_shards(planned, strategy, &shards)).await;
             }
-            Route::Sharded { keys, colocated } => (keys, *colocated),
+            Route::Sharded { keys, needs_first } => (keys, *needs_first),
         };
-        let mut types = prepared.types();
-        if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
-            types.clone_from(&self.describe(prepared).await?.parameters);
-        }
+        let types = self.parameter_types(planned.execution).await?;
         let parameters = Parameters { bind, types: &types };
         let shards = keys.shards(schema, parameters);
         let done = match shards[..] {
@@ -168,7 +228,7 @@ impl<'a> Executor<'a> {
             }
             [shard] => self.on_one_shard(planned, shard).await,
             _ => {
-                let strategy = plan::several(schema, statement, colocated)?;
+                let strategy = plan::several(schema, statement, needs_first)?;
                 let is_split = matches!(strategy, Strategy::Split(_)) && statement.action != Action::Explain;
                 let shards = if is_split { keys.rows(schema, parameters) } else { shards };
                 Box::pin(self.on_several_shards(planned, &strategy, &shards)).await
@@ -268,14 +328,29 @@ impl<'a> Executor<'a> {
             return Box::pin(self.open_parts(planned, request, &[connection])).await;
         }
         let commits = !plan.reads && !self.transaction.is_open();
+        let is_free = may_commit(statement) && self.transaction.is_single_statement();
         let instance = self.transaction.connections.get(connection)?;
+        if is_free {
+            instance.queue("COMMIT")?;
+        }
         request.send(instance, &oids, commits && is_sync(instance)).await?;
         let mut tag = relay(self.client, instance, &oids, number, describe).await;
-        if commits {
+        if commits || is_free {
             tag = confirmed(instance, tag).await;
         }
+        if is_free && tag.is_ok() {
+            // The commit of this transaction waits until a replica has those of the code, whatever that has set.
+            let begun = instance
+                .query(&format!("BEGIN; {}", if is_sync(instance) { insert::WRITE_WAL } else { "" }))
+                .await;
+            let unknown = |error: QueryError| outcome_unknown(connection.shard, &error.describe());
+            begun.map_err(unknown)?;
+            self.transaction.end_statement(self.client).await.map_err(unknown)?;
+        }
         let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
-        if commits && (statement.scan.writes || !statement.scan.functions.is_empty()) {
+        if commits
+            && (statement.scan.writes || !statement.returns_result() || !statement.scan.functions.is_empty())
+        {
             self.transaction.connections.record_position(connection).await;
         }
         if plan.effects.changes_session() {
@@ -283,4 +358,9 @@ impl<'a> Executor<'a> {
         }
         Ok(tag)
     }
+}
+
+/// Whether it can end transactions, if it runs outside of a block.
+fn may_commit(statement: &Statement) -> bool {
+    matches!(statement.node, NodeEnum::DoStmt(_) | NodeEnum::CallStmt(_))
 }

@@ -9,13 +9,15 @@ use quartet_plan::{Route, Strategy};
 use super::fetch::{Filled, not_rewritable};
 use super::response::{BUFFER_LIMIT, Buffered, buffer, rows_of, with_rows, without_position};
 use super::{Execution, Executor, Planned};
-use crate::instance::QueryError;
+use crate::instance::{QueryError, on_each};
 use crate::session::connections::Access;
 use crate::session::transaction::Kind;
 
 /// The triggers of reference tables accept changes, and add them to the digest.
 pub(super) const BEGIN_COPIES: &str = "SET LOCAL quartet.scope = 'copies'; SET LOCAL quartet.digest = ''";
 pub(super) const END_COPIES: &str = "SET LOCAL quartet.scope = ''; SHOW quartet.digest";
+
+const ATTEMPTS_WITHOUT_LOCK: usize = 3;
 
 /// What one shard runs.
 #[derive(Clone)]
@@ -43,21 +45,58 @@ impl Executor<'_> {
             shards.iter().enumerate().for_each(|(row, shard)| by_shard.entry(*shard).or_default().push(row));
             let part = |(shard, rows): (u16, Vec<usize>)| {
                 let sql = timed(statement.depth.with_stack(|| insert.with_rows(&rows))?);
-                Ok(Part { shard, filled: Filled::new(sql, types, bind, Vec::new()), rows })
+                Ok(Part { shard, filled: Filled::new(sql, types, bind), rows })
             };
             let parts = by_shard.into_iter().map(part).collect::<Result<_, SqlError>>()?;
             return self.change(planned, parts).await;
         }
-        let mut filled = Filled::new(timed(statement.text.clone()), types, bind, Vec::new());
-        if matches!(strategy, Strategy::Broadcast) && statement.scan.relations.len() > 1 {
-            if statement.scan.relations.iter().any(|(_, name)| self.temporary.contains(name)) {
-                let why = "a temporary table cannot be used in UPDATE or DELETE on multiple shards";
-                return Err(SqlError::unsupported(why, "Use a regular table.").into());
-            }
-            // Shard 0 is among them if the statement reads a table there.
-            let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
-            filled = self.fetch(planned, &filled.sql, types, &connections, false).await?;
+        let sql = timed(statement.text.clone());
+        if !matches!(strategy, Strategy::Broadcast) || statement.scan.relations.len() == 1 {
+            return self.change_each(planned, &Filled::new(sql, types, bind), shards).await;
         }
+        if statement.scan.relations.iter().any(|(_, name)| self.temporary.contains(name)) {
+            let why = "a temporary table cannot be used in UPDATE or DELETE on multiple shards";
+            return Err(SqlError::unsupported(why, "Use a regular table.").into());
+        }
+        // Shard 0 is among them if the statement reads a table there.
+        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        let fetching = self.plan_fetch(planned, &sql, types, &connections, &connections).await?;
+        let reads_target =
+            statement.scan.relations.iter().filter(|(_, name)| statement.scan.targets.contains(name)).count()
+                > 1;
+        let can_repeat = !reads_target
+            && !self.transaction.has_snapshot()
+            && !planned.plan.effects.changes_session()
+            && !matches!(planned.plan.route, Route::AllShards(_));
+        // The target needs no lock if the fetched rows are still the same after the change.
+        for _ in (0..ATTEMPTS_WITHOUT_LOCK).filter(|_| can_repeat) {
+            on_each(&mut self.transaction.connections.several(&connections), "SAVEPOINT quartet_attempt")
+                .await?;
+            let (mark, (filled, before)) = (self.client.mark(), self.fetch(&fetching).await?);
+            let (tag, end) = (self.change_each(planned, &filled, shards).await?, self.client.mark());
+            let is_same = self.fetch(&fetching).await?.1 == before;
+            self.client.withdraw(if is_same { end } else { mark });
+            let undo = if is_same { "" } else { "ROLLBACK TO quartet_attempt; " };
+            on_each(
+                &mut self.transaction.connections.several(&connections),
+                &format!("{undo}RELEASE quartet_attempt"),
+            )
+            .await?;
+            if is_same {
+                return Ok(tag);
+            }
+        }
+        self.lock_targets(&fetching).await?;
+        let (filled, _) = self.fetch(&fetching).await?;
+        self.change_each(planned, &filled, shards).await
+    }
+
+    async fn change_each(
+        &mut self,
+        planned: Planned<'_>,
+        filled: &Filled,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
         let parts =
             shards.iter().map(|shard| Part { shard: *shard, filled: filled.clone(), rows: Vec::new() });
         self.change(planned, parts.collect()).await.map_err(not_rewritable)

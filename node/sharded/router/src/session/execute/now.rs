@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use quartet_pgwire::{Bind, SqlError, SqlState, Type};
-use quartet_plan as plan;
-use quartet_plan::{is_now_input, now_literals};
+use quartet_plan::{self as plan, is_now_input, now_literals};
 
 use super::prepared::Prepared;
 use super::{Execution, Executor};

@@ -9,9 +9,8 @@ use pg_query::NodeEnum;
 use pg_query::protobuf::Token;
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Field, Reader, SqlError, SqlState, Subject, field_of};
-use quartet_plan as plan;
 use quartet_plan::catalog::{Catalog, Oids};
-use quartet_plan::{Column, Plan, Statement};
+use quartet_plan::{self as plan, Column, Plan, Statement};
 
 use super::Executor;
 use super::response::{columns, is_undefined};
@@ -106,7 +105,11 @@ impl Executor<'_> {
         &mut self,
         text: &str,
     ) -> Result<Option<Prepared>, QueryError> {
-        if self.context.direct.is_some() || !self.temporary.is_empty() || !plan::may_have_template(text) {
+        if self.context.direct.is_some()
+            || !self.temporary.is_empty()
+            || self.transaction.may_have_key()
+            || !plan::may_have_template(text)
+        {
             return Ok(None);
         }
         let catalog = self.catalog().await?;

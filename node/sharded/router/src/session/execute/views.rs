@@ -1,15 +1,14 @@
-//! Runs a statement that reads views of sharded tables.
+//! Runs a statement that uses views of sharded tables.
 //!
-//! If each shard can compute its own rows of a view, the view is read like a sharded table. Any other view is replaced
+//! If each shard can compute its own rows of a view, the view is used like a sharded table. Any other view is replaced
 //! with its query, which then runs with the client's rights instead of those of the view's owner.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{SqlError, SqlState};
-use quartet_plan as plan;
-use quartet_plan::Statement;
 use quartet_plan::catalog::Catalog;
+use quartet_plan::{self as plan, ShardedView, Statement};
 
 use super::prepared::Prepared;
 use super::response::{Describe, without_position};
@@ -21,31 +20,42 @@ use crate::session::transaction::Kind;
 const LEVELS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
+enum Use {
+    Table(Box<ShardedView>),
+    Query(String),
+}
+
 impl Executor<'_> {
     pub(super) async fn through_views(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
         let Planned { execution, catalog, .. } = planned;
         let types = self.describe_to_client(execution).await?.parameters.clone();
         self.transaction.begin(Kind::Statement);
-        let (mut statement, mut kept) = (execution.statement.clone(), BTreeSet::new());
+        let (mut statement, mut kept) = (execution.statement.clone(), Vec::<ShardedView>::new());
         for _ in 0..LEVELS_MAX {
             let mut queries = BTreeMap::new();
             for (schema, name) in &statement.scan.relations {
-                if catalog.schema.is_view(schema, name) && !kept.contains(name) && !queries.contains_key(name)
+                if catalog.schema.is_view(schema, name)
+                    && kept.iter().all(|view| view.name() != name)
+                    && !queries.contains_key(name)
                 {
                     match self.query_of(catalog, &statement, schema, name).await? {
-                        Some(query) => queries.extend([(name.clone(), query)]),
-                        None => kept.extend([name.clone()]),
+                        Use::Query(query) => queries.extend([(name.clone(), query)]),
+                        Use::Table(view) => kept.push(*view),
                     }
                 }
             }
             if queries.is_empty() {
-                let plan = plan::with_views_as_tables(&catalog.schema, &statement)?;
+                let catalog = &catalog.with_schema(catalog.schema.with_views(&statement.scan, kept));
                 let prepared = Prepared::new(Some(statement.clone()), types, false);
                 let execution = Execution {
                     prepared: &prepared,
                     statement: &statement,
                     describe: Describe::Nothing,
                     ..execution
+                };
+                let plan = match self.plan_for_key(execution, &catalog.schema).await? {
+                    Some(plan) => plan,
+                    None => plan::plan(&catalog.schema, &statement)?,
                 };
                 let planned = Planned { execution, catalog, plan: &plan };
                 return Box::pin(self.run_planned(planned)).await.map_err(without_position);
@@ -61,29 +71,41 @@ impl Executor<'_> {
         Err(SqlError::unsupported(why, "Query the tables themselves.").into())
     }
 
-    /// `None` if the view can stay.
     async fn query_of(
         &mut self,
         catalog: &Catalog,
         statement: &Statement,
         schema: &str,
         name: &str,
-    ) -> Result<Option<String>, QueryError> {
+    ) -> Result<Use, QueryError> {
         let parts = [schema, name].into_iter().filter(|part| !part.is_empty()).map(escape_identifier);
         let view = format!("{}::regclass", escape_literal(&parts.collect::<Vec<_>>().join(".")));
         // Printed with this connection's search path and settings, so it is read back with the same meaning.
         let sql = format!(
             "SELECT pg_catalog.pg_get_viewdef(oid), pg_catalog.has_table_privilege(oid, 'SELECT'), \
              pg_catalog.pg_get_userbyid(relowner) = current_user OR EXISTS (SELECT FROM \
-               pg_catalog.pg_options_to_table(reloptions) WHERE CASE option_name WHEN 'security_invoker' THEN option_value::bool END) \
+               pg_catalog.pg_options_to_table(reloptions) WHERE CASE option_name WHEN 'security_invoker' THEN option_value::bool END), \
+             NOT relhastriggers AND (SELECT pg_catalog.count(*) FROM pg_catalog.pg_rewrite WHERE ev_class = pg_class.oid) = 1 \
              FROM pg_catalog.pg_class WHERE oid = {view}"
         );
         let first = self.transaction.enter_for_more(&[0], false).await?[0];
         let row = self.transaction.connections.get(first)?.query(&sql).await?.concat();
-        let [query, may_read, has_same_rights] = &row[..] else { return Ok(None) };
+        let [query, may_read, has_same_rights, is_plain] = &row[..] else {
+            return Err(SqlError::new(
+                SqlState::UNDEFINED_TABLE,
+                format!("relation \"{name}\" does not exist"),
+            )
+            .into());
+        };
         let query = plan::read_one(query)?;
-        if plan::is_computed_by_each_shard(&catalog.schema, &query) {
-            return Ok(None);
+        if let Some(view) = ShardedView::new(&catalog.schema, name, &query, is_plain == "t") {
+            return Ok(Use::Table(Box::new(view)));
+        }
+        if statement.scan.targets.iter().any(|target| target == name) {
+            let why = format!(
+                "view \"{name}\" cannot be written, because it is not a simple view of one sharded table"
+            );
+            return Err(SqlError::unsupported(why, "Change the table itself.").into());
         }
         if may_read != "t" {
             let why = format!("permission denied for view {name}");
@@ -101,6 +123,6 @@ impl Executor<'_> {
             let why = format!("WITH query \"{hidden}\" has the same name as a table in view \"{name}\"");
             return Err(SqlError::unsupported(why, "Give the WITH query another name.").into());
         }
-        Ok(Some(query.text.trim_end().trim_end_matches(';').to_owned()))
+        Ok(Use::Query(query.text.trim_end().trim_end_matches(';').to_owned()))
     }
 }

@@ -45,6 +45,8 @@ impl Session {
         }
         let Some(statement) = &prepared.statement else { return Ok(String::new()) };
         let execution = Execution { prepared, statement, bind, describe };
+        let shards = self.context.router.shards.count();
+        statement.check_support(shards)?;
         if let Some(name) = statement.needs_block().filter(|_| self.transaction.is_pipeline()) {
             let why = format!("{name} can only be used in transaction blocks");
             if matches!(statement.action, Action::AllShards(_)) {
@@ -62,6 +64,12 @@ impl Session {
             self.transaction.note_query();
         }
         let tag = match &statement.action {
+            _ if shards == 1
+                && let Some(name) = statement.inner_execute() =>
+            {
+                let inner = self.statement(name)?;
+                Box::pin(self.executor().run_with_prepared(execution, name, &inner)).await?
+            }
             Action::Transaction(step) => return self.run_step(step, statement).await,
             Action::Set(name) => self.transaction.set(&mut self.client, statement, name.as_ref()).await?,
             Action::DiscardAll => {
@@ -108,10 +116,13 @@ impl Session {
             Action::Execute => Box::pin(self.execute_named(execution)).await?,
             Action::Listen => Box::pin(self.transaction.listen(statement)).await?,
             Action::Refused(error) => return Err(error.clone().into()),
-            Action::AllShards(command) => Box::pin(self.executor().command(statement, *command)).await?,
+            Action::AllShards(command) => Box::pin(self.executor().run_command(execution, *command)).await?,
             Action::FirstShard => self.executor().run_at_home(execution).await?,
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
+        if shards == 1 {
+            self.transaction.follow_definitions().await?;
+        }
         self.transaction.end_statement(&mut self.client).await?;
         Ok(tag)
     }

@@ -77,6 +77,7 @@ impl Session {
                 }
                 _ if self.skipping => {}
                 Frontend::Query => Box::pin(self.simple(frame)).await?,
+                Frontend::FunctionCall => Box::pin(self.call_function(frame)).await?,
                 _ => {
                     if let Err(error) = self.message(frame, group).await {
                         self.skipping = true;
@@ -158,13 +159,20 @@ impl Session {
             .into());
         }
         // With what is before it, so that positions in errors are right.
-        let statement = statements.pop().map(|statement| Statement { text: text.to_owned(), ..statement });
+        let statement = statements.pop().map(|statement| {
+            if text.contains(&statement.text) {
+                Statement { text: text.to_owned(), ..statement }
+            } else {
+                statement
+            }
+        });
         let mut prepared = Prepared::new(statement, types, !name.is_empty());
         self.check_not_failed(&prepared)?;
-        match prepared.statement.as_ref().map(|statement| &statement.action) {
-            Some(Action::Refused(error)) => return Err(error.clone().into()),
-            Some(Action::Query | Action::Explain) => self.transaction.note_query(),
-            _ => {}
+        if let Some(statement) = &prepared.statement {
+            statement.check_support(self.context.router.shards.count())?;
+            if matches!(statement.action, Action::Query | Action::Explain) {
+                self.transaction.note_query();
+            }
         }
         // This fixes its columns. A statement that is used only once is checked when it runs.
         if prepared.named || group.executions == 0 {

@@ -145,7 +145,8 @@ impl Session {
             self.context.handle.activity().busy_since = Some(Instant::now());
             self.transaction.connections.set_usage(Usage::Active);
             let ended = match frame.tag {
-                Frontend::Query if self.skipping => Ok(()),
+                Frontend::Query | Frontend::FunctionCall if self.skipping => Ok(()),
+                Frontend::FunctionCall => Box::pin(self.call_function(frame)).await,
                 Frontend::Query => self.simple(frame).await,
                 Frontend::Parse
                 | Frontend::Bind
@@ -176,6 +177,13 @@ impl Session {
         self.statements.remove("");
         self.portals.remove("");
         if let Err(error) = self.simple_statements(frame).await {
+            self.fail(error).await?;
+        }
+        self.ready().await
+    }
+
+    async fn call_function(&mut self, frame: Frame<Frontend>) -> Result<(), QueryError> {
+        if let Err(error) = self.executor().call_function(frame).await {
             self.fail(error).await?;
         }
         self.ready().await

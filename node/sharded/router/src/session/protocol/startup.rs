@@ -55,10 +55,20 @@ pub(super) async fn start_session(
     let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
     let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
     let own = [
-        ("quartet.session", if direct.is_some() { "direct" } else { "routed" }),
+        (
+            "quartet.session",
+            if router.shards.count() == 1 {
+                "whole"
+            } else if direct.is_some() {
+                "direct"
+            } else {
+                "routed"
+            },
+        ),
         ("quartet.scope", ""),
         ("quartet.repeated", ""),
         ("quartet.now", ""),
+        ("quartet.confined", ""),
     ];
     credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let context =

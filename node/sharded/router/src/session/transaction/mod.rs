@@ -5,6 +5,7 @@ mod listen;
 pub(super) mod participants;
 mod settings;
 mod status;
+mod tenant;
 
 use std::sync::Arc;
 
@@ -53,6 +54,7 @@ pub(super) struct Transaction {
 }
 
 /// A transaction that has begun.
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Open {
     kind: Kind,
     failed: bool,
@@ -73,6 +75,11 @@ struct Open {
     changes: Changes,
     /// Trigger functions of reference tables, if it has changed one.
     copied_triggers: Vec<String>,
+    /// It has begun with AND CHAIN.
+    is_chained: bool,
+    tenant: Option<tenant::Tenant>,
+    /// Names of the cursors with stored rows that a cursor or portal of the client may still read.
+    kept: Vec<Arc<str>>,
     /// The catalog with uncommitted definitions.
     catalog: Option<Arc<Catalog>>,
 }
@@ -158,6 +165,9 @@ impl Transaction {
             changes: Changes::default(),
             copied_triggers: Vec::new(),
             catalog: None,
+            is_chained: false,
+            tenant: None,
+            kept: Vec::new(),
         });
     }
 
@@ -178,16 +188,18 @@ impl Transaction {
                 if statement.is_start_transaction() { "START TRANSACTION" } else { "BEGIN" }
             }
             Step::Commit | Step::Rollback => {
+                let next = if statement.chains() { Some(self.next_in_chain().await?) } else { None };
                 if !in_block {
                     client.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
-                if *step == Step::Rollback || self.open.as_ref().is_some_and(|it| it.failed) {
-                    self.roll_back(client).await;
-                    "ROLLBACK"
-                } else {
+                let commits = *step == Step::Commit && self.open.as_ref().is_none_or(|it| !it.failed);
+                if commits {
                     self.commit(client).await?;
-                    "COMMIT"
+                } else {
+                    self.roll_back(client).await;
                 }
+                self.chain(next);
+                if commits { "COMMIT" } else { "ROLLBACK" }
             }
             Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
                 return Err(SqlError::new(
@@ -223,6 +235,36 @@ impl Transaction {
             }
         };
         Ok(tag.to_owned())
+    }
+
+    /// The BEGIN of a transaction with the options of the open one.
+    async fn next_in_chain(&mut self) -> Result<String, QueryError> {
+        let Some(open) = self.open.as_ref().filter(|it| it.kind == Kind::Block) else {
+            return Err(SqlError::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "AND CHAIN can only be used in transaction blocks",
+            )
+            .into());
+        };
+        let (begin, Some(first)) = (open.begin.clone(), self.first_participant()) else {
+            return Ok(open.begin.clone());
+        };
+        let sql = "SHOW transaction_isolation; SHOW transaction_read_only; SHOW transaction_deferrable";
+        let [isolation, read_only, deferrable] = &self.connections.get(first)?.query(sql).await?.concat()[..]
+        else {
+            return Ok(begin);
+        };
+        let (access, not) =
+            (if read_only == "on" { "ONLY" } else { "WRITE" }, if deferrable == "on" { "" } else { "NOT " });
+        Ok(format!("BEGIN ISOLATION LEVEL {isolation}, READ {access}, {not}DEFERRABLE"))
+    }
+
+    fn chain(&mut self, begin: Option<String>) {
+        let Some(begin) = begin else { return };
+        self.begin(Kind::Block);
+        if let Some(open) = &mut self.open {
+            (open.begin, open.is_chained) = (begin, true);
+        }
     }
 
     async fn begin_block(&mut self, sql: &str) -> Result<(), QueryError> {
@@ -268,8 +310,13 @@ impl Transaction {
 
     /// After an error. As PostgreSQL does, it undoes the work since the last savepoint at once, to release its locks.
     pub(super) async fn abort(&mut self, client: &mut Client) {
+        // A procedure may have committed it.
+        if self.take_defined() {
+            self.context.router.catalogs.announce_change(&self.context.database).await;
+        }
         let Some(transaction) = self.open.as_ref().filter(|it| !it.failed) else { return };
         let is_block = transaction.kind == Kind::Block;
+        let chained = transaction.is_chained.then(|| transaction.begin.clone());
         let last =
             transaction.steps.iter().rev().find_map(|step| Some(step.savepoint.as_ref()?.name.clone()));
         if let Some(name) = last {
@@ -277,6 +324,7 @@ impl Transaction {
             self.roll_back_to(client, &name).await.ok();
         } else {
             self.roll_back(client).await;
+            self.chain(chained);
         }
         if is_block {
             self.begin(Kind::Block);
@@ -324,7 +372,7 @@ impl Transaction {
                 self.connections.record_position(connection).await;
             }
         }
-        let is_definition = self.open.as_ref().is_some_and(|it| it.catalog.is_some());
+        let is_definition = self.take_defined() || self.open.as_ref().is_some_and(|it| it.catalog.is_some());
         if is_definition {
             self.context.router.catalogs.announce_change(&self.context.database).await;
         }

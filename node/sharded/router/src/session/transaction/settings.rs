@@ -69,10 +69,14 @@ impl Transaction {
     ) {
         if statement.action != Action::FirstShard && self.context.direct.is_none() {
             for connection in connections {
-                self.connections
-                    .get(*connection)
-                    .iter_mut()
-                    .for_each(|it| it.forget_old_plans(catalog.snapshot.fingerprint));
+                let is_confined = self.is_confined_to(connection.shard);
+                let Ok(instance) = self.connections.get(*connection) else { continue };
+                // The guards check code when it is planned, so its plans must not outlast the key.
+                instance.forget_old_plans(catalog.snapshot.fingerprint ^ u64::from(is_confined));
+                if is_confined {
+                    // Fails only for a zero byte in the text.
+                    let _ = instance.queue(super::tenant::CONFINE);
+                }
             }
         }
         self.note_effects(connections, statement, bind, catalog, effects);

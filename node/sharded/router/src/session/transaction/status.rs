@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use quartet_pgwire::{SqlError, SqlState, TransactionStatus};
-use quartet_plan::catalog::Catalog;
+use quartet_plan::catalog::{Catalog, Placements};
 
 use super::{Kind, Open, Transaction};
+use crate::instance::QueryError;
 use crate::session::connections::Connection;
 use crate::topology::Role;
 
@@ -71,6 +72,30 @@ impl Transaction {
         if let Some(open) = &mut self.open {
             open.catalog = Some(after);
         }
+    }
+
+    /// With one shard, after a statement: any code may have run DDL.
+    pub(in crate::session) async fn follow_definitions(&mut self) -> Result<(), QueryError> {
+        if self.is_single_statement() || !self.take_defined() {
+            return Ok(());
+        }
+        match self.first_participant() {
+            None => Box::pin(self.context.router.catalogs.announce_change(&self.context.database)).await,
+            Some(home) => {
+                let snapshot = Box::pin(crate::guard::snapshot(self.connections.get(home)?)).await?;
+                self.note_definition(Arc::new(Catalog::new(Arc::new(snapshot), Placements::new(), 1)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_defined(&mut self) -> bool {
+        self.connections.all().any(|instance| std::mem::take(&mut instance.has_defined))
+    }
+
+    /// Keeps these cursors open until the transaction has ended.
+    pub(in crate::session) fn keep(&mut self, cursors: &[Arc<str>]) {
+        self.open.iter_mut().for_each(|open| open.kept.extend_from_slice(cursors));
     }
 
     pub(in crate::session) fn note_change_of_copies(&mut self, catalog: &Catalog) {

@@ -1,0 +1,64 @@
+-- All rows that meet have one key
+SELECT a FROM orders o WHERE NOT EXISTS (SELECT FROM items i WHERE i.k = o.k AND i.a = o.a)
+  -- any instance of [0, 1, 2]
+  -- Rows
+SELECT (SELECT a FROM items i WHERE i.k = o.k ORDER BY b LIMIT 1) FROM orders o
+  -- any instance of [0, 1, 2]
+  -- Rows
+SELECT a FROM orders WHERE k IN (SELECT k FROM items GROUP BY k HAVING sum(a) > 9)
+  -- any instance of [0, 1, 2]
+  -- Rows
+SELECT rank() OVER (PARTITION BY k ORDER BY a) FROM orders
+  -- any instance of [0, 1, 2]
+  -- Rows
+SELECT 1 FROM orders o FULL JOIN (SELECT k, array_agg(a) FROM items GROUP BY 1) i ON i.k = o.k
+  -- any instance of [0, 1, 2]
+  -- Rows
+WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) FROM s
+  -- any instance of [0, 1, 2]
+  -- each: WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) AS quartet_0 FROM s
+  -- merge: SELECT max(c0) FROM ((SELECT * FROM (WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) AS quartet_0 FROM s) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)
+DELETE FROM orders o WHERE NOT EXISTS (SELECT FROM items i WHERE i.k = o.k)
+  -- primary of [0, 1, 2]
+  -- Modify
+
+-- They may have different ones
+SELECT a FROM orders WHERE k NOT IN (SELECT k FROM items)
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders"
+  -- from each: SELECT "items"."k", "items"."a" FROM "items" AS "items"
+  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k NOT IN (SELECT k FROM  (SELECT "k", "a" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" )
+SELECT a FROM orders o WHERE EXISTS (SELECT FROM events e WHERE e.k = o.k)
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT "o"."k", "o"."a" FROM "orders" AS "o"
+  -- from each: SELECT "e"."k", "e"."a" FROM "events" AS "e"
+  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o WHERE EXISTS (SELECT FROM  (SELECT "k", "a" FROM pg_catalog.unnest($2::events[]) AS quartet_rows ("k", "a", "b"))  e WHERE e.k = o.k)
+SELECT count(*) FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY i.k
+  -- any instance of [0, 1, 2]
+  -- each: SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1
+  -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY c0
+SELECT 1 FROM orders, (SELECT a FROM countries LIMIT 1) c
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT "orders"."a" FROM "orders" AS "orders"
+  -- from one: SELECT "countries"."a" FROM "countries" AS "countries" LIMIT greatest(least((1)::int8::numeric + coalesce((0)::int8, 0), 9223372036854775807), 0)::int8
+  -- Fetched: SELECT 1 FROM  (SELECT "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders" , (SELECT a FROM  (SELECT "a" FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b")) AS "countries"  LIMIT 1) c
+
+-- Only the result of a subquery moves
+SELECT EXISTS (SELECT 1 FROM orders)
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT result.* FROM (SELECT true FROM (SELECT 1 FROM orders) tested LIMIT GREATEST(LEAST(1::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS result
+  -- Fetched: SELECT EXISTS ( SELECT c0 AS "true" FROM (SELECT c0 FROM ((SELECT * FROM (SELECT true FROM (SELECT 1 FROM orders) tested LIMIT GREATEST(LEAST(1::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0) LIMIT 1) AS merged (c0) )
+SELECT a FROM home WHERE a > (SELECT max(a) FROM orders)
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT result.* FROM (SELECT max(a) AS quartet_0 FROM orders) AS result
+  -- from one: SELECT "home"."a" FROM "home" AS "home"
+  -- Fetched: SELECT a FROM  (SELECT "a" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b")) AS "home"  WHERE a > ( SELECT c0 AS "max(a)" FROM (SELECT max(c0) FROM ((SELECT * FROM (SELECT max(a) AS quartet_0 FROM orders) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) )
+SELECT 'orders', count(*) FROM orders UNION ALL SELECT 'none', 0
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT result.* FROM (SELECT count(*) AS quartet_0 FROM orders) AS result
+  -- Fetched:  SELECT 'orders' AS "'orders'", c1 AS "count(*)" FROM (SELECT 'orders', COALESCE(sum(c0), 0)::int8 FROM ((SELECT * FROM (SELECT count(*) AS quartet_0 FROM orders) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0, c1)  UNION ALL SELECT 'none', 0
+SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
+  -- from one: SELECT "h"."k" FROM "home" AS "h"
+  -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_groups_0.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY c0) AS merged (c0, c1) ) quartet_groups_0 ON quartet_groups_0.quartet_0 = h.k

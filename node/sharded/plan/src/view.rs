@@ -1,0 +1,109 @@
+//! A view of which each shard computes its own rows is planned like a sharded table.
+
+use pg_query::{Node, NodeEnum};
+
+use crate::local::{Proof, Rest, column_words};
+use crate::merge::value;
+use crate::scan::Scan;
+use crate::schema::{Schema, Table};
+use crate::shape::Shape;
+use crate::statement::Statement;
+
+pub struct ShardedView {
+    table: Table,
+    shape: Shape,
+    /// The table that a change of it changes, if that is certain.
+    base: Option<String>,
+    /// It shows the key and all columns whose default needs shard 0.
+    can_insert: bool,
+}
+
+impl ShardedView {
+    /// `query` is as PostgreSQL prints it. `is_plain`: the view has no triggers and rules.
+    pub fn new(schema: &Schema, name: &str, query: &Statement, is_plain: bool) -> Option<Self> {
+        let NodeEnum::SelectStmt(select) = &query.node else { return None };
+        crate::plan(schema, query).ok().filter(|plan| plan.reads)?;
+        let (output, Rest::Nothing) =
+            query.depth.with_stack(|| Proof::new(schema, &query.scan).query(select))?
+        else {
+            return None;
+        };
+        let mut shape =
+            schema.shapes.get(name).filter(|shape| shape.columns.len() == output.fields.len())?.clone();
+        let mut keys = output.fields.iter().zip(&shape.columns);
+        let key = keys.find_map(|(field, column)| {
+            Some((field.key.filter(|key| !key.is_padded)?.table, column.name.clone()))
+        });
+        let mut used = query.scan.relations.iter().filter_map(|(_, name)| schema.table(name));
+        let like = key
+            .as_ref()
+            .map(|(at, _)| &schema.tables[*at])
+            .or(used.find(|it| it.placement.sharding.is_some()))?;
+        let columns = shape.columns.iter().map(|column| column.name.clone()).collect();
+        let mut table = Table { name: name.to_owned(), columns, ..like.clone() };
+        table.placement.misplaced = key.is_none();
+        table.placement.sharding.as_mut()?.column = key.map(|(_, column)| column).unwrap_or_default();
+        let is_simple = matches!(&select.from_clause[..], [Node { node: Some(NodeEnum::RangeVar(it)) }] if it.relname == like.name && it.alias.iter().all(|it| it.colnames.is_empty()));
+        if !is_simple || !is_plain || !like.is_guarded {
+            return Some(Self { table, shape, base: None, can_insert: false });
+        }
+        let base = schema.shapes.get(&like.name)?;
+        let mut hidden = base.central.clone();
+        for (column, target) in shape.columns.iter_mut().zip(&select.target_list) {
+            let shown = value(target).and_then(column_words).and_then(|words| base.column(words.last()?));
+            column.generated = shown.is_none_or(|it| it.generated);
+            let Some(shown) = shown else { continue };
+            if column.default.is_some() || base.central.contains(&shown.name) {
+                shape.central.push(column.name.clone());
+            }
+            hidden.retain(|name| *name != shown.name);
+            // The default of the view's column may be that of a domain, which comes before the table's here too.
+            (column.identity, column.default) =
+                (shown.identity, column.default.take().or(shown.default.clone()));
+        }
+        let can_insert = hidden.is_empty() && !table.placement.misplaced;
+        Some(Self { table, shape, base: Some(like.name.clone()), can_insert })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.table.name
+    }
+}
+
+impl Schema {
+    /// The part of the schema that one statement needs, with these views as tables.
+    #[must_use]
+    pub fn with_views(&self, scan: &Scan, views: Vec<ShardedView>) -> Self {
+        let names = || scan.relations.iter().map(|(_, name)| name);
+        let mut schema = Self {
+            shards: self.shards,
+            tables: self
+                .tables
+                .iter()
+                .filter(|table| names().any(|name| *name == table.name))
+                .cloned()
+                .collect(),
+            relations: names().filter_map(|name| Some((name.clone(), *self.relations.get(name)?))).collect(),
+            shapes: names().filter_map(|name| Some((name.clone(), self.shapes.get(name)?.clone()))).collect(),
+            partial: self.partial.clone(),
+            blocked: self.blocked.clone(),
+            functions: self.functions.clone(),
+            implied: self.implied.clone(),
+            ..Self::default()
+        };
+        for ShardedView { table, shape, base, can_insert } in views {
+            let name = table.name.clone();
+            if scan.targets.contains(&name) {
+                let inserts = scan.inserts.iter().any(|(target, _)| *target == name);
+                // It stays among the relations that are rejected.
+                let Some(base) = base.filter(|_| can_insert || !inserts) else { continue };
+                schema.relations.entry(name.clone()).or_default().write |= self.relations[&base].write;
+                schema.blocked.extend(self.blocked.get(&base).map(|why| (name.clone(), why.clone())));
+            }
+            schema.partial.remove(&name);
+            schema.shapes.insert(name, shape);
+            schema.tables.push(table);
+        }
+        schema
+    }
+}

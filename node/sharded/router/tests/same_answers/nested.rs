@@ -1,0 +1,183 @@
+//! Generated queries whose joins, subqueries, groups and windows may or may not follow the key.
+//!
+//! `QUARTET_SEED` and `QUARTET_QUERIES` choose other ones, and their number.
+
+use crate::fixture::{Cluster, Server, shared};
+use crate::sessions::run;
+use crate::{Answer, simple};
+
+/// All have the columns `customer`, `id` and `n`. The first is the key of `orders` and `items`, the second that of `tickets`
+/// and, with another rule, `data`.
+const TABLES: [&str; 6] = ["orders", "items", "tickets", "data", "countries", "plain"];
+const VIEWS: &str =
+    "CREATE VIEW turned AS SELECT n AS customer, customer AS id, id AS n FROM orders WHERE id > 1;
+    CREATE VIEW summed AS SELECT customer, min(id) AS id, max(n) AS n FROM items GROUP BY 1";
+/// Each `{name}` is replaced. `{c}` is a column of the query's FROM, `{o}` one of the enclosing query.
+const QUERIES: [&str; 17] = [
+    "SELECT {c} AS customer, {c} AS id, {value} AS n {from}",
+    "SELECT {alias}.* {from}",
+    "SELECT {alias}.* {from}",
+    "SELECT DISTINCT {c} AS customer, {c} % 2 AS id, 1 AS n {from}",
+    "SELECT DISTINCT ON (customer) {c} AS customer, {c} AS id, {c} AS n {from} ORDER BY 1, 2, 3",
+    "SELECT {c} AS customer, {c} AS id, {value} AS n {from} ORDER BY 3 DESC, id, 1 LIMIT 4 OFFSET 1",
+    "SELECT {c} AS customer, {aggregate} AS id, {aggregate} AS n {from} GROUP BY 1",
+    "SELECT {c} AS customer, {c} AS id, {aggregate} AS n {from} GROUP BY 2, 1 HAVING {aggregate} > 1",
+    "SELECT {c} AS customer, {aggregate} AS id, 0 AS n {from} GROUP BY 1 ORDER BY {aggregate}, 1 LIMIT 3",
+    "SELECT {aggregate} AS customer, {aggregate} AS id, {aggregate} AS n {from}",
+    "SELECT {c} AS customer, rank() OVER (PARTITION BY {c} ORDER BY {c}) AS id, {c} AS n {from}",
+    "SELECT DISTINCT count(*) AS customer, 1 AS id, 2 AS n {from} GROUP BY {c}",
+    "({query}) UNION ALL SELECT {c}, NULL, '7' {from}",
+    "({query}) EXCEPT SELECT {c}, 1, {aggregate} {from} GROUP BY 1 ORDER BY 1, 2, 3 LIMIT 9",
+    "WITH items AS ({query}) SELECT {alias}.* {from}",
+    "SELECT customer, l.id, r.n FROM {table} l {join} {table} r USING (customer)",
+    "SELECT customer, count(r.id) AS id, max(l.n) AS n FROM {table} l {join} {table} r USING (customer) GROUP BY customer",
+];
+const CONDITIONS: [&str; 9] = [
+    "true",
+    "{c} > 3",
+    "{c} IS NULL",
+    "{c} IN (2, 7)",
+    "EXISTS ({query})",
+    "NOT EXISTS ({query})",
+    "{c} IN (SELECT customer FROM ({query}) q)",
+    "{c} NOT IN (SELECT customer FROM ({query}) q)",
+    "{c} <= {value}",
+];
+const VALUES: [&str; 5] = [
+    "{c}",
+    "(SELECT count(*) FROM {table} s WHERE s.{column} = {c})",
+    "(SELECT max(n) + 1 FROM {table} s WHERE {column} = {c} AND id > 2)",
+    "(SELECT min(n) FROM ({query}) q)",
+    "({c} IN (SELECT customer FROM ({query}) q))::int",
+];
+const AGGREGATES: [&str; 6] = [
+    "count(*)",
+    "count(DISTINCT {c})",
+    "sum({c})",
+    "max({c})",
+    "count(DISTINCT {c}) FILTER (WHERE {c} > 4)",
+    "cardinality(array_agg({c}))",
+];
+
+struct Generator(fastrand::Rng);
+
+impl Generator {
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.0.usize(..items.len())].clone()
+    }
+
+    fn query(&mut self, depth: usize, outer: &[String]) -> String {
+        let own: Vec<String> =
+            (0..self.pick(&[1, 1, 1, 2, 2, 3])).map(|at| format!("t{depth}_{at}")).collect();
+        let template = self.pick(&QUERIES[..if depth == 0 { 12 } else { QUERIES.len() }]);
+        // A WITH query and the other side of a set do not see FROM.
+        let first = if template.contains("{query}") { self.query(depth - 1, outer) } else { String::new() };
+        self.fill(&template.replace("{query}", &first), depth, &own, outer)
+    }
+
+    fn fill(&mut self, template: &str, depth: usize, own: &[String], outer: &[String]) -> String {
+        let Some((before, rest)) = template.split_once('{') else { return template.into() };
+        let (name, rest) = rest.split_once('}').unwrap();
+        let text = match name {
+            "alias" => self.pick(own),
+            "c" => "{alias}.{column}".into(),
+            "o" => self.pick(outer) + ".{column}",
+            "column" => self.pick(&["customer", "customer", "customer", "customer", "id", "n"]).into(),
+            "table" if self.0.u8(..3) > 0 => {
+                self.pick(&["orders", "items", "orders", "items", "countries"]).into()
+            }
+            "table" => self.pick(&["tickets", "data", "plain", "turned", "summed"]).into(),
+            "join" => self.pick(&["JOIN", "JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]).into(),
+            "aggregate" => self.pick(&AGGREGATES).into(),
+            "value" => self.pick(&VALUES[..if depth == 0 { 3 } else { VALUES.len() }]).into(),
+            "query" => self.query(depth - 1, own),
+            _ => self.from(depth, own, outer),
+        };
+        format!("{before}{}", self.fill(&(text + rest), depth, own, outer))
+    }
+
+    fn from(&mut self, depth: usize, own: &[String], outer: &[String]) -> String {
+        let (mut text, mut conditions) = ("FROM".to_owned(), Vec::new());
+        for (at, alias) in own.iter().enumerate() {
+            let item = if depth > 0 && self.0.u8(..3) == 0 {
+                format!("({})", self.query(depth - 1, outer))
+            } else {
+                "{table}".into()
+            };
+            let on = format!("{alias}.{{column}} = {}.{{column}}", self.pick(&own[..at.max(1)]));
+            text = match self.0.u8(..8) {
+                _ if at == 0 => format!("{text} {item} {alias}"),
+                0 if depth > 0 => format!(
+                    "{text} LEFT JOIN LATERAL ({}) {alias} ON true",
+                    self.query(depth - 1, &own[..at])
+                ),
+                1 => {
+                    conditions.push(on);
+                    format!("{text} CROSS JOIN {item} {alias}")
+                }
+                2 if !outer.is_empty() => {
+                    format!("{text} LEFT JOIN {item} {alias} ON {alias}.customer = {{o}}")
+                }
+                _ => format!("{text} {{join}} {item} {alias} ON {on}"),
+            };
+        }
+        conditions.extend((!outer.is_empty() && self.0.u8(..3) > 0).then(|| "{c} = {o}".into()));
+        conditions.push(self.pick(&CONDITIONS[..if depth == 0 { 2 } else { CONDITIONS.len() }]).into());
+        format!("{text} WHERE {}", conditions.join(self.pick(&[" AND ", " AND ", " AND ", " AND ", " OR "])))
+    }
+
+    fn statement(&mut self) -> String {
+        let (depth, own) = (self.pick(&[0, 1, 1, 1, 2]), ["target".to_owned()]);
+        let condition = self.pick(&CONDITIONS);
+        match self.0.u8(..12) {
+            0 => self.fill(
+                &format!("UPDATE orders target SET n = {{value}} WHERE {condition} RETURNING *"),
+                1,
+                &own,
+                &[],
+            ),
+            1 => self.fill(&format!("DELETE FROM turned target WHERE {condition} RETURNING *"), 1, &own, &[]),
+            2 => format!("WITH new AS ({}) INSERT INTO items TABLE new RETURNING *", self.query(depth, &[])),
+            _ => self.query(depth, &[]),
+        }
+    }
+
+    fn table(&mut self, name: &str) -> String {
+        let row = |_| {
+            format!("(nullif({}, 0), {}, nullif({}, 0))", self.0.u8(..9), self.0.u8(1..9), self.0.u8(..9))
+        };
+        let rows = (0..10).map(row).collect::<Vec<_>>().join(", ");
+        format!("CREATE TABLE {name} (customer int, id int, n int); INSERT INTO {name} VALUES {rows};")
+    }
+}
+
+#[test]
+fn generated_subqueries_give_the_result_of_one_server() {
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let mut generator = Generator(fastrand::Rng::with_seed(number("QUARTET_SEED", 0)));
+    shared().block_on(async {
+        let (server, cluster) = (Server::start(), Cluster::start().await);
+        let clients = [server.client("postgres").await, cluster.client().await];
+        let schema = TABLES.map(|name| generator.table(name)).concat() + VIEWS + "; SET jit = off";
+        for client in &clients {
+            run(client, &schema).await;
+        }
+        let mut wrong = Vec::new();
+        for _ in 0..number("QUARTET_QUERIES", 300) {
+            let (sql, isolation) =
+                (generator.statement(), generator.pick(&["READ COMMITTED", "REPEATABLE READ"]));
+            let mut answers = Vec::new();
+            for client in &clients {
+                run(client, &format!("BEGIN ISOLATION LEVEL {isolation}")).await;
+                answers.push(simple(client, &sql).await.sorted(false));
+                run(client, "ROLLBACK").await;
+            }
+
+            if matches!(answers[0], Answer::Error(_)) || answers[0] != answers[1] {
+                wrong.push(format!("{sql}\n  {isolation}: {answers:?}"));
+            }
+        }
+        wrong.sort_by_key(String::len);
+        assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong[..wrong.len().min(8)].join("\n"));
+    });
+}
