@@ -299,6 +299,11 @@ impl<'a> Level<'a> {
 
     /// Uses an equality condition on sharding columns.
     fn equality(&mut self, node: &Node, of: &Range<usize>, outer: &[Relation]) {
+        if let Some(NodeEnum::BoolExpr(any)) = &node.node
+            && any.boolop() == BoolExprType::OrExpr
+        {
+            return self.alternatives(&any.args, of, outer);
+        }
         let Some(NodeEnum::AExpr(expression)) = &node.node else { return };
         let (Some(left), Some(right)) = (expression.lexpr.as_deref(), expression.rexpr.as_deref()) else {
             return;
@@ -318,6 +323,7 @@ impl<'a> Level<'a> {
                     }
                 }
             }
+            AExprKind::AexprOpAny => self.restrict(left, Key::of_array(right), of),
             AExprKind::AexprIn => {
                 let rows: Vec<_> = items(right).iter().map(|item| pairs(left, item)).collect();
                 for (at, (column, _)) in rows.iter().take(1).flatten().enumerate() {
@@ -325,6 +331,27 @@ impl<'a> Level<'a> {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// OR restricts a relation if each of its branches does.
+    fn alternatives(&mut self, branches: &[Node], of: &Range<usize>, outer: &[Relation]) {
+        let known: Vec<_> = self.relations.iter_mut().map(|relation| relation.keys.take()).collect();
+        let (links, mut found) = (self.links.len(), vec![Some(Vec::new()); known.len()]);
+        for branch in branches {
+            for part in conjuncts(branch) {
+                self.equality(part, of, outer);
+            }
+            for (relation, all) in self.relations.iter_mut().zip(&mut found) {
+                match (relation.keys.take(), all.as_mut()) {
+                    (Some(keys), Some(all)) => all.extend(keys),
+                    _ => *all = None,
+                }
+            }
+        }
+        self.links.truncate(links);
+        for ((relation, known), found) in self.relations.iter_mut().zip(known).zip(found) {
+            relation.keys = known.or(found);
         }
     }
 

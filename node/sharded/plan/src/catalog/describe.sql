@@ -1,9 +1,11 @@
 -- A description of the database as JSON, in the format of `snapshot.rs`.
 --
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
--- that must be rewritten are printed, and defaults, which need no table for it.
+-- that must be rewritten are printed, and defaults, which need no table for it. It also runs in clients' sessions,
+-- whose settings for the planner must not make it slow.
 CREATE OR REPLACE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
-SET search_path = pg_catalog, pg_temp SET jit = off SET enable_mergejoin = off SET quote_all_identifiers = off
+SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET max_parallel_workers_per_gather = 0
+SET enable_mergejoin = off SET enable_nestloop = on SET enable_hashjoin = on SET enable_seqscan = on SET enable_indexscan = on
 SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
 DECLARE
   -- A node tree that reads the shard's own time.

@@ -10,6 +10,10 @@ SELECT a FROM orders WHERE k IN ($1, 21)
   -- Rows
 SELECT a FROM orders WHERE (k, a) IN ((11, 1), (12, 2))
   -- any instance of [1]
+SELECT a FROM orders WHERE k = 11 AND a = 1 OR k = 12
+  -- any instance of [1]
+SELECT a FROM orders WHERE k = ANY ('{"21", 22}'::int[]) OR k = ANY (ARRAY[23])
+  -- any instance of [2]
 SELECT a FROM orders WHERE k = NULL
   -- any instance of [0]
 SELECT a FROM events WHERE k = 1

@@ -135,3 +135,17 @@ fn a_change_that_joins_an_unsharded_table_does_not_block_other_keys() {
         );
     });
 }
+
+#[test]
+fn an_array_parameter_names_its_shards() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        for (keys, route) in
+            [([Some(7_i64), None], "Route: shard 1"), ([Some(7), Some(1)], "Route: shards 0, 1")]
+        {
+            let plan =
+                client.query("EXPLAIN SELECT * FROM data WHERE id = ANY ($1)", &[&&keys[..]]).await.unwrap();
+            assert!(plan[0].get::<_, &str>(0).starts_with(route), "{keys:?}");
+        }
+    });
+}

@@ -32,10 +32,11 @@ const QUERIES: [&str; 17] = [
     "SELECT customer, l.id, r.n FROM {table} l {join} {table} r USING (customer)",
     "SELECT customer, count(r.id) AS id, max(l.n) AS n FROM {table} l {join} {table} r USING (customer) GROUP BY customer",
 ];
-const CONDITIONS: [&str; 9] = [
+const CONDITIONS: [&str; 10] = [
     "true",
     "{c} > 3",
     "{c} IS NULL",
+    "({c} = 2 AND {c} > 1 OR {c} = ANY (ARRAY[7]))",
     "{c} IN (2, 7)",
     "EXISTS ({query})",
     "NOT EXISTS ({query})",

@@ -198,6 +198,10 @@
 = SELECT region, paid, count(*) FROM orders GROUP BY GROUPING SETS ((region), (paid))
 
 -- Misleading names and conditions
+= SELECT * FROM people WHERE name = ANY ('{ Ada , "émile"}')
+= SELECT * FROM people WHERE name = ANY ('{"a,b",Z\oe}')
+= SELECT * FROM data WHERE id = ANY ('{{1},{7}}') OR id = 2
+= SELECT * FROM data WHERE id = ANY (ARRAY[5.6]::int[])
 = SELECT value AS id FROM data WHERE id = 1
 = SELECT * FROM data WHERE id = 1 OR true
 = SELECT count(*) FROM data WHERE NOT (id = 1)

@@ -18,6 +18,8 @@
 = ROLLBACK TO s
 ! UPDATE data SET value = '' WHERE id = 1
 = ROLLBACK TO s
+! DELETE FROM data WHERE id = 7 OR id = ANY ('{2,8}')
+= ROLLBACK TO s
 ! TRUNCATE data
 = ROLLBACK TO s
 = SELECT set_config('quartet.key', '1', true)
