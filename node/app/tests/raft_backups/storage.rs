@@ -229,6 +229,9 @@ async fn a_restore_names_the_file_whose_block_is_missing_or_damaged_and_serves_n
     pool.delete(vec![piece.clone()]).await.unwrap();
 
     let [new, partial] = [(); 2].map(|()| launch(ROLE, 1, Founder::Peers, Some(&restore)));
+    let is_refused =
+        async || (new.storage(0).list("", None, 10).await.unwrap_err().code()? == "restoring").then_some(());
+    until("a refusal before the backup is chosen", is_refused).await;
     let (chosen, _) = tokio::join!(choose_backup(&new, &restore), choose_backup(&partial, &restore));
     let fails = async |members: &Cluster, words: &[&str]| {
         let (admin, first) = (members.admin(0), members.storage(0));

@@ -81,7 +81,10 @@ pub(crate) fn has_all_members(storage: &Storage) -> bool {
 
 /// Deletions are allowed: they let a restore finish without the files that the bucket has lost.
 pub(crate) fn refusal(storage: &Storage, method: &Method) -> Result<(), Refusal> {
-    if storage.view.layout().restoring && method != Method::DELETE {
+    // The state that says so may not have arrived yet.
+    let awaits_state = storage.view.nodes().is_empty()
+        && storage.settings.member.backups.as_ref().is_some_and(|it| it.restore().is_some());
+    if (awaits_state || storage.view.layout().restoring) && method != Method::DELETE {
         return Err(Refusal::unavailable("restoring", "the cluster is being restored from a backup"));
     }
     Ok(())
