@@ -95,8 +95,9 @@ impl Window {
         self.client.goto(url).await.with_context(|| format!("open {url}"))
     }
 
+    /// Waits for it, because a click can return before the next page has loaded.
     pub async fn find(&self, css: &str) -> Result<Element> {
-        self.client.find(Locator::Css(css)).await.with_context(|| format!("find {css}"))
+        until(css, SHOW_DEADLINE, async || Ok(self.client.find(Locator::Css(css)).await?)).await
     }
 
     /// Replaces the field's text.
@@ -175,6 +176,13 @@ impl Window {
             let picture = self.client.screenshot().await?;
             std::fs::write(self.screenshots.join(format!("{name}-{device}.png")), picture)?;
         }
-        Ok(self.client.set_window_size(DESKTOP.0, DESKTOP.1).await?)
+        self.client.set_window_size(DESKTOP.0, DESKTOP.1).await?;
+        // A click would miss while the layout still changes.
+        until("the width of a desktop", SHOW_DEADLINE, async || {
+            let width = self.run("return innerWidth").await?;
+            ensure!(width == json!(DESKTOP.0), "the window is {width} pixels wide");
+            Ok(())
+        })
+        .await
     }
 }
