@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::a_week;
 use crate::duration::{self, Duration};
 
-/// S3 on port 9000. Every request must be signed with a key.
+/// S3 on port 9000. Every request must be signed with a key, except reads of what is public.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct S3Spec {
@@ -40,11 +40,15 @@ impl Default for S3Spec {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Bucket {
     /// 3 to 63 lower-case letters, digits, `.` and `-`.
     #[schemars(length(max = 63))]
     #[x_kube(validation = Rule::new(is_bucket("self")).message(format!("s3.buckets: name {BUCKET}").as_str()))]
     pub name: String,
+    /// If true, anyone who can reach the port can download the objects without a key. Listing still needs one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public_read: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -68,6 +72,9 @@ pub struct Key {
     /// If true, the key can only list and read.
     #[serde(default)]
     pub read_only: bool,
+    /// If true, the key can set a bucket policy that allows public reads. Has no effect with `readOnly`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_publish: bool,
 }
 
 /// In any case. A dot and a port at the end are ignored.

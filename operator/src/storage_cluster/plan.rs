@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quartet_client::storage::{admin::MYSQL_CA, s3::HOSTS_FILE};
+use quartet_client::storage::{
+    admin::MYSQL_CA,
+    s3::{HOSTS_FILE, PUBLIC_FILE},
+};
 use quartet_crds::{conditions::Reason, storage_cluster::StorageCluster};
 
 use super::{
@@ -64,15 +67,16 @@ fn emptying(wanted: u16, view: &ClusterView<'_>) -> String {
 
 fn secrets(valid: &Valid, seen: &Observed, fresh: &str, plan: &mut Plan<Call>) {
     let set = &valid.members.set;
-    let (settings, of_keys) = s3::keys(valid, seen, fresh);
+    let (settings, public, of_keys) = s3::keys(valid, seen, fresh);
     // Plain data can always be serialized.
     let settings = serde_json::to_string(&settings).unwrap_or_default();
     let hosts = serde_json::to_string(&s3::hosts(valid)).unwrap_or_default();
+    let public = serde_json::to_string(&public).unwrap_or_default();
     let url = valid.mysql.as_ref().and_then(|mysql| mysql.url(seen).ok()).unwrap_or_default();
     let ca = valid.mysql.as_ref().and_then(|mysql| mysql.ca(seen));
-    let mounted = hash([&settings, &hosts, &url].into_iter().chain(&ca));
-    let mut data =
-        BTreeMap::from([(S3_SETTINGS.to_owned(), text(&settings)), (HOSTS_FILE.to_owned(), text(&hosts))]);
+    let mounted = hash([&settings, &hosts, &public, &url].into_iter().chain(&ca));
+    let files = [(S3_SETTINGS, &settings), (HOSTS_FILE, &hosts), (PUBLIC_FILE, &public)];
+    let mut data = BTreeMap::from(files.map(|(name, content)| (name.to_owned(), text(content))));
     data.extend((!url.is_empty()).then(|| (MYSQL_URL.to_owned(), text(&url))));
     data.extend(ca.map(|ca| (MYSQL_CA.to_owned(), text(&ca))));
     plan.apply.extend(of_keys.into_iter().map(Child::new));

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use quartet_client::security::Mode;
-use quartet_client::storage::s3::{PORT, REGION, S3Hosts, S3Key, S3Settings, host_name};
+use quartet_client::storage::s3::{PORT, REGION, S3Hosts, S3Key, S3Public, S3Settings, host_name};
 use quartet_crds::storage_cluster::S3Spec;
 use quartet_input::text::line;
 
@@ -21,7 +21,7 @@ const ID_CHARS: usize = 20;
 const ID_CHARS_MAX: usize = 128;
 
 /// The members' settings, and the Secret of each key. Values in live Secrets are kept. `fresh` is used for missing ones.
-pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, Vec<Secret>) {
+pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, S3Public, Vec<Secret>) {
     let parent = &valid.members.set.parent;
     let (in_use, tls) = (in_use(valid, seen), &valid.members.common.tls);
     // Until then, clients that do not know the CA keep working.
@@ -34,6 +34,8 @@ pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, 
         read_only: !user.write,
     });
     let (mut keys, mut secrets): (Vec<S3Key>, _) = (console.into_iter().collect(), Vec::new());
+    let public = valid.s3.buckets.iter().filter(|bucket| bucket.public_read).map(|it| it.name.clone());
+    let mut public = S3Public { buckets: public.collect(), publishers: Vec::new() };
     for key in &valid.s3.keys {
         let name = names::s3_key(&parent.name, &key.name);
         let live = seen.own_secrets.get(&name);
@@ -59,11 +61,12 @@ pub(super) fn keys(valid: &Valid, seen: &Observed, fresh: &str) -> (S3Settings, 
         // If the name of the Secret is taken, the values would be new in each reconciliation.
         if live.is_some() {
             let (buckets, read_only) = (key.buckets.clone(), key.read_only);
+            public.publishers.extend(key.can_publish.then(|| id.clone()));
             keys.push(S3Key { access_key_id: id, secret_access_key: secret_key, buckets, read_only });
         }
     }
     let buckets = valid.s3.buckets.iter().map(|bucket| bucket.name.clone()).collect();
-    (S3Settings { buckets, keys }, secrets)
+    (S3Settings { buckets, keys }, public, secrets)
 }
 
 pub(super) fn hosts(valid: &Valid) -> S3Hosts {

@@ -549,7 +549,7 @@ spec:
               s3:
                 default:
                   uploadExpiry: 7d
-                description: S3 on port 9000. Every request must be signed with a key.
+                description: S3 on port 9000. Every request must be signed with a key, except reads of what is public.
                 properties:
                   buckets:
                     description: Buckets to create. Clients can create more. Removing an entry deletes nothing.
@@ -562,6 +562,9 @@ spec:
                           x-kubernetes-validations:
                           - message: 's3.buckets: name must be 3 to 63 lower-case letters, digits, ''.'' and ''-'', beginning and ending with a letter or digit, without ''..'' or the prefix ''xn--'', and not an IP address'
                             rule: self.matches('^[a-z0-9][a-z0-9.-]+[a-z0-9]$') && !self.matches('[.][.]|^xn--|^[0-9]+([.][0-9]+){3}$')
+                        publicRead:
+                          description: If true, anyone who can reach the port can download the objects without a key. Listing still needs one.
+                          type: boolean
                       required:
                       - name
                       type: object
@@ -597,6 +600,9 @@ spec:
                             rule: self.size() > 0
                           - message: 's3.keys: each of buckets must be 3 to 63 lower-case letters, digits, ''.'' and ''-'', beginning and ending with a letter or digit, without ''..'' or the prefix ''xn--'', and not an IP address'
                             rule: self.all(name, name.matches('^[a-z0-9][a-z0-9.-]+[a-z0-9]$') && !name.matches('[.][.]|^xn--|^[0-9]+([.][0-9]+){3}$'))
+                        canPublish:
+                          description: If true, the key can set a bucket policy that allows public reads. Has no effect with `readOnly`.
+                          type: boolean
                         name:
                           description: Lower-case letters, digits and `-`. Part of the name of the Secret.
                           maxLength: 63

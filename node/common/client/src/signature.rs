@@ -8,12 +8,16 @@ pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The signature of a canonical request, in hexadecimal. `time`: like `20130524T000000Z`. `scope`:
 /// `DATE/REGION/SERVICE/aws4_request`.
 pub fn signature(secret: &str, time: &str, scope: &str, request: &[u8]) -> String {
-    let text = format!("{ALGORITHM}\n{time}\n{scope}\n{:x}", Sha256::digest(request));
+    sign_text(secret, scope, &format!("{ALGORITHM}\n{time}\n{scope}\n{:x}", Sha256::digest(request)))
+}
+
+/// The signature of any text, such as the policy of a form.
+pub fn sign_text(secret: &str, scope: &str, text: &str) -> String {
     // HMAC accepts keys of any length.
     let sign = |key: Vec<u8>, part: &str| {
         Hmac::<Sha256>::new_from_slice(&key)
             .map(|mac| mac.chain_update(part).finalize().into_bytes().to_vec())
             .unwrap_or_default()
     };
-    hex::encode(scope.split('/').chain([text.as_str()]).fold(format!("AWS4{secret}").into_bytes(), sign))
+    hex::encode(scope.split('/').chain([text]).fold(format!("AWS4{secret}").into_bytes(), sign))
 }

@@ -91,6 +91,11 @@ impl Server {
         Self::with_timeouts(listener, router, Timeouts::DEFAULT)
     }
 
+    /// For requests that pass on the body of a client in large pieces, with at most `pause` between them.
+    pub fn start_relayed(listener: Bounded, router: Router, pause: Duration) -> Self {
+        Self::with_timeouts(listener, router, Timeouts { body: pause, ..Timeouts::DEFAULT })
+    }
+
     fn with_timeouts(listener: Bounded, router: Router, timeouts: Timeouts) -> Self {
         let (finish, finishing) = watch::channel(false);
         let router = router.layer(middleware::from_fn_with_state(timeouts, timeouts::with_body));

@@ -124,6 +124,20 @@ fn domains_reach_the_pods_without_a_restart_and_earlier_members_still_read_their
     assert_eq!(s3::dns_names(&cluster.valid().s3), ["s3.example.com", "localhost", "*.s3.example.com"]);
 }
 
+#[test]
+fn nothing_is_public_until_the_spec_says_so_and_earlier_members_still_read_their_keys() {
+    let mut cluster = with_keys();
+    for is_on in [false, true, false] {
+        let keys = settings(&cluster);
+        cluster.change(|spec| (spec.s3.buckets[0].public_read, spec.s3.keys[0].can_publish) = (is_on, is_on));
+        cluster.settle();
+        let list = |entry: &str| Vec::from_iter(is_on.then(|| entry.to_owned()));
+        let wanted = json!({"buckets": list("backups"), "publishers": list(&keys.keys[0].access_key_id)});
+        assert_eq!(read(&cluster, "files-credentials", "s3-public.json"), wanted.to_string());
+        assert_eq!(settings(&cluster), keys);
+    }
+}
+
 fn with_mysql(mysql: Value) -> Cluster {
     cluster().with_spec(|spec| spec.metadata.mysql = serde_json::from_value(mysql).unwrap()).settled()
 }

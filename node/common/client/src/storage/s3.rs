@@ -30,6 +30,19 @@ pub struct S3Hosts {
     pub namespace: Option<String>,
 }
 
+/// The operator's file with [`S3Public`], beside the settings.
+pub const PUBLIC_FILE: &str = "s3-public.json";
+
+/// What may be read without a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct S3Public {
+    /// Anyone may download their objects.
+    pub buckets: Vec<String>,
+    /// The IDs of the keys that may set bucket policies.
+    pub publishers: Vec<String>,
+}
+
 /// In lower case, and without a port or a dot at the end.
 pub fn host_name(host: &str) -> String {
     let host = host.trim();

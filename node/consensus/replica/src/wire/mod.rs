@@ -25,7 +25,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 4 | declared queues of SyncCluster |
 /// | 5 | transfers of snapshots with blobs |
 /// | 6 | withheld deliveries of SyncCluster |
-pub const VERSION: u16 = 6;
+/// | 7 | policies, lifecycle rules and tags of StorageCluster |
+pub const VERSION: u16 = 7;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 
