@@ -522,7 +522,7 @@ spec:
                     - secretRef
                     type: object
                   time:
-                    description: 'ShardedDatabase only: restores the last point at or before this time (RFC 3339).'
+                    description: 'GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).'
                     format: date-time
                     nullable: true
                     type: string
@@ -1356,7 +1356,7 @@ spec:
                 x-kubernetes-list-type: map
               version:
                 default: '10.11'
-                description: 'Version of MariaDB: `10.11`, `11.4` or `11.8`. If `image` is set, the server in the image decides.'
+                description: 'Version of MariaDB: `10.11`, `11.8`, or `11.4` with your own `image`. If `image` is set, the server in the image decides.'
                 maxLength: 16
                 minLength: 1
                 type: string
@@ -1408,8 +1408,8 @@ spec:
               rule: '!has(self.users) || self.users.all(u, !has(u.database) || (has(self.databases) && self.databases.exists(d, d.name == u.database)))'
             - message: server.gcacheSize must leave at least 256Mi of storage.size for the data
               rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(self.server.gcacheSize.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).add(quantity('256Mi'))) >= 0
-            - message: 'version: 11.4 and 11.8 need an image: the operator''s own is MariaDB 10.11'
-              rule: self.version == '10.11' || has(self.image)
+            - message: 'version: 11.4 needs an image: the operator''s own are MariaDB 10.11 and 11.8'
+              rule: self.version != '11.4' || has(self.image)
           status:
             default:
               conditions:
@@ -1758,7 +1758,7 @@ spec:
                 format: int32
                 type: integer
               restorableUntil:
-                description: 'ShardedDatabase: the latest time that can be restored.'
+                description: 'GaleraCluster and ShardedDatabase: the latest time that can be restored.'
                 format: date-time
                 nullable: true
                 type: string
@@ -1781,7 +1781,7 @@ spec:
                     nullable: true
                     type: string
                   point:
-                    description: 'ShardedDatabase: the restore point that was chosen.'
+                    description: 'GaleraCluster and ShardedDatabase: the restore point that was chosen.'
                     nullable: true
                     type: string
                   startedAt:

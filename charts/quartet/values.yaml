@@ -27,8 +27,13 @@ image:
     # -- Tag of the image. Default: image.tag.
     tag: ""
   mariadb:
-    # -- Default image of MariaDB in a GaleraCluster. spec.image sets another one.
+    # -- Default image of MariaDB 10.11 in a GaleraCluster. spec.image sets another one.
     repository: quartet-mariadb
+    # -- Tag of the image. Default: image.tag.
+    tag: ""
+  mariadb118:
+    # -- Default image of MariaDB 11.8. Default: quartet-mariadb-11.8, next to image.mariadb.
+    repository: ""
     # -- Tag of the image. Default: image.tag.
     tag: ""
   haproxy:
@@ -37,8 +42,19 @@ image:
     # -- Tag of the image. Default: image.tag.
     tag: ""
   postgres:
-    # -- Default image of PostgreSQL in a ShardedDatabase. spec.image sets another one.
+    # -- Default image of PostgreSQL 15 in a ShardedDatabase. spec.image sets another one.
+    # With another name than quartet-postgres, or a tag that the operator does not have, it is the default for all versions.
     repository: quartet-postgres
+    # -- Tag of the image. Default: image.tag.
+    tag: ""
+  postgres17:
+    # -- Default image of PostgreSQL 17. Default: quartet-postgres-17, next to image.postgres.
+    repository: ""
+    # -- Tag of the image. Default: image.tag.
+    tag: ""
+  postgres18:
+    # -- Default image of PostgreSQL 18. Default: quartet-postgres-18, next to image.postgres.
+    repository: ""
     # -- Tag of the image. Default: image.tag.
     tag: ""
   # -- Pull policy of all images: Always, IfNotPresent or Never.

@@ -15,6 +15,8 @@ use crate::{
     telemetry::Format,
 };
 
+const POSTGRES_IMAGE: &str = concat!("quartet-postgres:", env!("CARGO_PKG_VERSION"));
+
 #[derive(Debug, Parser)]
 #[command(name = "quartet-operator", version, about = "Kubernetes operator for the resources of quartet.dev")]
 pub struct Arguments {
@@ -48,17 +50,29 @@ pub struct Settings {
     #[arg(long, env = "QUARTET_NODE_IMAGE")]
     pub node_image: String,
 
-    /// Default image of MariaDB
+    /// Default image of MariaDB 10.11
     #[arg(long, env = "QUARTET_MARIADB_IMAGE", default_value = concat!("quartet-mariadb:", env!("CARGO_PKG_VERSION")))]
     pub mariadb_image: String,
+
+    /// Default image of MariaDB 11.8
+    #[arg(long, env = "QUARTET_MARIADB_11_8_IMAGE", default_value = concat!("quartet-mariadb-11.8:", env!("CARGO_PKG_VERSION")))]
+    pub mariadb_11_8_image: String,
 
     /// Default image of HAProxy
     #[arg(long, env = "QUARTET_HAPROXY_IMAGE", default_value = concat!("quartet-haproxy:", env!("CARGO_PKG_VERSION")))]
     pub haproxy_image: String,
 
-    /// Default image of PostgreSQL
-    #[arg(long, env = "QUARTET_POSTGRES_IMAGE", default_value = concat!("quartet-postgres:", env!("CARGO_PKG_VERSION")))]
+    /// Default image of PostgreSQL 15. If it is set, also of each version whose own image is not set
+    #[arg(long, env = "QUARTET_POSTGRES_IMAGE", default_value = POSTGRES_IMAGE)]
     pub postgres_image: String,
+
+    /// Default image of PostgreSQL 17
+    #[arg(long, env = "QUARTET_POSTGRES_17_IMAGE")]
+    pub postgres_17_image: Option<String>,
+
+    /// Default image of PostgreSQL 18
+    #[arg(long, env = "QUARTET_POSTGRES_18_IMAGE")]
+    pub postgres_18_image: Option<String>,
 
     /// Default pull policy: Always, IfNotPresent or Never
     #[arg(long, env = "QUARTET_IMAGE_PULL_POLICY", value_parser = pull_policy, default_value = "IfNotPresent")]
@@ -97,6 +111,27 @@ pub enum UserIds {
 }
 
 impl Settings {
+    /// The default image for `spec.version` of a GaleraCluster.
+    pub fn mariadb_image_of(&self, version: &str) -> String {
+        if version == "11.8" { &self.mariadb_11_8_image } else { &self.mariadb_image }.clone()
+    }
+
+    /// The default image for this major version. A user's own image may contain all versions.
+    pub fn postgres_image_of(&self, version: &str) -> String {
+        let given = match version {
+            "17" => self.postgres_17_image.as_ref(),
+            "18" => self.postgres_18_image.as_ref(),
+            _ => Some(&self.postgres_image),
+        };
+        match given.filter(|image| !image.is_empty()) {
+            Some(image) => image.clone(),
+            None if self.postgres_image == POSTGRES_IMAGE => {
+                POSTGRES_IMAGE.replace(':', &format!("-{version}:"))
+            }
+            None => self.postgres_image.clone(),
+        }
+    }
+
     /// The console's user in a resource's databases.
     pub fn console(&self, kind: Kind, parent: &Parent) -> Option<User> {
         let password = self.console_key.password(kind.path(), &parent.namespace, &parent.name)?;

@@ -66,6 +66,26 @@ port, or is localhost.
 {{- end -}}
 
 {{/*
+The image of a newer version of a server: (list . "postgres" "17"). A PostgreSQL image that is not of this release may contain all
+versions, and has no images next to it.
+*/}}
+{{- define "quartet.serverImage" -}}
+{{- $root := index . 0 -}}{{- $server := index . 1 -}}{{- $version := index . 2 -}}
+{{- $images := $root.Values.image -}}
+{{- $oldest := get $images $server -}}
+{{- $own := get $images (print $server (replace "." "" $version)) | default dict -}}
+{{- $name := print "quartet-" $server -}}
+{{- $hasName := hasSuffix $name $oldest.repository -}}
+{{- $hasTag := has ($oldest.tag | default "") (list "" (coalesce $images.operator.tag $images.tag $root.Chart.AppVersion)) -}}
+{{- if or $own.repository $own.tag (and $hasName $hasTag) (ne $server "postgres") -}}
+{{- $repository := $own.repository | default (printf "%s-%s" (ternary $oldest.repository $name $hasName) $version) -}}
+{{- include "quartet.image" (list $root (dict "repository" $repository "tag" ($own.tag | default (ternary $oldest.tag "" $hasTag)))) -}}
+{{- else -}}
+{{- include "quartet.image" (list $root $oldest) -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 Names of existing CRDs that do not belong to this release, separated by spaces. Helm refuses to install over them, so the chart
 omits them. An upgrade must not omit a CRD that the release has installed: Helm would delete it, with all resources of this kind. So
 the deployment has an annotation with the omitted names, and upgrades omit only these.

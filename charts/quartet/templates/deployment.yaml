@@ -81,6 +81,12 @@ spec:
               value: {{ include "quartet.image" (list . .Values.image.haproxy) | quote }}
             - name: QUARTET_POSTGRES_IMAGE
               value: {{ include "quartet.image" (list . .Values.image.postgres) | quote }}
+            - name: QUARTET_MARIADB_11_8_IMAGE
+              value: {{ include "quartet.serverImage" (list . "mariadb" "11.8") | quote }}
+            - name: QUARTET_POSTGRES_17_IMAGE
+              value: {{ include "quartet.serverImage" (list . "postgres" "17") | quote }}
+            - name: QUARTET_POSTGRES_18_IMAGE
+              value: {{ include "quartet.serverImage" (list . "postgres" "18") | quote }}
             - name: QUARTET_IMAGE_PULL_POLICY
               value: {{ .Values.image.pullPolicy }}
             - name: QUARTET_USER_IDS

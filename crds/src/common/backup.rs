@@ -41,7 +41,7 @@ pub struct Restore {
     #[serde(default = "default_backup")]
     #[schemars(length(min = 1, max = 128))]
     pub backup: String,
-    /// ShardedDatabase only: restores the last point at or before this time (RFC 3339).
+    /// GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
 }
@@ -78,7 +78,7 @@ pub struct BackupStatus {
     /// The backups that can be restored, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<StoredBackup>,
-    /// ShardedDatabase: the latest time that can be restored.
+    /// GaleraCluster and ShardedDatabase: the latest time that can be restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restorable_until: Option<Time>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,7 +131,7 @@ pub struct RestoreStatus {
     /// The backup that was chosen. It does not change afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
-    /// ShardedDatabase: the restore point that was chosen.
+    /// GaleraCluster and ShardedDatabase: the restore point that was chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -60,8 +60,8 @@ pub use status::{
     validation = Rule::new(
         "quantity(self.storage.size).compareTo(quantity(self.server.gcacheSize).add(quantity('256Mi'))) >= 0"
     ).message("server.gcacheSize must leave at least 256Mi of storage.size for the data"),
-    validation = Rule::new("self.version == '10.11' || has(self.image)")
-        .message("version: 11.4 and 11.8 need an image: the operator's own is MariaDB 10.11"),
+    validation = Rule::new("self.version != '11.4' || has(self.image)")
+        .message("version: 11.4 needs an image: the operator's own are MariaDB 10.11 and 11.8"),
 )]
 pub struct GaleraClusterSpec {
     /// Number of members: 1, 3, 5 or 7.
@@ -69,7 +69,7 @@ pub struct GaleraClusterSpec {
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self in [1, 3, 5, 7]").message("replicas must be 1, 3, 5 or 7"))]
     pub replicas: i32,
-    /// Version of MariaDB: `10.11`, `11.4` or `11.8`. If `image` is set, the server in the image decides.
+    /// Version of MariaDB: `10.11`, `11.8`, or `11.4` with your own `image`. If `image` is set, the server in the image decides.
     #[serde(default = "default_version")]
     #[schemars(length(min = 1, max = 16))]
     #[x_kube(validation = Rule::new("self in ['10.11', '11.4', '11.8']").message("version must be 10.11, 11.4 or 11.8"))]

@@ -34,7 +34,8 @@ fn another_version_is_refused() {
         KIND.refuses(&json!({"version": version}), "version must be 10.11, 11.4 or 11.8");
     }
     KIND.accepts(&json!({"version": "11.8", "image": "mariadb:11.8"}));
-    KIND.refuses(&json!({"version": "11.8"}), "need an image");
+    KIND.accepts(&json!({"version": "11.8"}));
+    KIND.refuses(&json!({"version": "11.4"}), "needs an image");
 }
 
 #[test]

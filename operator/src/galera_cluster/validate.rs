@@ -95,7 +95,7 @@ pub fn restore(obj: &GaleraCluster, inputs: &Inputs) -> Option<Valid> {
         parent,
         replicas,
         proxies,
-        mariadb_image: spec.image.clone().unwrap_or_else(|| settings.mariadb_image.clone()),
+        mariadb_image: spec.image.clone().unwrap_or_else(|| settings.mariadb_image_of(&spec.version)),
         haproxy_image: spec.proxy.image.clone().unwrap_or_else(|| settings.haproxy_image.clone()),
         node_image: settings.node_image.clone(),
         pull_policy: settings.pull_policy(spec.common.image_pull_policy),

@@ -110,7 +110,7 @@ pub fn restore(obj: &ShardedDatabase, inputs: &Inputs) -> Option<Valid> {
         instances: within(spec.replicas_per_shard, 0, 4)? + 1,
         sharding: sharding(spec),
         parameters: parameters::read(&spec.parameters).unwrap_or_default(),
-        postgres_image: spec.image.clone().unwrap_or_else(|| settings.postgres_image.clone()),
+        postgres_image: spec.image.clone().unwrap_or_else(|| settings.postgres_image_of(&spec.version)),
         spec: spec.clone(),
     })
 }

@@ -231,6 +231,28 @@ fn replicas_prefer_different_hosts_and_one_stays_available() {
 }
 
 #[test]
+fn each_version_has_its_image_unless_the_users_own_has_them_all() {
+    let (old, new) = (r#"image.postgres.tag="old""#, r#"image.postgres.tag="new""#);
+    for (values, of, image) in [
+        (&[][..], "POSTGRES_17", "quartet-postgres-17:0.2.0"),
+        (&["image.postgres18=null", r#"image.tag="new""#], "POSTGRES_18", "quartet-postgres-18:new"),
+        (
+            &[r#"image.postgres.repository="a/quartet-postgres""#],
+            "POSTGRES_17",
+            "a/quartet-postgres-17:0.2.0",
+        ),
+        (&[r#"image.postgres.repository="own""#], "POSTGRES_17", "own:0.2.0"),
+        (&[old], "POSTGRES_17", "quartet-postgres:old"),
+        (&[new, r#"image.operator.tag="new""#], "POSTGRES_17", "quartet-postgres-17:new"),
+        (&[old, r#"image.postgres17.tag="new""#], "POSTGRES_17", "quartet-postgres-17:new"),
+        (&[r#"image.mariadb.repository="own""#], "MARIADB_11_8", "quartet-mariadb-11.8:0.2.0"),
+    ] {
+        let container = operator(&render(values));
+        assert_eq!(env(&container, &format!("QUARTET_{of}_IMAGE")).unwrap(), image, "{values:?}");
+    }
+}
+
+#[test]
 fn images_are_configurable_and_default_to_the_charts_version() {
     let images = |chart: &Chart| {
         let container = operator(chart);

@@ -526,7 +526,7 @@ spec:
                     - secretRef
                     type: object
                   time:
-                    description: 'ShardedDatabase only: restores the last point at or before this time (RFC 3339).'
+                    description: 'GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).'
                     format: date-time
                     nullable: true
                     type: string
@@ -1593,7 +1593,7 @@ spec:
                 format: int32
                 type: integer
               restorableUntil:
-                description: 'ShardedDatabase: the latest time that can be restored.'
+                description: 'GaleraCluster and ShardedDatabase: the latest time that can be restored.'
                 format: date-time
                 nullable: true
                 type: string
@@ -1616,7 +1616,7 @@ spec:
                     nullable: true
                     type: string
                   point:
-                    description: 'ShardedDatabase: the restore point that was chosen.'
+                    description: 'GaleraCluster and ShardedDatabase: the restore point that was chosen.'
                     nullable: true
                     type: string
                   startedAt:

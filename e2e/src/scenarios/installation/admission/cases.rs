@@ -187,7 +187,7 @@ pub(super) fn galera_cluster() -> Cases {
     common().with(replicas()).with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"version": "10.6"}), "version must be 10.11, 11.4 or 11.8"),
-            (json!({"version": "11.4"}), "11.4 and 11.8 need an image"),
+            (json!({"version": "11.4"}), "11.4 needs an image"),
             (json!({"storage": {"size": "256Mi"}}), "storage.size must be at least 512Mi"),
             (
                 json!({"storage": {"size": "1Gi"}, "server": {"gcacheSize": "1Gi"}}),
