@@ -30,15 +30,28 @@ def requests(name):
 
 
 def until_refused(request):
-    assert next(status for status, _ in map(request, itertools.count()) if status != 200) == 429
+    refusal = next(answer for answer in map(request, numbers) if answer[0] != 200)
+    assert refusal[0] == 429, refusal
 
 
+def is_full():
+    return {status for status, _ in requests(f"new-{next(numbers)}-")} == {403, 429}
+
+
+numbers = itertools.count()
 sqs("CreateQueue", QueueName="q.fifo", Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})
 first = requests("first")
 assert {status for status, _ in first} == {200}, first
-for count in [100, 1]:
-    until_refused(lambda at: publish(messages=[{"body": "", "group": f"{count} {at} {id}"} for id in range(count)]))
-until_refused(lambda at: post("/lock/acquire", {"resource": str(at), "owner": "me", "mode": "shared", "ttl_ms": 3600_000}))
-assert requests("first") == first
-assert [publish(key=f"new-{at}", body="a", dedup_id="first") for at in range(4)] == first[:1] * 4
-assert {status for status, _ in requests("second")} == {403, 429}
+# One refusal does not prove that the cluster stays full: bodies move to disk in the background, and the leader of one
+# partition learns late what the other has applied.
+for _ in range(20):
+    for count in [100, 1]:
+        until_refused(lambda at: publish(messages=[{"body": "", "group": f"{at} {id}"} for id in range(count)]))
+    until_refused(lambda at: post("/lock/acquire", {"resource": str(at), "owner": "me", "mode": "shared", "ttl_ms": 3600_000}))
+    was_full = is_full()
+    repeats = requests("first") + [publish(key=f"other-{next(numbers)}", body="a", dedup_id="first") for _ in range(4)]
+    assert repeats == first + first[:1] * 4, repeats
+    if was_full and is_full():
+        break
+else:
+    raise AssertionError("the cluster still accepts new messages")

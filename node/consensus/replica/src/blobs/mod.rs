@@ -47,6 +47,7 @@ const NOWHERE: Place = Place { pack: u64::MAX, offset: 0, bytes: 0 };
 struct Used {
     file: Arc<PackFile>,
     bytes: u64,
+    blobs: u64,
 }
 
 /// An answer, or how to make it from blobs on disk.
@@ -90,6 +91,7 @@ impl Blobs {
         {
             self.disk_bytes -= u64::from(place.bytes) - HEAD_BYTES as u64;
             used.bytes -= u64::from(place.bytes);
+            used.blobs -= 1;
             if used.bytes == 0 {
                 self.file_bytes -= u64::from(used.file.bytes);
                 self.packs.remove(&place.pack);
@@ -185,10 +187,13 @@ impl Blobs {
         Ok(())
     }
 
-    /// A pack with fewer used bytes than this, or of which a quarter is unused. With more unused bytes, the volume of a
-    /// member that catches up would have no room for its old and its new packs.
-    pub(crate) fn sparse_pack(&self, used_bytes: u64) -> Option<Extent> {
-        let is_sparse = |used: &&Used| used.bytes < used_bytes.max(u64::from(used.file.bytes) / 4 * 3);
+    /// A pack whose blobs need less memory than this, or of which a quarter is unused. With more unused bytes, the volume
+    /// of a member that catches up would have no room for its old and its new packs.
+    pub(crate) fn sparse_pack(&self, memory_bytes: u64) -> Option<Extent> {
+        // Counted as in memory. Otherwise tiny blobs would be read back, be too many, and be written again without end.
+        let is_small =
+            |used: &Used| used.bytes + used.blobs * (OVERHEAD_BYTES - HEAD_BYTES as u64) < memory_bytes;
+        let is_sparse = |used: &&Used| is_small(used) || used.bytes < u64::from(used.file.bytes) / 4 * 3;
         self.packs.values().find(is_sparse).map(|used| Extent::whole(&used.file))
     }
 
@@ -205,9 +210,10 @@ impl Blobs {
     fn place(&mut self, file: &Arc<PackFile>, Slot { key, offset, bytes }: Slot) {
         let used = self.packs.entry(file.number).or_insert_with(|| {
             self.file_bytes += u64::from(file.bytes);
-            Used { file: Arc::clone(file), bytes: 0 }
+            Used { file: Arc::clone(file), bytes: 0, blobs: 0 }
         });
         used.bytes += u64::from(bytes);
+        used.blobs += 1;
         self.disk_bytes += u64::from(bytes) - HEAD_BYTES as u64;
         self.disk.insert(key, Place { pack: file.number, offset, bytes });
     }

@@ -73,6 +73,20 @@ fn a_snapshot_is_refused_without_room_for_the_blobs_in_memory() {
     assert_eq!(net.lines(away).len(), 20);
 }
 
+#[test]
+fn blobs_that_were_written_to_free_memory_are_not_read_back() {
+    const PACK_BYTES: u64 = 16 << 10;
+    for bytes in [0, 1, 10, 100, 1000] {
+        let mut blobs = Blobs::default();
+        while blobs.memory_bytes() <= 2 * PACK_BYTES {
+            blobs.insert(blobs.memory_bytes(), vec![0; bytes].into());
+        }
+        let (slots, _) = blobs.unwritten(PACK_BYTES).next().unwrap();
+        blobs.written(&[Pack::new(G0, 0, slots)]);
+        assert!(blobs.sparse_pack(PACK_BYTES / 2).is_none(), "blobs of {bytes} bytes");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
