@@ -35,6 +35,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: AGE
       type: date
+    - jsonPath: .status.move.summary
+      name: MOVE
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: MESSAGE
       priority: 1
@@ -171,6 +174,16 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              moves:
+                default:
+                  enabled: false
+                description: Moves of the data to new shards.
+                properties:
+                  enabled:
+                    default: false
+                    description: If true, a change of `shards`, `version` or a filled table's rule moves the data to new pods and volumes.
+                    type: boolean
+                type: object
               networkPolicy:
                 default:
                   clients: {}
@@ -1219,8 +1232,8 @@ spec:
                 type: object
               sharding:
                 description: |-
-                  How tables are distributed over the shards. Tables that are not listed are on shard 0. Add a table before you create
-                  it: its rule is immutable, because rows are not moved between shards yet.
+                  How tables are distributed over the shards. Tables that are not listed are on shard 0. Changing a rule, or adding
+                  a table that has rows, needs `moves.enabled`.
                 items:
                   description: Distribution of a table over the shards.
                   properties:
@@ -1295,8 +1308,6 @@ spec:
                   x-kubernetes-validations:
                   - message: 'sharding: exactly one of range, list and hash must be given for each table'
                     rule: '(has(self.range) ? 1 : 0) + (has(self.list) ? 1 : 0) + (has(self.hash) ? 1 : 0) == 1'
-                  - message: 'sharding: the rule of a table is immutable: rows are not moved between shards yet'
-                    rule: self == oldSelf
                 maxItems: 64
                 type: array
                 x-kubernetes-list-map-keys:
@@ -1304,7 +1315,7 @@ spec:
                 x-kubernetes-list-type: map
               shards:
                 default: 2
-                description: 'Number of shards, 1 to 16. Immutable: rows are not moved between shards yet.'
+                description: Number of shards, 1 to 16. A change needs `moves.enabled`.
                 format: int32
                 maximum: 16.0
                 minimum: 1.0
@@ -1312,8 +1323,6 @@ spec:
                 x-kubernetes-validations:
                 - message: shards must be between 1 and 16
                   rule: self >= 1 && self <= 16
-                - message: shards is immutable
-                  rule: self == oldSelf
               storage:
                 default:
                   size: 2Gi
@@ -1410,15 +1419,13 @@ spec:
                 x-kubernetes-list-type: map
               version:
                 default: '15'
-                description: 'Major version of PostgreSQL: `15`, `17` or `18`. Immutable.'
+                description: 'Major version of PostgreSQL: `15`, `17` or `18`. A newer one needs `moves.enabled`.'
                 maxLength: 16
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
                 - message: version must be "15", "17" or "18"
                   rule: self in ['15', '17', '18']
-                - message: 'version is immutable: create a new ShardedDatabase, and copy the data with pg_dump'
-                  rule: self == oldSelf
             type: object
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
@@ -1433,8 +1440,12 @@ spec:
               rule: self.replication.mode.lowerAscii() != 'sync' || self.replicasPerShard >= 1
             - message: 'sharding: shard must be less than shards: they are numbered from 0'
               rule: '!has(self.sharding) || self.sharding.all(s, (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))'
-            - message: 'sharding: a table cannot be removed from the list: its rows on other shards would not be found'
-              rule: '!has(oldSelf.sharding) || oldSelf.sharding.all(o, has(self.sharding) && self.sharding.exists(s, s.table == o.table))'
+            - message: shards is immutable unless moves.enabled is true, which moves the data to new shards
+              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || self.shards == oldSelf.shards
+            - message: version is immutable unless moves.enabled is true, which moves the data to new shards
+              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || self.version == oldSelf.version
+            - message: 'sharding: the rule of a table is immutable, and the table cannot be removed from the list, unless moves.enabled is true, which moves the data to new shards'
+              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || !has(oldSelf.sharding) || oldSelf.sharding.all(o, has(self.sharding) && o in self.sharding)
           status:
             default:
               conditions:
@@ -1591,6 +1602,142 @@ spec:
                 description: 'Ready pods of all pods: `7/7`.'
                 nullable: true
                 type: string
+              move:
+                description: The move that is under way.
+                nullable: true
+                properties:
+                  canceled:
+                    default: false
+                    description: The spec no longer asks for it.
+                    type: boolean
+                  copiedBytes:
+                    default: 0
+                    format: int64
+                    type: integer
+                  lagMs:
+                    description: The new shards have all writes that are older. Missing until all tables are copied.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  phase:
+                    default: ''
+                    description: Checking, Creating, Preparing, Copying, Comparing, Switching, Switched or Finishing. Or Blocked, or Failed.
+                    type: string
+                  summary:
+                    default: ''
+                    description: The phase, the bytes and the lag.
+                    type: string
+                  to:
+                    properties:
+                      generation:
+                        description: 0 for `NAME-shard-N`, 1 for `NAME-g1-N`, and so on.
+                        format: int32
+                        type: integer
+                      image:
+                        default: ''
+                        description: Empty for the operator's setting.
+                        type: string
+                      referenceTables:
+                        default: []
+                        items:
+                          type: string
+                        type: array
+                      sharding:
+                        default: []
+                        items:
+                          description: Distribution of a table over the shards.
+                          properties:
+                            column:
+                              maxLength: 63
+                              minLength: 1
+                              type: string
+                            hash:
+                              description: Evenly, by a hash.
+                              nullable: true
+                              type: object
+                            list:
+                              description: By values.
+                              items:
+                                properties:
+                                  shard:
+                                    format: int32
+                                    maximum: 15.0
+                                    minimum: 0.0
+                                    type: integer
+                                  values:
+                                    items:
+                                      maxLength: 256
+                                      x-kubernetes-int-or-string: true
+                                    maxItems: 256
+                                    minItems: 1
+                                    type: array
+                                required:
+                                - shard
+                                - values
+                                type: object
+                              maxItems: 64
+                              minItems: 1
+                              nullable: true
+                              type: array
+                            range:
+                              description: By ranges of whole numbers.
+                              items:
+                                description: From `from` up to, but not including, `to`. A missing end is open.
+                                properties:
+                                  from:
+                                    format: int64
+                                    nullable: true
+                                    type: integer
+                                  shard:
+                                    format: int32
+                                    maximum: 15.0
+                                    minimum: 0.0
+                                    type: integer
+                                  to:
+                                    format: int64
+                                    nullable: true
+                                    type: integer
+                                required:
+                                - shard
+                                type: object
+                                x-kubernetes-validations:
+                                - message: 'sharding: range: from must be less than to, which is exclusive'
+                                  rule: '!has(self.from) || !has(self.to) || self.from < self.to'
+                              maxItems: 256
+                              minItems: 1
+                              nullable: true
+                              type: array
+                            table:
+                              maxLength: 127
+                              minLength: 1
+                              type: string
+                          required:
+                          - column
+                          - table
+                          type: object
+                          x-kubernetes-validations:
+                          - message: 'sharding: exactly one of range, list and hash must be given for each table'
+                            rule: '(has(self.range) ? 1 : 0) + (has(self.list) ? 1 : 0) + (has(self.hash) ? 1 : 0) == 1'
+                        maxItems: 64
+                        type: array
+                      shards:
+                        format: int32
+                        type: integer
+                      version:
+                        type: string
+                    required:
+                    - generation
+                    - shards
+                    - version
+                    type: object
+                  totalBytes:
+                    default: 0
+                    description: An estimate.
+                    format: int64
+                    type: integer
+                required:
+                - to
+                type: object
               observedGeneration:
                 description: Generation of the spec that this status describes.
                 format: int64
@@ -1707,6 +1854,131 @@ spec:
                     type: string
                 required:
                 - startedAt
+                type: object
+              retired:
+                description: Shards that no longer run, and whose volumes still exist.
+                items:
+                  properties:
+                    generation:
+                      format: int32
+                      type: integer
+                    servedUntil:
+                      description: Missing for the shards of a canceled move.
+                      format: date-time
+                      nullable: true
+                      type: string
+                    shards:
+                      format: int32
+                      type: integer
+                  required:
+                  - generation
+                  - shards
+                  type: object
+                type: array
+              serving:
+                description: The shards that serve. They differ from the spec until a move is complete.
+                nullable: true
+                properties:
+                  generation:
+                    description: 0 for `NAME-shard-N`, 1 for `NAME-g1-N`, and so on.
+                    format: int32
+                    type: integer
+                  image:
+                    default: ''
+                    description: Empty for the operator's setting.
+                    type: string
+                  referenceTables:
+                    default: []
+                    items:
+                      type: string
+                    type: array
+                  sharding:
+                    default: []
+                    items:
+                      description: Distribution of a table over the shards.
+                      properties:
+                        column:
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        hash:
+                          description: Evenly, by a hash.
+                          nullable: true
+                          type: object
+                        list:
+                          description: By values.
+                          items:
+                            properties:
+                              shard:
+                                format: int32
+                                maximum: 15.0
+                                minimum: 0.0
+                                type: integer
+                              values:
+                                items:
+                                  maxLength: 256
+                                  x-kubernetes-int-or-string: true
+                                maxItems: 256
+                                minItems: 1
+                                type: array
+                            required:
+                            - shard
+                            - values
+                            type: object
+                          maxItems: 64
+                          minItems: 1
+                          nullable: true
+                          type: array
+                        range:
+                          description: By ranges of whole numbers.
+                          items:
+                            description: From `from` up to, but not including, `to`. A missing end is open.
+                            properties:
+                              from:
+                                format: int64
+                                nullable: true
+                                type: integer
+                              shard:
+                                format: int32
+                                maximum: 15.0
+                                minimum: 0.0
+                                type: integer
+                              to:
+                                format: int64
+                                nullable: true
+                                type: integer
+                            required:
+                            - shard
+                            type: object
+                            x-kubernetes-validations:
+                            - message: 'sharding: range: from must be less than to, which is exclusive'
+                              rule: '!has(self.from) || !has(self.to) || self.from < self.to'
+                          maxItems: 256
+                          minItems: 1
+                          nullable: true
+                          type: array
+                        table:
+                          maxLength: 127
+                          minLength: 1
+                          type: string
+                      required:
+                      - column
+                      - table
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'sharding: exactly one of range, list and hash must be given for each table'
+                        rule: '(has(self.range) ? 1 : 0) + (has(self.list) ? 1 : 0) + (has(self.hash) ? 1 : 0) == 1'
+                    maxItems: 64
+                    type: array
+                  shards:
+                    format: int32
+                    type: integer
+                  version:
+                    type: string
+                required:
+                - generation
+                - shards
+                - version
                 type: object
               shards:
                 items:

@@ -39,6 +39,7 @@ words! {
         MembershipStable: "The voting members match the spec. Not in GaleraCluster.",
         FullyReplicated: "StorageCluster: every file has all its copies, on members that answer. Ready does not depend on it.",
         MetadataCopied: "StorageCluster with `metadata.mysql`: the copy in MySQL is current. Ready does not depend on it.",
+        Moving: "ShardedDatabase: the data is [moving to new shards](moves.md).",
         Quorate: "GaleraCluster: a member is part of a Primary component.",
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
@@ -100,6 +101,10 @@ words! {
             => "If this lasts, see [The routers' volumes are lost](operations.md#the-routers-volumes-are-lost).",
         SwitchingOver: "ShardedDatabase: a replica becomes the primary, as an annotation of its pod asks."
             => "If this lasts, the message says what it is waiting for.",
+        Moving: "ShardedDatabase: the data is moving to new shards. Clients are served."
+            => "If this lasts, the message says what it is waiting for.",
+        MoveBlocked: "ShardedDatabase: the data cannot move. The old shards serve."
+            => "Do what the message says, or revert the spec.",
         RolloutWaiting: "The rolling update is waiting for members to become healthy."
             => "See [Rolling update does not finish](operations.md#rolling-update-does-not-finish).",
         Securing: "Members are applying new certificates or tokens. Clients are served."

@@ -80,9 +80,12 @@ fn columns(own: Vec<CustomResourceColumnDefinition>) -> Vec<CustomResourceColumn
         ready("REASON", "reason"),
         column("MEMBERS", "string", ".status.memberSummary"),
     ];
+    // It is usually empty, and must not shift the others for scripts.
+    let (last, own): (Vec<_>, Vec<_>) = own.into_iter().partition(|column| column.name == "MOVE");
     all.extend(own);
     all.push(column("VERSION", "string", ".status.version"));
     all.push(column("AGE", "date", ".metadata.creationTimestamp"));
+    all.extend(last);
     all.push(CustomResourceColumnDefinition { priority: Some(1), ..ready("MESSAGE", "message") });
     all
 }

@@ -111,6 +111,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::Hibernating
             | Reason::Joining
             | Reason::MembershipChanging
+            | Reason::Moving
             | Reason::ProxyUnready
             | Reason::RebuildingTopology
             | Reason::Recovering

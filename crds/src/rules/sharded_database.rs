@@ -85,3 +85,17 @@ fn the_version_and_the_locale_stay() {
     KIND.refuses_update(&german, &plain, "locale is immutable");
     KIND.refuses_update(&plain, &german, "locale is immutable");
 }
+
+#[test]
+fn moves_allow_other_shards_rules_and_versions() {
+    let before = json!({"sharding": [{"table": "data", "column": "id", "hash": {}}]});
+    let rule = json!([{"table": "data", "column": "owner", "hash": {}}]);
+    for (field, value) in [("shards", json!(3)), ("version", json!("17")), ("sharding", rule)] {
+        let mut after = before.clone();
+        after[field] = value;
+        KIND.refuses_update(&after, &before, "moves.enabled");
+        after["moves"] = json!({"enabled": true});
+        KIND.accepts_update(&after, &before);
+        KIND.accepts_update(&before, &after);
+    }
+}

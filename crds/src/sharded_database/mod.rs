@@ -1,5 +1,6 @@
 //! ShardedDatabase: sharded PostgreSQL behind its own router.
 
+mod moves;
 mod sharding;
 mod status;
 
@@ -14,6 +15,7 @@ use crate::{
     duration::Duration,
     quantity::Bytes,
 };
+pub use moves::{MoveStatus, MovesSpec, MovesStatus, RetiredShards, ShardSet};
 pub use sharding::{Hash, List, Range, Sharding, Value};
 pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedDatabaseStatus};
 
@@ -35,6 +37,7 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
         json_path = ".status.primaries",
         description = "Shards that have a primary, of all."
     ),
+    printcolumn(name = "MOVE", type_ = "string", json_path = ".status.move.summary"),
     validation = common::name_leaves_room(),
     validation = common::name_is_a_label(),
     validation = common::size_never_shrinks(),
@@ -55,26 +58,26 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
     validation = Rule::new("!has(self.sharding) || self.sharding.all(s, \
         (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))")
         .message("sharding: shard must be less than shards: they are numbered from 0"),
-    validation = Rule::new("!has(oldSelf.sharding) || oldSelf.sharding.all(o, \
-        has(self.sharding) && self.sharding.exists(s, s.table == o.table))")
-        .message("sharding: a table cannot be removed from the list: its rows on other shards would not be found"),
+    validation = moves::unless_enabled("self.shards == oldSelf.shards", "shards is immutable"),
+    validation = moves::unless_enabled("self.version == oldSelf.version", "version is immutable"),
+    validation = moves::unless_enabled(
+        "!has(oldSelf.sharding) || oldSelf.sharding.all(o, has(self.sharding) && o in self.sharding)",
+        "sharding: the rule of a table is immutable, and the table cannot be removed from the list,",
+    ),
 )]
 pub struct ShardedDatabaseSpec {
-    /// Major version of PostgreSQL: `15`, `17` or `18`. Immutable.
+    /// Major version of PostgreSQL: `15`, `17` or `18`. A newer one needs `moves.enabled`.
     #[serde(default = "default_version")]
     #[schemars(length(min = 1, max = 16))]
     #[x_kube(
         validation = Rule::new("self in ['15', '17', '18']").message("version must be \"15\", \"17\" or \"18\""),
-        validation = Rule::new("self == oldSelf")
-            .message("version is immutable: create a new ShardedDatabase, and copy the data with pg_dump"),
     )]
     pub version: String,
-    /// Number of shards, 1 to 16. Immutable: rows are not moved between shards yet.
+    /// Number of shards, 1 to 16. A change needs `moves.enabled`.
     #[serde(default = "default_shards")]
     #[schemars(range(min = 1, max = 16))]
     #[x_kube(
         validation = Rule::new("self >= 1 && self <= 16").message("shards must be between 1 and 16"),
-        validation = Rule::new("self == oldSelf").message("shards is immutable"),
     )]
     pub shards: i32,
     /// Replicas of each shard, in addition to the primary, 0 to 4.
@@ -94,8 +97,8 @@ pub struct ShardedDatabaseSpec {
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub databases: Vec<Database>,
-    /// How tables are distributed over the shards. Tables that are not listed are on shard 0. Add a table before you create
-    /// it: its rule is immutable, because rows are not moved between shards yet.
+    /// How tables are distributed over the shards. Tables that are not listed are on shard 0. Changing a rule, or adding
+    /// a table that has rows, needs `moves.enabled`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["table".to_owned()]))]
@@ -106,6 +109,8 @@ pub struct ShardedDatabaseSpec {
     pub reference_tables: Vec<String>,
     #[serde(default)]
     pub reads: ReadsSpec,
+    #[serde(default)]
+    pub moves: MovesSpec,
     /// Users to create.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
@@ -167,6 +172,7 @@ impl Default for ShardedDatabaseSpec {
             sharding: Vec::new(),
             reference_tables: Vec::new(),
             reads: ReadsSpec::default(),
+            moves: MovesSpec::default(),
             users: Vec::new(),
             parameters: BTreeMap::new(),
             image: None,

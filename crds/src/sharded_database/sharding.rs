@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 #[x_kube(
     validation = Rule::new("(has(self.range) ? 1 : 0) + (has(self.list) ? 1 : 0) + (has(self.hash) ? 1 : 0) == 1")
         .message("sharding: exactly one of range, list and hash must be given for each table"),
-    validation = Rule::new("self == oldSelf")
-        .message("sharding: the rule of a table is immutable: rows are not moved between shards yet"),
 )]
 pub struct Sharding {
     #[schemars(length(min = 1, max = 127))]

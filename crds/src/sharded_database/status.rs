@@ -66,6 +66,8 @@ pub struct ShardedDatabaseStatus {
     pub tls: Option<crate::common::TlsStatus>,
     #[serde(flatten)]
     pub backup: crate::common::BackupStatus,
+    #[serde(flatten)]
+    pub moves: super::MovesStatus,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -16,7 +16,7 @@ use crate::values::{duration, port};
 
 #[derive(Debug, Args)]
 pub(crate) struct Postgres {
-    /// Number of the shard, from 0
+    /// Number of the shard, from 0, plus 256 times its generation after a move
     #[arg(long, env = "QUARTET_SHARD")]
     shard: u32,
     /// Ordinal of the instance in its shard

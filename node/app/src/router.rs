@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use quartet_router::inputs::Sources;
-use quartet_router::{BackupOptions, Coordinator};
+use quartet_router::inputs::{Inputs, Sources};
+use quartet_router::{BackupOptions, Coordinator, Mover};
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
-use quartet_topology::client::TopologyClient;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -64,15 +64,14 @@ pub(crate) struct Router {
 
 pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let sources = Sources { settings: router.settings, token: router.topology_token_file.clone() };
-    let inputs = files::follow(move || sources.read())?;
-    let settings = mapped(inputs.clone(), |(settings, _)| settings.clone());
-    let access = mapped(inputs, |(_, access)| access.clone());
+    let inputs = files::follow(move || sources.inputs())?;
+    let access = mapped(inputs.clone(), |inputs| inputs.access.clone());
     let backups = BackupOptions {
         backups: router.backups.follow(&router.member)?.unwrap_or_default(),
         interval: router.restore_point_interval,
         version: router.postgres_version,
         ordinal: router.member.id,
-        access: access.clone(),
+        access,
     };
     let member = router.member.settings("topology".into(), router.http, 1, None)?;
     let options = quartet_router::Options {
@@ -84,16 +83,17 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let drain = member.drain_timeout;
     let stops = stops()?;
     // Other routers are only clients of the topology.
-    let votes = usize::from(member.ordinal) < settings.borrow().topology.len();
-    let view = quartet_topology::follow_with(TopologyClient::with_security(member.security.clone())?, access);
-    let (shards, is_alone) = (settings.borrow().shards, settings.borrow().topology.len() == 1);
-    let (proxy, late_stops) = (quartet_router::Router::new(options, settings, view), delayed(stops.clone()));
+    let voters = inputs.borrow().settings.topology.len();
+    let (votes, is_alone) = (usize::from(member.ordinal) < voters, voters == 1);
+    let mover = Mover::start(options, inputs.clone(), votes)?;
+    let (proxy, late_stops) = (mover.router.clone(), delayed(stops.clone()));
     let measured = proxy.clone();
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
-    let coordinator = Coordinator::new(proxy.clone(), backups.clone())?;
+    let coordinator = Coordinator::new(proxy.clone(), backups.clone())?.following(inputs.clone());
     tokio::spawn(coordinator.clone().run(votes));
     let (member, probes) = if votes {
-        let (token_file, admin) = (router.topology_token_file, backups.backups.routes(coordinator));
+        let (token_file, admin) =
+            (router.topology_token_file, backups.backups.routes(coordinator).merge(move_routes(mover)));
         (Some(quartet_topology::start_with_routes(member, token_file, metrics, admin).await?), Vec::new())
     } else {
         let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
@@ -106,17 +106,22 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
-    let listen = async |address: SocketAddr| {
-        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
-    };
+
     let runtime = client_threads()?;
     let mut clients = JoinSet::new();
     if let Some(base) = router.shard_base {
-        for shard in 0..shards {
-            let port = base.checked_add(shard).context("--shard-base leaves no room for all shards")?;
-            let listener = listen(SocketAddr::new(router.postgres.ip(), port)).await?;
-            clients.spawn_on(proxy.clone().serve_shard(shard, listener, late_stops.clone(), drain), runtime);
-        }
+        let first = SocketAddr::new(router.postgres.ip(), base);
+        let mut ports = ShardPorts {
+            proxy: proxy.clone(),
+            first,
+            stops: late_stops.clone(),
+            drain,
+            runtime,
+            open: JoinSet::new(),
+        };
+        let shards = inputs.borrow().settings.shards;
+        ports.open(shards).await?;
+        clients.spawn(ports.follow(inputs));
     }
     clients.spawn_on(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain), runtime);
     tracing::info!(postgres = %router.postgres, http = %router.http, votes, "serving");
@@ -131,6 +136,56 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
         port.stop(Duration::ZERO).await;
     }
     Ok(())
+}
+
+async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
+}
+
+fn move_routes(mover: Arc<Mover>) -> axum::Router {
+    let report =
+        async move || mover.report().await.map(axum::Json).ok_or(axum::http::StatusCode::SERVICE_UNAVAILABLE);
+    axum::Router::new().route(quartet_client::moves::PATH, axum::routing::get(report))
+}
+
+/// The ports for direct access.
+struct ShardPorts {
+    proxy: Arc<quartet_router::Router>,
+    first: SocketAddr,
+    stops: watch::Receiver<u32>,
+    drain: Duration,
+    runtime: &'static Handle,
+    open: JoinSet<std::io::Result<()>>,
+}
+
+impl ShardPorts {
+    async fn open(&mut self, shards: u16) -> anyhow::Result<()> {
+        for shard in (0..shards).skip(self.open.len()) {
+            let port =
+                self.first.port().checked_add(shard).context("--shard-base leaves no room for all shards")?;
+            let listener = listen(SocketAddr::new(self.first.ip(), port)).await?;
+            self.open.spawn_on(
+                self.proxy.clone().serve_shard(shard, listener, self.stops.clone(), self.drain),
+                self.runtime,
+            );
+        }
+        Ok(())
+    }
+
+    /// Opens more after a move, until the router stops.
+    async fn follow(mut self, mut inputs: watch::Receiver<Inputs>) -> std::io::Result<()> {
+        loop {
+            tokio::select! {
+                Ok(()) = inputs.changed() => {}
+                _ = self.stops.wait_for(|stops| *stops > 0) => break,
+            }
+            let shards = inputs.borrow().settings.shards;
+            if let Err(error) = self.open(shards).await {
+                tracing::warn!("{error:#}");
+            }
+        }
+        self.open.join_all().await.into_iter().collect()
+    }
 }
 
 /// Clients get their own threads, so that they cannot delay the leases. These last until the process ends.

@@ -75,6 +75,8 @@ pub enum Grounds {
     Restart,
     /// The volume of a member that was removed by the recorded operation.
     MemberRemoved { operation: Uuid },
+    /// The volume of a shard that the status records as retired by a move.
+    Retired,
     /// A child that the spec no longer needs. A volume only with `deletionPolicy: Delete`.
     Obsolete,
 }
@@ -84,6 +86,7 @@ impl fmt::Display for Grounds {
         match self {
             Self::Restart => f.write_str("restart"),
             Self::MemberRemoved { operation } => write!(f, "its member was removed by operation {operation}"),
+            Self::Retired => f.write_str("its shard is retired"),
             Self::Obsolete => f.write_str("no longer needed"),
         }
     }

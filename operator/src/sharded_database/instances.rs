@@ -8,6 +8,7 @@ use k8s_openapi::api::{
 use quartet_client::{
     admin,
     database::{self, CHECK_PORT, VERSIONS},
+    moves::shard_id,
 };
 use quartet_crds::{common::Resources, quantity};
 
@@ -90,7 +91,9 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
         image: Some(valid.postgres_image.clone()),
         image_pull_policy: pod::pull_policy(&valid.routers.pull_policy),
         command: Some(vec![format!("{NODE}/quartet-node"), "postgres".to_owned()]),
-        env: Some(environment(set, number).into_iter().chain(programs(valid)).collect()),
+        env: Some(
+            environment(set, shard_id(valid.generation, number)).into_iter().chain(programs(valid)).collect(),
+        ),
         ports: Some(vec![
             port("postgres", POSTGRES_PORT),
             port("checks", CHECK_PORT),
@@ -122,12 +125,12 @@ fn programs(valid: &Valid) -> Option<EnvVar> {
     (version != VERSIONS[0]).then(|| variable("QUARTET_POSTGRES_BIN", database::programs(version)))
 }
 
-fn environment(set: &Set, number: u16) -> Vec<EnvVar> {
+fn environment(set: &Set, id: u32) -> Vec<EnvVar> {
     let listen = |port: u16| format!("0.0.0.0:{port}");
     let (service, namespace) = (names::members(&set.name), &set.parent.namespace);
     vec![
         ordinal("QUARTET_ID"),
-        variable("QUARTET_SHARD", number.to_string()),
+        variable("QUARTET_SHARD", id.to_string()),
         field("QUARTET_POD_NAME", "metadata.name"),
         variable("QUARTET_ADDRESS", format!("$(QUARTET_POD_NAME).{service}.{namespace}.svc:{POSTGRES_PORT}")),
         variable("QUARTET_LISTEN", listen(POSTGRES_PORT)),
@@ -155,9 +158,13 @@ pub fn service(set: &Set) -> Service {
     )
 }
 
-/// Routers and other instances of the shard reach PostgreSQL. Clients connect to the routers.
-pub fn network_policy(valid: &Valid, set: &Set, operator_namespace: &str) -> NetworkPolicy {
-    let (routers, ours) = (pods(valid.routers.set.selector()), pods(set.selector()));
+/// Routers and other instances of the shard reach PostgreSQL, and during a move all instances.
+/// Clients connect to the routers.
+pub fn network_policy(valid: &Valid, set: &Set, operator_namespace: &str, is_moving: bool) -> NetworkPolicy {
+    let (routers, ours) = (
+        pods(valid.routers.set.selector()),
+        pods(if is_moving { valid.parent.selector(None) } else { set.selector() }),
+    );
     let mut ingress = vec![
         allow_from(Some(vec![routers.clone(), ours.clone()]), vec![tcp(POSTGRES_PORT)]),
         allow_from(Some(vec![prometheus()]), vec![tcp(CHECK_PORT)]),

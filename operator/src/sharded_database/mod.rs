@@ -5,6 +5,7 @@
 
 pub mod call;
 pub mod instances;
+pub mod moves;
 pub mod observe;
 pub mod plan;
 pub mod routers;
@@ -14,6 +15,7 @@ pub mod status;
 pub mod switchover;
 pub mod validate;
 
+use quartet_client::moves::{shard_id, shard_name};
 use quartet_console::fleet;
 use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseStatus};
 
@@ -51,8 +53,8 @@ const SETTINGS: &str = "/etc/quartet/settings";
 const PASSWORDS: &str = "/etc/quartet/passwords";
 
 /// The StatefulSet of a shard's instances.
-pub fn shard(parent: &Parent, number: u16) -> Set {
-    parent.part(&format!("shard-{number}"))
+pub fn shard(parent: &Parent, generation: u32, number: u16) -> Set {
+    parent.part(&shard_name(shard_id(generation, number)))
 }
 
 /// The kind, for the generic driver.
@@ -90,7 +92,7 @@ impl Kind for ShardedDatabases {
         Some(Secured {
             members: [&seen.routers.members]
                 .into_iter()
-                .chain(seen.shards.iter().map(|shard| &shard.members))
+                .chain(seen.running().map(|shard| &shard.members))
                 .collect(),
             tls: &spec.common.tls,
             auth: None,

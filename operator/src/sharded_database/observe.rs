@@ -7,11 +7,15 @@ use k8s_openapi::api::core::v1::Secret;
 use quartet_client::database::{InstanceClient, InstanceReport, InstanceState};
 use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseSpec};
 
-use super::{LABEL, ROUTER, shard};
+use super::{
+    LABEL, ROUTER,
+    moves::{self, Moves},
+    shard,
+};
 use crate::{
     children::Parent,
     failure::Failure,
-    kube::Context,
+    kube::{Context, store},
     members::{observe, pods::is_ready},
     names, raft,
 };
@@ -19,12 +23,20 @@ use crate::{
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observed {
     pub routers: raft::Observed,
-    /// By the shards' numbers.
+    /// Those that serve, by their numbers.
     pub shards: Vec<Shard>,
+    pub moves: Moves,
     /// Secrets that the operator has created.
     pub own_secrets: BTreeMap<String, Secret>,
     /// Secrets of the user that the spec refers to.
     pub user_secrets: BTreeMap<String, Secret>,
+}
+
+impl Observed {
+    /// The shards that serve, and those of a move.
+    pub fn running(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().chain(&self.moves.next)
+    }
 }
 
 /// The instances of one shard.
@@ -48,20 +60,59 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     let recorded = obj.status.as_ref().map_or(0, |status| status.topology_members);
     let set = parent.part(ROUTER);
     let routers = raft::observe(ctx, &set, spec.router.replicas, usize::try_from(recorded).unwrap_or(0));
-    let shards = (0..u16::try_from(spec.shards).unwrap_or(0)).map(async |number| {
-        let report = |member| async move { InstanceClient::new(member).report().await };
-        let ordinal = |report: &InstanceReport| u16::try_from(report.ordinal).unwrap_or(u16::MAX);
-        let set = shard(&parent, number);
-        observe::observe(ctx, &set, spec.replicas_per_shard + 1, 0, report, ordinal).await
-    });
+    let mut record = obj.status.as_ref().map(|status| status.moves.clone()).unwrap_or_default();
+    if record.serving.is_none() {
+        record =
+            moves::recover(obj, &parent, &store::list(ctx, &parent.namespace, &parent.query(None)).await?);
+    }
+    let mut moves = Moves { record, ..Moves::default() };
+    let shards_of =
+        |generation, count| Box::pin(shards(ctx, &parent, generation, count, spec.replicas_per_shard + 1));
+    let serving = moves.serving(spec);
     let secrets = future::try_join(
         observe::secrets(ctx, &parent.namespace, own_secrets(spec, &parent.name), Some(&parent)),
         observe::secrets(ctx, &parent.namespace, user_secrets(spec), None),
     );
     // Boxed, because several concurrent requests are a large future.
-    let all = Box::pin(future::try_join3(routers, future::try_join_all(shards), secrets));
+    let all = Box::pin(future::try_join3(routers, shards_of(serving.generation, serving.shards), secrets));
     let (routers, shards, (own_secrets, user_secrets)) = all.await?;
-    Ok(Observed { routers, shards, own_secrets, user_secrets })
+    if let Some(next) = &moves.record.r#move {
+        moves.next = shards_of(next.to.generation, next.to.shards).await?;
+    }
+    for retired in &moves.record.retired {
+        moves.retired.push(shards_of(retired.generation, retired.shards).await?);
+    }
+    if spec.moves.enabled
+        || moves.record.r#move.is_some()
+        || serving != moves::of_spec(spec, serving.generation)
+    {
+        let reports = observe::ask_all(ctx, &routers.members, |router| async move { router.moves().await });
+        moves.reports = Box::pin(reports).await.into_values().collect();
+    }
+    Ok(Observed { routers, shards, moves, own_secrets, user_secrets })
+}
+
+async fn shards(
+    ctx: &Context,
+    parent: &Parent,
+    generation: i32,
+    count: i32,
+    instances: i32,
+) -> Result<Vec<Shard>, Failure> {
+    let shards = (0..u16::try_from(count).unwrap_or(0)).map(async |number| {
+        let report = |member| async move { InstanceClient::new(member).report().await };
+        let ordinal = |report: &InstanceReport| u16::try_from(report.ordinal).unwrap_or(u16::MAX);
+        observe::observe(
+            ctx,
+            &shard(parent, generation.unsigned_abs(), number),
+            instances,
+            0,
+            report,
+            ordinal,
+        )
+        .await
+    });
+    future::try_join_all(shards).await
 }
 
 /// The names of the Secrets that the operator creates for this spec.

@@ -4,12 +4,13 @@
 //! its pod is deleted, so a restart needs no command.
 
 mod rebuild;
+mod retired;
 
 use k8s_openapi::api::core::v1::Pod;
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
-    Call, Observed, Plan, Shard, instances, recorded, routers, secrets, settings, shard, switchover,
+    Call, Observed, Plan, Shard, instances, moves, recorded, routers, secrets, settings, switchover,
     validate::Valid,
 };
 use crate::{
@@ -24,23 +25,31 @@ use crate::{
         volumes,
     },
     names,
-    plan::{Child, Deletion, Grounds, IDLE, ObjectKind, list},
+    plan::{Child, Deletion, Grounds, IDLE, Object, ObjectKind, list},
     raft::{self, ClusterView, Desired},
     reconcile::Inputs,
 };
 
 pub fn next(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
+    let spec = &valid.spec;
+    let next = seen.moves.created(spec).map(|set| valid.on(&set, inputs));
+    let valid = &valid.on(&seen.moves.serving(spec), inputs);
     let desired = desired_routers(valid, seen);
     let view = ClusterView::new(&desired, recorded(obj), &seen.routers, inputs);
-    let mut plan = step(obj, valid, seen, &view).backing_off(&view.recorded.conditions, inputs.now, IDLE);
-    children(valid, seen, &view, &mut plan);
+    let mut plan =
+        step(obj, valid, next.as_ref(), seen, &view).backing_off(&view.recorded.conditions, inputs.now, IDLE);
+    children(valid, next.as_ref(), seen, &view, &mut plan);
+    retired::remove(obj, valid, seen, inputs, &mut plan);
+    if let Some(record) = seen.moves.annotation(spec) {
+        annotate_claims(&mut plan, seen, &record);
+    }
     plan
 }
 
 /// Instances are stopped before the routers, because they need the topology to have a primary.
 pub fn desired_routers(valid: &Valid, seen: &Observed) -> Desired {
     let mut routers = valid.routers.clone();
-    routers.common.hibernated &= seen.shards.iter().all(|shard| shard.members.pods.is_empty());
+    routers.common.hibernated &= seen.running().all(|shard| shard.members.pods.is_empty());
     routers
 }
 
@@ -48,9 +57,26 @@ fn numbered(seen: &Observed) -> impl Iterator<Item = (u16, &Shard)> {
     (0..).zip(&seen.shards)
 }
 
-fn step(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, view: &ClusterView<'_>) -> Plan {
+/// The shards that serve, and those of the move if `next` is their spec.
+fn all_shards<'a>(
+    valid: &'a Valid,
+    next: Option<&'a Valid>,
+    seen: &'a Observed,
+) -> impl Iterator<Item = (&'a Valid, u16, &'a Shard)> {
+    let generations = [(valid, &seen.shards)].into_iter().chain(next.map(|next| (next, &seen.moves.next)));
+    generations
+        .flat_map(|(valid, shards)| (0..).zip(shards).map(move |(number, shard)| (valid, number, shard)))
+}
+
+fn step(
+    obj: &ShardedDatabase,
+    valid: &Valid,
+    next: Option<&Valid>,
+    seen: &Observed,
+    view: &ClusterView<'_>,
+) -> Plan {
     let of_shards = |step: fn(&Valid, &Observed, u16, &Shard) -> Option<Plan>| {
-        numbered(seen).find_map(|(number, shard)| step(valid, seen, number, shard))
+        all_shards(valid, next, seen).find_map(|(valid, number, shard)| step(valid, seen, number, shard))
     };
     if let Some(step) = of_shards(|valid, _, number, shard| {
         rollout::replace_dead(&shard.members, |ordinal| name(valid, number, ordinal))
@@ -58,23 +84,42 @@ fn step(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, view: &ClusterVie
         return step;
     }
     if valid.spec.common.hibernated
-        && let Some(shard) = seen.shards.iter().find(|shard| !shard.members.pods.is_empty())
+        && let Some(shard) = seen.running().find(|shard| !shard.members.pods.is_empty())
     {
         return hibernate::step(&shard.members);
     }
     let routers =
         rebuild::step(&obj.status.clone().unwrap_or_default(), valid, seen, view).map_calls(Call::Router);
+    // Also while a router is down.
+    if !routers.has_steps()
+        && let Some(step) = seen.moves.advance(&obj.spec, view.inputs.now)
+    {
+        return step;
+    }
     if routers.reason != Reason::Settled {
         return routers;
     }
     let switchover =
-        |(number, seen)| switchover::step(&shard(&valid.parent, number), number, seen, view.inputs.ids[0]);
+        |(number, seen)| switchover::step(&valid.shard(number), number, seen, view.inputs.ids[0]);
     of_shards(|valid, _, _, shard| volumes::wait_for_deletion(&valid.parent, &shard.members))
-        .or_else(|| of_shards(roll))
+        .or_else(|| of_shards(roll).filter(|_| seen.moves.allows_restarts()))
         .or_else(|| numbered(seen).find_map(switchover))
         .or_else(|| of_shards(|_, _, _, shard| rollout::wait_for_controller(&shard.members)))
         .or_else(|| of_shards(|valid, _, _, shard| volumes::resizing(&shard.members, valid.instances)))
-        .or_else(|| of_shards(settle))
+        .or_else(|| {
+            // A move may be what distributes a table.
+            let unsettled = of_shards(settle);
+            let starting = unsettled.clone().filter(|plan| plan.reason == Reason::StartingMembers);
+            match (seen.moves.waiting(), starting) {
+                (Some(moving), Some(pods)) => {
+                    Some(Plan { message: format!("{} {}", moving.message, pods.message), ..moving })
+                }
+                (moving, starting) => moving
+                    .or(starting)
+                    .or_else(|| seen.moves.start(&obj.spec, valid.routers.members))
+                    .or(unsettled),
+            }
+        })
         .unwrap_or(routers)
 }
 
@@ -103,7 +148,7 @@ fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan>
         .iter()
         .filter(|(ordinal, _)| may_go(*ordinal))
         .min_by_key(|(ordinal, _)| primary == Some(*ordinal));
-    let set = super::shard(&valid.parent, number).name;
+    let set = valid.shard(number).name;
     let Some((ordinal, pod)) = next else {
         let message = format!(
             "Rolling update of {set}, {} to go: waiting for instance {} to become ready.{}",
@@ -125,7 +170,7 @@ fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan>
 fn settle(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan> {
     let wanted = pods_wanted(valid, shard);
     let unready = unready(shard, wanted);
-    let set = super::shard(&valid.parent, number).name;
+    let set = valid.shard(number).name;
     if !unready.is_empty() {
         let reported = unready.iter().find_map(|ordinal| {
             let message = shard.report(*ordinal)?.message.as_ref()?;
@@ -149,7 +194,7 @@ fn settle(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Pla
 }
 
 fn name(valid: &Valid, number: u16, ordinal: u16) -> String {
-    names::member(&shard(&valid.parent, number).name, ordinal)
+    names::member(&valid.shard(number).name, ordinal)
 }
 
 /// Desired instances that are missing or not ready.
@@ -176,10 +221,10 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
 }
 
 /// Adds all children, and the deletion of those that the spec no longer needs.
-fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut Plan) {
-    let inputs = view.inputs;
+fn children(valid: &Valid, next: Option<&Valid>, seen: &Observed, view: &ClusterView<'_>, plan: &mut Plan) {
+    let (inputs, moving) = (view.inputs, seen.moves.record.r#move.as_ref());
     let (settings, passwords) =
-        (settings::config_map(valid), secrets::passwords(valid, seen, &inputs.secret));
+        (settings::config_map(valid, moving), secrets::passwords(valid, seen, &inputs.secret));
     let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);
     plan.apply.extend([
         Child::new(settings),
@@ -190,12 +235,12 @@ fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut P
     plan.apply.extend(secrets::of_users(valid, seen, &inputs.secret).into_iter().map(Child::new));
     raft::children(view, plan);
     plan.apply.extend(refresh_mounts(&valid.routers.set, &seen.routers.members, &mounted));
-    for (number, shard) in numbered(seen) {
-        let (set, members) = (super::shard(&valid.parent, number), &shard.members);
+    plan.apply.extend((0..valid.shards).map(|number| Child::new(routers::shard_service(valid, number))));
+    for (valid, number, shard) in all_shards(valid, next, seen) {
+        let (set, members) = (valid.shard(number), &shard.members);
         plan.apply.extend([
-            Child::new(routers::shard_service(valid, number)),
             Child::new(instances::service(&set)),
-            Child::new(instances::network_policy(valid, &set, &inputs.settings.namespace)),
+            Child::new(instances::network_policy(valid, &set, &inputs.settings.namespace, moving.is_some())),
         ]);
         plan.budget(instances::disruption_budget(valid, &set), members.disruption_budget.as_ref());
         let kept =
@@ -207,6 +252,21 @@ fn children(valid: &Valid, seen: &Observed, view: &ClusterView<'_>, plan: &mut P
             .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));
     }
     plan.delete.extend(left_over(valid, seen));
+}
+
+fn annotate_claims(plan: &mut Plan, seen: &Observed, record: &str) {
+    let serving = || seen.shards.iter().flat_map(|shard| shard.members.claims.values());
+    for child in &mut plan.apply {
+        if let Object::PersistentVolumeClaim(claim) = &mut child.object
+            && serving().any(|live| live.metadata.name == claim.metadata.name)
+        {
+            claim
+                .metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(moves::ANNOTATION.into(), record.into());
+        }
+    }
 }
 
 /// Generated Secrets of users whose passwords now come from other Secrets.

@@ -23,18 +23,12 @@ use crate::{
 /// The number of routers that decide which instance is a primary. The others only route.
 const VOTERS: u16 = 3;
 
-/// `shards`: the number of shards.
-pub fn desired(
-    spec: &ShardedDatabaseSpec,
-    parent: &Parent,
-    defaults: &Settings,
-    routers: u16,
-    shards: u16,
-) -> Desired {
+pub fn desired(spec: &ShardedDatabaseSpec, parent: &Parent, defaults: &Settings, routers: u16) -> Desired {
     let members = routers.min(VOTERS);
     // The first port is for probes and instances, the second for the whole database, and the others for single shards.
     let ports = [("http".to_owned(), TOPOLOGY_PORT), ("postgres".to_owned(), POSTGRES_PORT)];
-    let of_shards = (0..shards).map(|number| (format!("shard-{number}"), SHARD_PORTS + number));
+    // All of them, so that a move restarts no router.
+    let of_shards = (0..16).map(|number| (format!("shard-{number}"), SHARD_PORTS + number));
     Desired {
         set: parent.part(ROUTER),
         members,
@@ -64,9 +58,7 @@ pub fn desired(
             ("QUARTET_SETTINGS", format!("{SETTINGS}/{}", settings::ROUTERS)),
             ("QUARTET_PASSWORDS", PASSWORDS.to_owned()),
         ]
-        .into_iter()
-        .chain(spec.common.restore.as_ref().map(|_| ("QUARTET_POSTGRES_VERSION", spec.version.clone())))
-        .collect(),
+        .into(),
         files: vec![
             pod::config("settings", names::settings(&parent.name)),
             pod::secret("passwords", names::passwords(&parent.name)),
@@ -100,8 +92,8 @@ pub fn clients_service(valid: &Valid) -> Service {
     exposed(service, valid.spec.service.as_ref())
 }
 
-/// The Service for the primary of one shard.
+/// The Service for the primary of one shard. It keeps its name in a move.
 pub fn shard_service(valid: &Valid, number: u16) -> Service {
     let ports = vec![to("postgres", i32::from(POSTGRES_PORT), SHARD_PORTS + number)];
-    service(&valid.parent, shard(&valid.parent, number).name, valid.routers.set.selector_labels(), ports)
+    service(&valid.parent, shard(&valid.parent, 0, number).name, valid.routers.set.selector_labels(), ports)
 }

@@ -3,9 +3,13 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use quartet_client::{
     database::{Database, Mode, Settings, User},
+    moves::Generations,
     sharding,
 };
-use quartet_crds::sharded_database::ReplicationMode;
+use quartet_crds::{
+    quantity,
+    sharded_database::{MoveStatus, ReplicationMode},
+};
 
 use super::{
     TOPOLOGY_PORT,
@@ -18,12 +22,30 @@ use crate::{console::access::USER, names};
 pub const INSTANCES: &str = "settings.json";
 pub const ROUTERS: &str = "router.json";
 
-pub fn config_map(valid: &Valid) -> ConfigMap {
+#[derive(serde::Serialize)]
+struct RoutersFile {
+    #[serde(flatten)]
+    routers: sharding::Settings,
+    #[serde(flatten)]
+    generations: Generations,
+}
+
+/// `valid`: for the shards that serve.
+pub fn config_map(valid: &Valid, next: Option<&MoveStatus>) -> ConfigMap {
     // Plain data can always be serialized.
     let instances = serde_json::to_string_pretty(&instances(valid)).unwrap_or_default();
     let mut routers = sharding::Settings { topology: topology(valid), ..valid.sharding.clone() };
     routers.users.extend(valid.console.is_some().then(|| USER.to_owned()));
-    let routers = serde_json::to_string_pretty(&routers).unwrap_or_default();
+    let bytes =
+        quantity::milli(valid.spec.storage.size.as_str()).and_then(|it| u64::try_from(it / 1000).ok());
+    let generations = Generations {
+        generation: valid.generation,
+        version: Some(valid.spec.version.clone()),
+        next: next.map(|it| super::moves::layout(&it.to)),
+        canceled: next.is_some_and(|it| it.canceled),
+        volume_bytes: next.and(bytes),
+    };
+    let routers = serde_json::to_string_pretty(&RoutersFile { routers, generations }).unwrap_or_default();
     ConfigMap {
         metadata: valid.parent.metadata(names::settings(&valid.parent.name)),
         data: Some([(INSTANCES.to_owned(), instances), (ROUTERS.to_owned(), routers)].into()),

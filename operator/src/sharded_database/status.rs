@@ -10,9 +10,8 @@ use quartet_crds::{
     },
 };
 
-use super::{LABEL, Observed, Shard, ShardedDatabases, Valid, plan, recorded, shard};
+use super::{Observed, Shard, ShardedDatabases, Valid, plan, recorded};
 use crate::{
-    children::Parent,
     members::pods::explain,
     names,
     plan::list,
@@ -34,7 +33,8 @@ pub fn status(
     let desired = verdict.valid.map(|valid| plan::desired_routers(valid, seen));
     let view =
         desired.as_ref().map(|desired| ClusterView::new(desired, recorded(obj), &seen.routers, inputs));
-    let observed = match (verdict.valid, &view) {
+    let serving = verdict.valid.map(|valid| valid.on(&seen.moves.serving(&valid.spec), inputs));
+    let observed = match (&serving, &view) {
         (Some(valid), Some(view)) => observations(valid, seen, view, verdict),
         _ => common::never_accepted(verdict.faults, &CONDITIONS),
     };
@@ -43,6 +43,15 @@ pub fn status(
     let mut after = ShardedDatabaseStatus {
         tls: crate::security::status(&seen.routers.members),
         backup: before.backup.clone(),
+        moves: match verdict.valid {
+            // Otherwise the plan has just recorded a step.
+            Some(valid)
+                if verdict.plan.record.as_ref().is_none_or(|it| it.status.get("serving").is_none()) =>
+            {
+                seen.moves.status(&valid.spec)
+            }
+            _ => before.moves.clone(),
+        },
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
         replicas: i32::try_from(seen.routers.members.pods.len() + instances).unwrap_or(i32::MAX),
@@ -53,8 +62,7 @@ pub fn status(
         version: before.version.clone(),
         ..ShardedDatabaseStatus::default()
     };
-    if let (Some(valid), Some(view)) = (verdict.valid, &view) {
-        let parent = Parent::of(obj, LABEL);
+    if let (Some(valid), Some(view)) = (&serving, &view) {
         let routers = raft::status::members(view, usize::try_from(before.topology_members).unwrap_or(0));
         after.topology_members = i32::from(routers.min(valid.routers.members));
         let serving = (0..valid.instances)
@@ -68,15 +76,14 @@ pub fn status(
         after.primaries = Some(format!("{primaries}/{}", valid.shards));
         after.shards = (0..)
             .zip(&seen.shards)
-            .map(|(number, shard)| of_shard(&parent, number, shard, &before))
+            .map(|(number, shard)| of_shard(valid.shard(number).name, shard, &before))
             .collect();
         after.version = Some(valid.spec.version.clone());
     }
     limit_updates(after, &before, inputs.now)
 }
 
-fn of_shard(parent: &Parent, number: u16, seen: &Shard, before: &ShardedDatabaseStatus) -> ShardStatus {
-    let name = shard(parent, number).name;
+fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> ShardStatus {
     let last = before.shards.iter().find(|shard| shard.name == name);
     let primary = seen.primary();
     let shared = seen.reports.values().map(|report| report.term).max();
@@ -135,7 +142,7 @@ fn observations(
     let without: Vec<String> = (0..)
         .zip(&seen.shards)
         .filter(|(_, shard)| shard.primary().is_none())
-        .map(|(number, _)| shard(&valid.parent, number).name)
+        .map(|(number, _)| valid.shard(number).name)
         .collect();
     let available = of(Type::Available).map(|available| {
         if is_rebuilding {
@@ -165,17 +172,27 @@ fn observations(
         valid.instances * valid.shards
     );
     let ready = degraded.as_ref().map(|degraded| shared.ready(&accepted, degraded, settled));
+    let moving = match seen.moves.waiting() {
+        _ if matches!(shared.reason, Reason::Moving | Reason::MoveBlocked) => {
+            Observation::new(Type::Moving, shared.reason == Reason::Moving, shared.reason, shared.message())
+        }
+        Some(plan) => {
+            Observation::new(Type::Moving, plan.reason == Reason::Moving, plan.reason, plan.message)
+        }
+        None => Observation::new(Type::Moving, false, Reason::Settled, "No data is moving."),
+    };
     let rest = [Type::LeaderElected, Type::MembershipStable].map(of);
     [Some(accepted), Some(shared.progressing()), available, degraded, ready]
         .into_iter()
         .chain(rest)
+        .chain([Some(moving)])
         .flatten()
         .collect()
 }
 
 fn volumes_full(valid: &Valid, seen: &Observed) -> Option<Observation> {
     let of_shard = |(number, seen): (u16, &Shard)| -> Vec<String> {
-        let set = shard(&valid.parent, number).name;
+        let set = valid.shard(number).name;
         let full = seen.reports.iter().filter(|(_, report)| report.volume.full);
         full.map(|(ordinal, _)| names::member(&set, *ordinal)).collect()
     };
@@ -197,7 +214,7 @@ fn instances_degraded(valid: &Valid, seen: &Observed) -> Option<Observation> {
             let message = format!(
                 "Not ready: instance {} of {}.{}",
                 list(&unready),
-                super::shard(&valid.parent, number).name,
+                valid.shard(number).name,
                 explain(&shard.members.pods, &unready)
             );
             Observation::new(Type::Degraded, true, Reason::MembersUnready, message)

@@ -1,5 +1,6 @@
 //! Tests of plans and statuses for different observations.
 
+mod moves;
 mod rebuild;
 
 use std::collections::BTreeMap;
@@ -65,6 +66,7 @@ fn nothing(shards: usize) -> Observed {
     Observed {
         routers: raft::Observed { members, reports: BTreeMap::new() },
         shards: vec![shard; shards],
+        moves: super::moves::Moves::default(),
         own_secrets: BTreeMap::new(),
         user_secrets: BTreeMap::new(),
     }

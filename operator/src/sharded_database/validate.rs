@@ -9,12 +9,12 @@ use quartet_console::fleet::Kind;
 use quartet_crds::{
     conditions::Reason,
     duration::Duration,
-    sharded_database::{ReadsFrom, ShardedDatabase, ShardedDatabaseSpec},
+    sharded_database::{ReadsFrom, ShardSet, ShardedDatabase, ShardedDatabaseSpec},
 };
 
 use super::{LABEL, Observed, routers};
 use crate::{
-    children::Parent,
+    children::{Parent, Set},
     console::access::User,
     names,
     raft::Desired,
@@ -30,6 +30,8 @@ use crate::{
 pub struct Valid {
     pub parent: Parent,
     pub routers: Desired,
+    /// See [`Self::on`].
+    pub generation: u32,
     pub shards: u16,
     /// Per shard: the number of replicas plus one.
     pub instances: u16,
@@ -40,6 +42,30 @@ pub struct Valid {
     pub postgres_image: String,
     pub console: Option<User>,
     pub spec: ShardedDatabaseSpec,
+}
+
+impl Valid {
+    /// The spec, as it applies to these shards.
+    #[must_use]
+    pub fn on(&self, set: &ShardSet, inputs: &Inputs) -> Self {
+        let (layout, version) = (super::moves::layout(set), set.version.clone());
+        Self {
+            generation: layout.generation,
+            shards: layout.shards,
+            sharding: layout.settings(&self.sharding),
+            postgres_image: if set.image.is_empty() {
+                inputs.settings.postgres_image_of(&version)
+            } else {
+                set.image.clone()
+            },
+            spec: ShardedDatabaseSpec { version, ..self.spec.clone() },
+            ..self.clone()
+        }
+    }
+
+    pub fn shard(&self, number: u16) -> Set {
+        super::shard(&self.parent, self.generation, number)
+    }
 }
 
 pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Result<Valid, Vec<Fault>> {
@@ -54,6 +80,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     all.extend(faults::of_image("spec.router.image", spec.router.image.as_deref()));
     all.extend(faults::of_service("spec.service", spec.service.as_ref()));
     all.extend(of_users(spec));
+    all.extend(seen.moves.fault(spec));
     all.extend(of_secrets(spec, seen));
     let mut found = Vec::new();
     for fault in all {
@@ -103,7 +130,8 @@ pub fn restore(obj: &ShardedDatabase, inputs: &Inputs) -> Option<Valid> {
     let parent = Parent::of(obj, LABEL);
     VERSIONS.contains(&spec.version.as_str()).then_some(())?;
     Some(Valid {
-        routers: routers::desired(spec, &parent, settings, routers, shards),
+        routers: routers::desired(spec, &parent, settings, routers),
+        generation: 0,
         console: settings.console(Kind::Sharded, &parent),
         parent,
         shards,

@@ -12,6 +12,7 @@ pub mod galera;
 mod guard;
 pub mod lock;
 pub mod manager;
+pub mod moves;
 pub mod parameters;
 mod placement;
 pub mod queue;

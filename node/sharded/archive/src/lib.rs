@@ -3,7 +3,7 @@
 //! ```text
 //! CLUSTER/BACKUP/manifest.json     the base backup of each shard, and the first point after them
 //! CLUSTER/pgbackrest/              pgBackRest's repository
-//! CLUSTER/shards/N.json            where the archive of a shard ends, and who has written it
+//! CLUSTER/shards/N.json            where the archive of a shard ends, and who has written it. N: its ID, with its generation
 //! CLUSTER/points/SERIES/TIME       the points that can be restored
 //! CLUSTER/newest-point.json        a copy of the last one
 //! ```
@@ -13,6 +13,7 @@
 //!
 //! Runs neither PostgreSQL nor pgBackRest.
 
+pub mod moves;
 pub mod point;
 pub mod store;
 

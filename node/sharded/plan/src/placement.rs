@@ -140,7 +140,9 @@ impl Sharding {
         let text = match self.key {
             KeyType::Text if self.trims_all() => format!("pg_catalog.btrim({column}::text, {WHITESPACE})"),
             KeyType::Text => format!("pg_catalog.rtrim({column}::text)"),
-            KeyType::Integer | KeyType::Uuid => format!("{column}::text"),
+            // The filter of a publication allows no casts through text.
+            KeyType::Integer => format!("pg_catalog.textin(pg_catalog.int8out({column}::int8))"),
+            KeyType::Uuid => format!("pg_catalog.textin(pg_catalog.uuid_out({column}))"),
         };
         let first = |shard: u16| (u128::from(shard) << 64).div_ceil(self.shards.into());
         let (from, to) = (first(shard), Some(first(shard + 1)).filter(|_| shard + 1 < self.shards));
@@ -148,7 +150,9 @@ impl Sharding {
             Method::Range(ranges) => {
                 let number = match self.key {
                     KeyType::Integer => column.clone(),
-                    _ => format!("CASE WHEN {text} ~ '^[+-]?[0-9]+$' THEN {text}::numeric END"),
+                    _ => format!(
+                        "CASE WHEN {text} ~ '^[+-]?[0-9]+$' THEN pg_catalog.numeric_in(pg_catalog.textout({text}), 0::oid, -1) END"
+                    ),
                 };
                 let own = ranges.iter().filter(|range| range.shard == shard);
                 own.map(|range| between(&number, range.from, range.to)).collect()

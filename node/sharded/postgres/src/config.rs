@@ -104,7 +104,10 @@ impl Config<'_> {
         set("full_page_writes", "on");
         set("wal_level", "logical");
         set("hot_standby", "on");
-        set("max_wal_senders", "20");
+        for name in ["max_wal_senders", "max_replication_slots", "max_logical_replication_workers"] {
+            set(name, &quartet_archive::moves::STREAMS.to_string());
+        }
+        set("max_sync_workers_per_subscription", "1");
         set("max_prepared_transactions", "200");
         let (sizes, tight) = (Sizes::of(self.volume_bytes), self.pressure >= Pressure::Tight);
         let megabytes = |bytes: u64| format!("{}MB", bytes / MIB);
@@ -126,7 +129,8 @@ impl Config<'_> {
             set("wal_init_zero", "off");
         }
         set("wal_sender_timeout", "5s");
-        set("wal_receiver_timeout", "5s");
+        // On a primary, it applies to the subscriptions of a move.
+        set("wal_receiver_timeout", if self.upstream.is_some() { "5s" } else { "2min" });
         set("wal_receiver_status_interval", "1s");
         set("wal_retrieve_retry_interval", "200ms");
         set("recovery_target_timeline", "latest");

@@ -26,6 +26,7 @@ mod fence;
 pub mod inputs;
 mod manager;
 mod memory;
+mod moves;
 mod passwords;
 mod reporter;
 mod reserve;

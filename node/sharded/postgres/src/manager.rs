@@ -285,7 +285,8 @@ impl Manager {
             self.standbys.clone_from(&set.members);
         }
         let Options { shard, ordinal, .. } = &*self.parts.options;
-        let name = format!("{}-shard-{shard}-{ordinal}", inputs.settings.name);
+        let name =
+            format!("{}-{}-{ordinal}", inputs.settings.name, quartet_client::moves::shard_name(*shard));
         let security = self.parts.options.security.now();
         let text = Config {
             name: &name,

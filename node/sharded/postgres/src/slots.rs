@@ -72,5 +72,5 @@ async fn update(session: &Session, mut missing: Vec<u32>, assignment: &Assignmen
         let create = format!("SELECT pg_create_physical_replication_slot('quartet_{ordinal}', true)");
         session.batch_execute(&create).await?;
     }
-    Ok(())
+    crate::moves::limit_slots(session).await
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quartet_client::moves::Generations;
 use quartet_client::sharding::Settings;
 use quartet_supervise::files::{self, FileError};
 use quartet_topology::client::Access;
@@ -14,16 +15,49 @@ pub struct Sources {
     pub token: PathBuf,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inputs {
+    pub settings: Arc<Settings>,
+    pub generations: Generations,
+    pub access: Access,
+}
+
+impl Inputs {
+    pub(crate) fn settings_of(&self, generation: u32) -> Option<Arc<Settings>> {
+        if generation == self.generations.generation {
+            return Some(self.settings.clone());
+        }
+        let next = self.generations.next.as_ref().filter(|next| next.generation == generation)?;
+        Some(Arc::new(next.settings(&self.settings)))
+    }
+}
+
+#[derive(serde::Deserialize)]
+struct File {
+    #[serde(flatten)]
+    settings: Settings,
+    #[serde(flatten)]
+    generations: Generations,
+}
+
 impl Sources {
     pub fn read(&self) -> Result<(Arc<Settings>, Access), FileError> {
-        let settings: Settings = files::json(&self.settings)?;
-        settings.check().map_err(|why| FileError::Wrong(format!("{}: {why}", self.settings.display())))?;
+        self.inputs().map(|inputs| (inputs.settings, inputs.access))
+    }
+
+    pub fn inputs(&self) -> Result<Inputs, FileError> {
+        let File { settings, generations } = files::json(&self.settings)?;
+        let next = generations.next.as_ref().map_or(Ok(()), |next| next.settings(&settings).check());
+        settings
+            .check()
+            .and(next)
+            .map_err(|why| FileError::Wrong(format!("{}: {why}", self.settings.display())))?;
         let token = files::text(&self.token)?.trim().to_owned();
         if token.is_empty() {
             return Err(FileError::Wrong(format!("{} is empty", self.token.display())));
         }
         let access = Access { members: settings.topology.clone(), token };
-        Ok((Arc::new(settings), access))
+        Ok(Inputs { settings: Arc::new(settings), generations, access })
     }
 }
 

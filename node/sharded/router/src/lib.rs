@@ -4,7 +4,7 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `backup` | backups of all shards, and the points that they are restored to |
+//! | `backup`, `moves` | backups of all shards, and the points that they are restored to; moves to new shards |
 //! | `server`, `inputs` | accepts clients and starts the background work; reads the settings |
 //! | `session` | serves one client |
 //! | `recovery`, `deadlock`, `notifications` | work for all sessions: unfinished commits, deadlocks over shards, LISTEN |
@@ -14,7 +14,7 @@
 //! | `metrics` | |
 //! | `shards` | the router's own connections |
 //! | `instance` | a connection to one PostgreSQL |
-//! | `topology`, `users`, `interrupts`, `frames`, `copy` | the primaries; passwords; canceling; reading messages; the formats of COPY |
+//! | `topology`, `users`, `interrupts`, `door`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
 //!
 //! Not in this crate: the plan of a statement (`quartet_plan`), and the choice of a primary (`quartet_topology`).
 
@@ -24,12 +24,14 @@ mod catalogs;
 mod commit;
 mod copy;
 mod deadlock;
+mod door;
 mod frames;
 mod guard;
 pub mod inputs;
 mod instance;
 mod interrupts;
 mod metrics;
+mod moves;
 mod notifications;
 mod pool;
 mod recovery;
@@ -40,4 +42,5 @@ mod topology;
 mod users;
 
 pub use backup::{BackupOptions, Coordinator};
+pub use moves::Mover;
 pub use server::{Options, Router};

@@ -32,36 +32,59 @@ pub struct Options {
     pub security: Security,
 }
 
+impl Options {
+    pub(crate) fn shards(
+        &self,
+        generation: u32,
+        settings: watch::Receiver<Arc<Settings>>,
+        view: watch::Receiver<View>,
+    ) -> Arc<Shards> {
+        let topology = Topology { view, patience: self.primary_within, security: self.security.clone() };
+        Arc::new(Shards::new(generation, topology, Users::new(self.passwords.clone()), settings))
+    }
+}
+
 /// Serves clients until it is stopped.
 pub struct Router {
-    pub(crate) shards: Arc<Shards>,
-    pub(crate) shared: Arc<Shared>,
+    /// Of the shards that serve.
+    current: watch::Sender<Arc<Shared>>,
     waiters: Waiters,
     max_connections: usize,
 }
 
 impl Router {
+    /// For shards that never move. See [`crate::Mover`].
+    #[expect(clippy::needless_pass_by_value, reason = "a public signature")]
     pub fn new(
         options: Options,
         settings: watch::Receiver<Arc<Settings>>,
         view: watch::Receiver<View>,
     ) -> Arc<Self> {
-        let topology = Topology { view, patience: options.primary_within, security: options.security };
-        let shards = Arc::new(Shards::new(topology, Users::new(options.passwords), settings));
-        let shared = Arc::new(Shared::new(shards.clone()));
-        Arc::new(Self {
-            shards,
-            shared,
-            waiters: Waiters::default(),
-            max_connections: options.max_connections,
-        })
+        Self::of(options.shards(0, settings, view), &options)
+    }
+
+    pub(crate) fn of(shards: Arc<Shards>, options: &Options) -> Arc<Self> {
+        let current = watch::Sender::new(Arc::new(Shared::new(shards)));
+        Arc::new(Self { current, waiters: Waiters::default(), max_connections: options.max_connections })
+    }
+
+    pub(crate) fn shared(&self) -> Arc<Shared> {
+        self.current.borrow().clone()
+    }
+
+    pub(crate) fn shards(&self) -> Arc<Shards> {
+        self.current.borrow().shards.clone()
+    }
+
+    pub(crate) fn switch_to(&self, shards: Arc<Shards>) {
+        self.current.send_modify(|shared| *shared = shared.hand_over(shards));
     }
 
     /// Adds the current values of the router's metrics.
     pub fn register_metrics(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("router");
-        self.shared.metrics.register(registry, &self.shards);
-        self.shared.pool.register_metrics(registry);
+        self.shared().metrics.register(registry, &self.shards());
+        self.shared().pool.register_metrics(registry);
     }
 
     /// Serves the whole database until the first stop signal. Sessions end after their statement or transaction, at the
@@ -72,7 +95,16 @@ impl Router {
         stops: watch::Receiver<u32>,
         drain: Duration,
     ) -> io::Result<()> {
-        let _tasks = self.start_tasks();
+        let (mut tasks, router) = (JoinSet::new(), self.clone());
+        tasks.spawn(async move {
+            let mut current = router.current.subscribe();
+            loop {
+                let _tasks = router.start_tasks();
+                if current.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
         self.accept(listener, None, stops, drain).await;
         Ok(())
     }
@@ -91,23 +123,23 @@ impl Router {
 
     /// They end when the set is dropped.
     fn start_tasks(self: &Arc<Self>) -> JoinSet<()> {
-        let (mut tasks, count, shared) = (JoinSet::new(), self.shards.count(), self.shared.clone());
+        let (mut tasks, count, shared) = (JoinSet::new(), self.shards().count(), self.shared());
         tasks.spawn(async move { catalogs::maintain(&shared.catalogs).await });
-        tasks.spawn(pool::maintain(self.shared.pool.clone(), self.shards.clone()));
+        tasks.spawn(pool::maintain(self.shared().pool.clone(), self.shards()));
         for shard in 0..count {
             let router = self.clone();
-            tasks.spawn(broadcast::listen(self.shards.clone(), shard, move |message| router.handle(message)));
+            tasks.spawn(broadcast::listen(self.shards(), shard, move |message| router.handle(message)));
         }
         if count > 1 {
-            let (router, shared) = (self.clone(), self.shared.clone());
+            let (router, shared) = (self.clone(), self.shared());
             tasks.spawn(async move {
-                deadlock::watch(&router.shards, &router.shared.sessions, &router.waiters).await;
+                deadlock::watch(&router.shards(), &router.shared().sessions, &router.waiters).await;
             });
             tasks.spawn(async move { recovery::clean_up(&shared.shards, &shared.catalogs).await });
         }
         // Shard 0 is never prepared: it decides whenever it was written.
         for shard in 1..count {
-            let shared = self.shared.clone();
+            let shared = self.shared();
             tasks.spawn(async move {
                 recovery::watch(&shared.shards, &shared.catalogs, &shared.metrics, shard).await;
             });
@@ -117,9 +149,9 @@ impl Router {
 
     fn handle(&self, message: Message) {
         match message {
-            Message::Cancel(key) => drop(self.shared.sessions.cancel(key)),
-            Message::Definitions(_, from) if from == self.shared.id => {}
-            Message::Definitions(database, _) => self.shared.catalogs.forget(&database),
+            Message::Cancel(key) => drop(self.shared().sessions.cancel(key)),
+            Message::Definitions(_, from) if from == self.shared().id => {}
+            Message::Definitions(database, _) => self.shared().catalogs.forget(&database),
             Message::Waiting(waiter) => self.waiters.record(waiter),
         }
     }
@@ -146,7 +178,7 @@ impl Router {
                         }
                     };
                     let slot = slots.clone().try_acquire_owned().ok();
-                    sessions.spawn(session::serve(self.shared.clone(), stream, direct, slot, stop.clone()));
+                    sessions.spawn(session::serve(self.shared(), stream, direct, slot, stop.clone()));
                 }
                 Some(_) = sessions.join_next() => {}
                 () = stopped(&mut stops) => break,

@@ -29,7 +29,7 @@ pub(crate) const ADMINS_MAX: usize = 10;
 const GATE_READERS: usize = 4;
 
 /// They override what a database's owner has set.
-const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none -c application_name=quartet-router -c jit=off \
+pub(crate) const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none -c application_name=quartet-router -c jit=off \
     -c client_encoding=UTF8 -c standard_conforming_strings=on -c client_min_messages=warning -c DateStyle=ISO \
     -c IntervalStyle=postgres -c extra_float_digits=3 -c check_function_bodies=off -c synchronous_commit=on \
     -c default_transaction_isolation=read\\ committed -c default_transaction_read_only=off -c statement_timeout=0 \
@@ -39,6 +39,7 @@ const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none -c applica
 type Idle = HashMap<(String, u16), Vec<(Instant, Instance)>>;
 
 pub(crate) struct Shards {
+    pub(crate) generation: u32,
     pub(crate) topology: Topology,
     pub(crate) users: Users,
     pub(crate) settings: watch::Receiver<Arc<Settings>>,
@@ -61,9 +62,15 @@ pub(crate) struct Admin<'a> {
 }
 
 impl Shards {
-    pub(crate) fn new(topology: Topology, users: Users, settings: watch::Receiver<Arc<Settings>>) -> Self {
+    pub(crate) fn new(
+        generation: u32,
+        topology: Topology,
+        users: Users,
+        settings: watch::Receiver<Arc<Settings>>,
+    ) -> Self {
         let turns = (0..settings.borrow().shards).map(|_| Semaphore::new(ADMINS_MAX)).collect();
         Self {
+            generation,
             topology,
             users,
             settings,

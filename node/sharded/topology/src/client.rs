@@ -12,6 +12,7 @@ use quartet_security::{MemberHttp, Security};
 use reqwest::Method;
 
 use crate::message::{Answer, Assignment, Outcome, Overview, Report};
+use crate::moves::{MoveCommand, Moves};
 
 /// After this time without a response, the request is also sent to the next member.
 const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(250);
@@ -67,6 +68,21 @@ impl TopologyClient {
         let (member, body) = self.request(access, "report", report.encode_to_vec().into()).await?;
         match Answer::decode(body).map(|answer| answer.outcome) {
             Ok(Some(Outcome::Assignment(assignment))) => Ok(assignment),
+            Ok(Some(Outcome::Refused(message))) => {
+                Err(TopologyError::Refused { member, status: 409, message })
+            }
+            Ok(_) | Err(_) => Err(TopologyError::Unreadable { member }),
+        }
+    }
+
+    /// Safe to retry. Returns the state after the command.
+    pub async fn drive(&self, access: &Access, command: &MoveCommand) -> Result<Moves, TopologyError> {
+        let (member, body) =
+            self.request(access, "move", serde_json::json!(command).to_string().into()).await?;
+        match Answer::decode(body).map(|answer| answer.outcome) {
+            Ok(Some(Outcome::Moves(text))) => {
+                Moves::parse(&text).map_err(|_| TopologyError::Unreadable { member })
+            }
             Ok(Some(Outcome::Refused(message))) => {
                 Err(TopologyError::Refused { member, status: 409, message })
             }

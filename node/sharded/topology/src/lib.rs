@@ -10,6 +10,7 @@
 //! | `elect` | chooses the next primary |
 //! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
+//! | [`moves`] | which generation of shards serves, and the steps to the next |
 //! | [`service`] | a member of the topology, and its HTTP |
 //! | [`client`] | the client for managers and routers |
 //! | [`view`], [`follow`] | a router's view of the shards |
@@ -23,6 +24,7 @@ mod lag;
 pub mod machine;
 pub mod message;
 mod metrics;
+pub mod moves;
 mod probes;
 mod rebuild;
 pub mod service;
@@ -31,7 +33,7 @@ mod standbys;
 mod tests;
 pub mod view;
 
-pub use follow::{follow, follow_with};
+pub use follow::{Seen, follow, follow_all, follow_with};
 pub use metrics::MoreMetrics;
 pub use probes::{serve_probes, serve_probes_with};
 pub use service::{start, start_with, start_with_routes};

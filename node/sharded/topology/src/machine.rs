@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
+use quartet_client::moves::SHARD_IDS;
 use quartet_raft::LogTime;
 use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};
 
@@ -15,11 +16,13 @@ use crate::message::{
     AcceptLoss, Answer, Assignment, Command, Duty, Id, Instance, InstanceOverview, Kind, Leadership, Memory,
     Outcome, Overview, Report, Role, Shard, ShardOverview, State, Upstream,
 };
+use crate::moves::Moves;
 use crate::standbys::GRACE_MS;
 use crate::{LEASE_MS, elect};
 
 const VERSION: u32 = 1;
-pub const SHARDS_MAX: u32 = 256;
+pub const SHARDS_MAX: u32 = SHARD_IDS;
+const GENERATIONS_MAX: u32 = 100_000;
 pub const INSTANCES_MAX: u32 = 16;
 pub const ERROR_BYTES_MAX: usize = 600;
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -31,6 +34,7 @@ const FORGET_AFTER_MS: u64 = 60_000;
 #[derive(Debug, Default)]
 pub struct Topology {
     state: State,
+    moves: Moves,
     written: BTreeMap<u32, WalHistory>,
 }
 
@@ -45,6 +49,7 @@ impl StateMachine for Topology {
         let outcome = match Command::decode(command).map(|command| command.kind) {
             Ok(Some(Kind::Report(report))) => self.report(at.time.0, report),
             Ok(Some(Kind::AcceptLoss(accept))) => self.accept_loss(at.time.0, accept),
+            Ok(Some(Kind::Move(command))) => self.drive(at.time.0, &command),
             Ok(None) => Outcome::Refused("this version does not support the command".into()),
             Err(error) => Outcome::Refused(format!("the command is invalid: {error}")),
         };
@@ -59,7 +64,9 @@ impl StateMachine for Topology {
     fn query(&self, now: LogTime, _: &[u8]) -> Bytes {
         let shards = self.state.shards.iter();
         let shards = shards.map(|(number, shard)| (*number, self.overview(*number, shard, now.0)));
-        Overview { shards: shards.collect() }.encode_to_vec().into()
+        Overview { shards: shards.collect(), moves: self.moves.text(), serving: self.moves.serving }
+            .encode_to_vec()
+            .into()
     }
 
     fn deadline(&self) -> Option<LogTime> {
@@ -68,7 +75,7 @@ impl StateMachine for Topology {
     }
 
     fn snapshot(&self) -> Pieces {
-        Pieces::encoded(&State { version: VERSION, ..self.state.clone() })
+        Pieces::encoded(&State { version: VERSION, moves: self.moves.text(), ..self.state.clone() })
     }
 
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
@@ -77,7 +84,8 @@ impl StateMachine for Topology {
             let version = state.version;
             return Err(CorruptSnapshot(format!("unsupported version {version}, expected {VERSION}")));
         }
-        *self = Self { state, written: BTreeMap::new() };
+        let moves = Moves::parse(&state.moves).map_err(|error| CorruptSnapshot(error.to_string()))?;
+        *self = Self { state, moves, written: BTreeMap::new() };
         Ok(())
     }
 }
@@ -92,6 +100,9 @@ impl Topology {
         if let Err(why) = shard.record_report(now, report) {
             return Outcome::Refused(why);
         }
+        if shard.rebuilding {
+            self.moves.doubt(number);
+        }
         shard.update_lease(now);
         if let Some(primary) = shard.serving_primary(now) {
             self.written.entry(number).or_default().record(now, primary.report.received);
@@ -100,8 +111,17 @@ impl Topology {
         Outcome::Assignment(Assignment { memory: Some(shard.memory()), ..assignment })
     }
 
+    fn drive(&mut self, now: u64, command: &str) -> Outcome {
+        let command =
+            serde_json::from_str(command).map_err(|error| format!("the command is invalid: {error}"));
+        let applied = command.and_then(|command| self.moves.apply(now, command, &mut self.state.shards));
+        self.written.retain(|id, _| self.state.shards.contains_key(id));
+        applied.map_or_else(Outcome::Refused, |()| Outcome::Moves(self.moves.text()))
+    }
+
     fn accept_loss(&mut self, now: u64, accept: AcceptLoss) -> Outcome {
-        let shard = self.state.shards.get_mut(&accept.shard);
+        let first = if accept.shard < SHARD_IDS { self.moves.serving * SHARD_IDS } else { 0 };
+        let shard = self.state.shards.get_mut(&(first + accept.shard));
         let Some(shard) = shard else {
             return Outcome::Refused(format!("shard {} not found", accept.shard));
         };
@@ -144,7 +164,7 @@ impl Topology {
 }
 
 fn check(report: &Report) -> Result<(), String> {
-    if report.shard >= SHARDS_MAX {
+    if report.shard >= SHARDS_MAX * GENERATIONS_MAX {
         return Err(format!("shard {}: a database has at most {SHARDS_MAX} shards", report.shard));
     }
     if report.id.ordinal >= INSTANCES_MAX || report.instances > INSTANCES_MAX {

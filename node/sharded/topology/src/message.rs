@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use prost::{Enumeration, Message, Oneof};
+use quartet_client::moves::SHARD_IDS;
 use serde::{Deserialize, Serialize};
 
 /// Identifies an instance by its ordinal and its volume. An instance with a wiped volume is a new one.
@@ -235,7 +236,7 @@ pub struct AcceptLoss {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "Kind", tags = "1, 2")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3")]
     pub kind: Option<Kind>,
 }
 
@@ -246,11 +247,14 @@ pub enum Kind {
     Report(Report),
     #[prost(message, tag = "2")]
     AcceptLoss(AcceptLoss),
+    /// A [`crate::moves::MoveCommand`]. The operator asks for a move only when all routers know it.
+    #[prost(string, tag = "3")]
+    Move(String),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Answer {
-    #[prost(oneof = "Outcome", tags = "1, 2, 3")]
+    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4")]
     pub outcome: Option<Outcome>,
 }
 
@@ -262,6 +266,9 @@ pub enum Outcome {
     Refused(String),
     #[prost(bool, tag = "3")]
     Done(bool),
+    /// [`crate::moves::Moves`] after the command.
+    #[prost(string, tag = "4")]
+    Moves(String),
 }
 
 /// The response to a query: the state of all shards for routers and people.
@@ -269,6 +276,20 @@ pub enum Outcome {
 pub struct Overview {
     #[prost(btree_map = "uint32, message", tag = "1")]
     pub shards: BTreeMap<u32, ShardOverview>,
+    /// [`crate::moves::Moves`].
+    #[prost(string, tag = "2")]
+    pub moves: String,
+    /// The generation of shards that serves.
+    #[prost(uint32, tag = "3")]
+    pub serving: u32,
+}
+
+impl Overview {
+    /// The shards of one generation, with their numbers in it.
+    pub fn of(&self, generation: u32) -> impl Iterator<Item = (u32, &ShardOverview)> {
+        let own = self.shards.iter().filter(move |(id, _)| *id / SHARD_IDS == generation);
+        own.map(|(id, shard)| (id % SHARD_IDS, shard))
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -319,6 +340,9 @@ pub struct State {
     pub version: u32,
     #[prost(btree_map = "uint32, message", tag = "2")]
     pub shards: BTreeMap<u32, Shard>,
+    /// [`crate::moves::Moves`]. Set only in snapshots.
+    #[prost(string, tag = "3")]
+    pub moves: String,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -17,7 +17,7 @@ const MS: u64 = 1000;
 pub(crate) fn register(overview: &Overview, registry: &mut Registry) {
     let (primaries, terms) = (Family::<OfShard, Gauge>::default(), Family::<OfShard, Gauge>::default());
     let (lags, streams) = (Family::<OfInstance, Gauge>::default(), Family::<OfInstance, Gauge>::default());
-    for (number, shard) in &overview.shards {
+    for (number, shard) in overview.of(overview.serving) {
         let of = [("shard", number.to_string())];
         primaries.get_or_create(&of).set(i64::from(shard.primary.is_some()));
         terms.get_or_create(&of).set(i64::try_from(shard.term).unwrap_or(i64::MAX));
@@ -49,7 +49,7 @@ mod tests {
             InstanceOverview { report: Report::default(), received_lag_ms: Some(2500), ..Default::default() };
         let shard = ShardOverview { term: 7, instances: vec![instance], ..Default::default() };
         let mut registry = Registry::default();
-        register(&Overview { shards: [(3, shard)].into() }, &mut registry);
+        register(&Overview { shards: [(3, shard)].into(), ..Overview::default() }, &mut registry);
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         for line in [

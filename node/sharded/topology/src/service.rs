@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `POST /topology/report` | `message::Report` → `message::Answer` | managers, with the token |
 //! | `POST /topology/overview` | → `message::Overview` | routers, with the token |
+//! | `POST /topology/move` | `moves::MoveCommand` → `message::Answer` | routers, with the token |
 //! | `POST /topology/accept-loss` | `{"shard", "ordinal"}` | administrators, with the token |
 //! | `GET /topology` | → `quartet_client::database::Topology` | everyone |
 
@@ -99,6 +100,7 @@ impl Role for Service {
         let inside = Router::new()
             .route("/topology/report", post(report))
             .route("/topology/overview", post(overview))
+            .route("/topology/move", post(drive))
             .route("/topology/accept-loss", post(accept_loss))
             .with_state(Arc::clone(&self));
         let inside =
@@ -144,6 +146,11 @@ async fn overview(State(service): State<Arc<Service>>) -> Result<Vec<u8>, Refusa
     Ok(service.overview().await?.encode_to_vec())
 }
 
+async fn drive(State(service): State<Arc<Service>>, body: Body) -> Result<Vec<u8>, Refusal> {
+    let command: crate::moves::MoveCommand = body::read(body)?;
+    Ok(service.execute(Kind::Move(json!(command).to_string())).await?.encode_to_vec())
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AcceptLossBody {
@@ -163,7 +170,7 @@ async fn accept_loss(State(service): State<Arc<Service>>, body: Body) -> Result<
 async fn describe(State(service): State<Arc<Service>>) -> Result<Json<TopologyBody>, Refusal> {
     let overview = service.overview().await?;
     Ok(Json(TopologyBody {
-        shards: overview.shards.iter().map(|(number, overview)| shard(*number, overview)).collect(),
+        shards: overview.of(overview.serving).map(|(number, overview)| shard(number, overview)).collect(),
     }))
 }
 

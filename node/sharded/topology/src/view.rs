@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use quartet_client::moves::SHARD_IDS;
+
 use crate::message::{InstanceOverview, Overview, Role, ShardOverview};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,8 +48,15 @@ pub struct Replica {
 impl View {
     /// `asked`: when the request was sent. Leases and lags are counted from then, to be on the safe side.
     pub fn new(overview: &Overview, asked: Instant) -> Self {
-        let count = overview.shards.keys().next_back().map_or(0, |last| last + 1);
-        let shard = |number| overview.shards.get(&number).map(|shard| Shard::new(shard, asked));
+        Self::of(overview, overview.serving, asked)
+    }
+
+    /// Like [`Self::new`], for any generation of shards.
+    pub fn of(overview: &Overview, generation: u32, asked: Instant) -> Self {
+        let count = overview.of(generation).last().map_or(0, |(last, _)| last + 1);
+        let shard = |number| {
+            overview.shards.get(&(generation * SHARD_IDS + number)).map(|shard| Shard::new(shard, asked))
+        };
         Self { shards: (0..count).map(|number| shard(number).unwrap_or_default()).collect() }
     }
 

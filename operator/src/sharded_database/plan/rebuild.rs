@@ -125,7 +125,7 @@ fn wait_for_shard(
     number: u16,
     shard: &Shard,
 ) -> Option<Plan> {
-    let (set, members) = (super::shard(&valid.parent, number).name, &shard.members);
+    let (set, members) = (valid.shard(number).name, &shard.members);
     let leaving = members.pods.range(valid.instances..).map(|(ordinal, _)| *ordinal);
     let all = (0..valid.instances).chain(leaving.filter(|k| members.claims.get(k).is_some_and(is_bound)));
     // A manager reports no incarnation until it has looked at its data.

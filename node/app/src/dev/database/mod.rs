@@ -1,6 +1,8 @@
 //! The ShardedDatabase of `dev`: the PostgreSQL of this machine with instance managers, one member of the topology, and a router.
 
 mod fixed;
+mod instances;
+mod moves;
 mod ready;
 pub(super) mod spec;
 
@@ -14,14 +16,14 @@ use anyhow::Context;
 use clap::Args;
 use futures::FutureExt;
 use quartet_client::database::INTERNAL_USER;
-use quartet_postgres::Supervisor;
+
 use quartet_topology::MoreMetrics;
 use quartet_topology::client::Access;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::console::Shown;
-use super::{DRAIN, Started, folder, peers, settings, token};
+use super::{DRAIN, Started, folder, settings, token};
 use crate::router::{PRIMARY_WITHIN, client_threads};
 use quartet_postgres::Programs;
 use spec::Spec;
@@ -57,29 +59,21 @@ impl Database {
         let listener = TcpListener::bind(address).await.with_context(|| format!("--database {address}"))?;
         reachable(&started.data)?;
         let data = folder(started.data.join("database"))?;
-        // Two ports for the topology, and two for each instance: PostgreSQL and its manager.
-        let instances = spec.shards * spec.instances();
-        let fixed = fixed::check(&data, &spec)?;
-        let ports = peers(&data, 2 + 2 * instances)
-            .context("spec.shards and spec.replicasPerShard cannot be changed")?;
+        let (fixed, (record, wanted)) = (fixed::check(&data, &spec)?, moves::Record::read(&data, &spec)?);
+        let ports = instances::ports(&data, &record.first, spec.instances())?;
+        record.save(&data)?;
         let (users, user) = watch::channel(());
         // The router needs the topology, which serves the router's metrics.
         let measured = Arc::new(OnceLock::new());
         let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
         started.shown.push(Shown::database(&spec, address, &access));
-        let (inputs, access) = (watch::Sender::new(spec.inputs(&access)), watch::Sender::new(access));
-        let instances = (0..instances).map(|number| self.instance(&data, &ports, number, spec.instances()));
-        let instances = instances.collect::<anyhow::Result<Vec<_>>>()?;
-        for options in instances.clone() {
-            let (inputs, stops) = (inputs.subscribe(), started.stops.clone());
-            let run = quartet_postgres::run(options, inputs, Supervisor::System, stops);
-            let user = user.clone();
-            started.serve(async move {
-                let _user = user;
-                Ok(run.await?)
-            });
-        }
-        let view = quartet_topology::follow(access.subscribe())?;
+        let instances = instances::Instances {
+            data: data.clone(),
+            per_shard: spec.instances(),
+            programs: (wanted.version.clone(), self.postgres_bin),
+            inputs: watch::Sender::new(spec.inputs(&access)),
+            running: BTreeMap::new(),
+        };
         let passwords = data.join("passwords");
         spec.write_passwords(&passwords)?;
         // The token is also the password of the internal superuser.
@@ -91,48 +85,29 @@ impl Database {
             max_connections: CONNECTIONS_MAX,
             primary_within: PRIMARY_WITHIN,
         };
-        let settings = watch::Sender::new(Arc::new(spec.settings()));
-        let router = quartet_router::Router::new(options, settings.subscribe(), view.clone());
+        let inputs = watch::Sender::new(record.inputs(&spec, &wanted, access));
+        let mover = quartet_router::Mover::start(options, inputs.subscribe(), true)?;
+        let (router, kept) = (mover.router.clone(), inputs.clone());
         measured.get_or_init(|| Arc::clone(&router));
         let serving = client_threads()?.spawn(router.serve(listener, started.stops.clone(), DRAIN));
         started.serve(async move {
             // Receivers end when a sender is dropped.
-            let _kept = (inputs, access, settings);
+            let _kept = kept;
             Ok(serving.await??)
         });
-        let ready = ready::wait(view, spec, instances, address);
+        let (settle, settled) = tokio::sync::oneshot::channel();
+        let shards =
+            moves::Shards { record, spec: spec.clone(), wanted, instances, mover: mover.clone(), inputs };
+        started.serve(shards.run(settle, started.stops.clone()).inspect(move |_| drop(user)));
+        let ready = async move {
+            // Otherwise the shards have ended, and report why.
+            let Ok(instances) = settled.await else { return std::future::pending().await };
+            ready::wait(mover.view(), spec, instances, address).await
+        };
         started
             .ready
             .push(ready.map(move |text| text.and_then(|text| fixed.record().map(|()| text))).boxed());
         Ok(())
-    }
-
-    /// `number` counts the instances of all shards, from 0.
-    fn instance(
-        &self,
-        data: &Path,
-        ports: &BTreeMap<u16, String>,
-        number: u16,
-        per_shard: u16,
-    ) -> anyhow::Result<quartet_postgres::Options> {
-        let (shard, ordinal) = (number / per_shard, number % per_shard);
-        let listen = super::address(ports, 2 + 2 * number)?;
-        let own = folder(data.join(format!("shard-{shard}-{ordinal}")))?;
-        Ok(quartet_postgres::Options {
-            security: quartet_security::Security::default(),
-            backups: quartet_backup::Backups::default(),
-            shard: shard.into(),
-            ordinal: ordinal.into(),
-            address: listen.to_string(),
-            listen,
-            data: folder(own.join("data"))?,
-            run_dir: folder(own.join("run"))?,
-            log: Some(own.join("log")),
-            bin_dir: self.postgres_bin.clone(),
-            http: super::address(ports, 3 + 2 * number)?,
-            admin: None,
-            drain_timeout: DRAIN,
-        })
     }
 }
 

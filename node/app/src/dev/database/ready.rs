@@ -40,7 +40,7 @@ pub(super) async fn wait(
     let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  psql {}", login.uri));
     Ok(format!(
         "ShardedDatabase: {} shards, {per_shard} instances each{}",
-        spec.shards,
+        instances.len() / per_shard,
         lines.collect::<String>()
     ))
 }

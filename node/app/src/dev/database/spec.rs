@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use base64::Engine;
 use quartet_client::database::{self, INTERNAL_USER, Mode, VERSIONS};
+use quartet_client::moves::Layout;
 use quartet_client::parameters;
 use quartet_client::sharding::{self, Reads, Source, Table};
 use quartet_input::choice::any_case;
@@ -46,6 +47,13 @@ pub(in crate::dev) struct Spec {
     reads: ReadsSpec,
     users: Vec<User>,
     parameters: BTreeMap<String, serde_json::Value>,
+    pub(super) moves: MovesSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct MovesSpec {
+    pub(super) enabled: bool,
 }
 
 fn version<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -70,6 +78,7 @@ impl Default for Spec {
             reads: ReadsSpec::default(),
             users: Vec::new(),
             parameters: BTreeMap::new(),
+            moves: MovesSpec::default(),
         }
     }
 }
@@ -204,8 +213,13 @@ impl Spec {
         let locales = self.databases.iter().map(|database| {
             (format!("databases[{}].locale", database.name), database.locale.clone().unwrap_or("C".into()))
         });
-        let counts = [("shards", self.shards), ("replicasPerShard", self.replicas_per_shard)];
-        locales.chain(counts.map(|(field, count)| (field.to_owned(), count.to_string()))).collect()
+        locales.chain([("replicasPerShard".to_owned(), self.replicas_per_shard.to_string())]).collect()
+    }
+
+    /// The version is empty if the manifest has none.
+    pub(super) fn layout(&self) -> Layout {
+        let Self { shards, version, sharding, reference_tables, .. } = self.clone();
+        Layout { generation: 0, shards, version: version.unwrap_or_default(), sharding, reference_tables }
     }
 
     pub(in crate::dev) fn apply_delay_ms(&self) -> u64 {

@@ -81,6 +81,7 @@ impl Archiver {
             }
             return std::future::pending().await;
         };
+        crate::moves::until_open(&self.instance.local, self.options.shard).await;
         self.report.send_modify(|report| report.location = location(target));
         let mut backups = self.options.backups.clone();
         let push = async {

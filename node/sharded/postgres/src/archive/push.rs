@@ -93,7 +93,8 @@ impl Archiver {
                 (end.stanza, end.position)
             }
             stored => {
-                let stanza = Stanza::new(self.options.shard, Timestamp::now());
+                let stanza =
+                    Stanza::new(self.options.shard % quartet_client::moves::SHARD_IDS, Timestamp::now());
                 repository.create(&stanza).await?;
                 if stored.is_some() {
                     tracing::warn!(

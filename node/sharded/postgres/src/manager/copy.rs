@@ -38,7 +38,8 @@ fn repair(data: Data, own: Control, primary_timeline: u32) -> Repair {
 
 impl Manager {
     pub(super) async fn initialise(&mut self) -> Result<(), StepError> {
-        if self.parts.options.backups.restore().is_some() {
+        if self.parts.options.backups.restore().is_some() && !crate::moves::is_moved(self.parts.options.shard)
+        {
             self.restore().await;
             return Ok(());
         }

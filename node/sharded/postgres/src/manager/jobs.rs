@@ -98,7 +98,9 @@ impl Manager {
         let inputs = self.parts.inputs.borrow().clone();
         if self.jobs.schema.is_empty() && self.jobs.applied.as_ref() != Some(&inputs) {
             let (local, again) = (self.parts.local.clone(), self.jobs.schema_error.is_some());
+            let shard = self.parts.options.shard;
             self.jobs.schema.spawn(async move {
+                crate::moves::until_open(&local, shard).await;
                 if again {
                     tokio::time::sleep(RETRY_MAX).await;
                 }

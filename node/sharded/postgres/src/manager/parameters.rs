@@ -77,6 +77,16 @@ impl Manager {
                 accepted.extend(self.parameters.accepted.get(name).map(|old| (name.clone(), old.clone())));
             }
         }
+        if crate::moves::is_moved(self.parts.options.shard) {
+            let streams = u32::from(quartet_archive::moves::STREAMS);
+            let workers = accepted.entry("max_worker_processes".into()).or_default();
+            *workers = workers.trim().parse().unwrap_or(0).max(streams + 8).to_string();
+            // From version 18 on.
+            let origins = Values::from([("max_active_replication_origins".into(), streams.to_string())]);
+            if self.objection(&origins).await?.is_none() {
+                accepted.extend(origins);
+            }
+        }
         self.parameters.accepted = accepted;
         self.parameters.error = (!errors.is_empty()).then(|| errors.join("; "));
         Ok(())

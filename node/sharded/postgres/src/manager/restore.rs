@@ -107,6 +107,7 @@ impl Manager {
         };
         let known = parts.inputs.borrow().passwords.clone();
         passwords::replace_all(&session, &known).await.map_err(failed)?;
+        crate::moves::thaw(&local).await.map_err(failed)?;
         server.stop(STOP_TIMEOUT, data).await;
         Ok(())
     }

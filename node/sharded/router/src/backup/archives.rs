@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use quartet_archive::{Base, End, Job, PATH, Report, Task};
 use quartet_backup::Error;
 use quartet_client::database::Lsn;
+use quartet_client::moves::shard_id;
+use quartet_topology::moves::Moves;
 use reqwest::Method;
 
 use super::{Coordinator, POLL_INTERVAL};
@@ -15,6 +17,8 @@ const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// A primary that archives its WAL.
 pub(super) struct Archive {
+    /// A move may replace them.
+    pub(super) shards: std::sync::Arc<crate::shards::Shards>,
     pub(super) primary: Target,
     /// `HOST:PORT` of its manager.
     manager: String,
@@ -27,10 +31,22 @@ impl Coordinator {
         let access = self.options.access.borrow().clone();
         let overview = self.topology.overview(&access).await;
         let overview = &overview.map_err(|error| Error::caused("cannot reach the routers", &error))?;
+        let shards = &self.router.shards();
+        // A restore must not bring back subscriptions.
+        if Moves::parse(&overview.moves)
+            .ok()
+            .is_none_or(|it| it.is_under_way() && it.generation == shards.generation)
+        {
+            return Err(Error::new("the move to new shards has not ended yet"));
+        }
         let archive = |shard: u16| async move {
-            let primary = self.router.shards.topology.primary(shard);
+            let primary = shards.topology.primary(shard);
             let primary = primary.ok_or_else(|| of_shard(shard, "it has no primary"))?;
-            let instances = overview.shards.get(&shard.into()).into_iter().flat_map(|it| &it.instances);
+            let instances = overview
+                .shards
+                .get(&shard_id(shards.generation, shard))
+                .into_iter()
+                .flat_map(|it| &it.instances);
             let report = instances.map(|it| &it.report).find(|it| it.address == primary.address);
             let port = report.map(|it| it.admin_port).filter(|port| *port > 0);
             let manager =
@@ -40,12 +56,14 @@ impl Coordinator {
             let report = self.ask(&manager, None).await.map_err(|why| of_shard(shard, &why))?;
             match (report.problem, report.end) {
                 (Some(problem), _) if report.location == location => Err(of_shard(shard, &problem)),
-                (_, Some(end)) if report.location == location => Ok(Archive { primary, manager, end }),
+                (_, Some(end)) if report.location == location => {
+                    Ok(Archive { shards: shards.clone(), primary, manager, end })
+                }
                 _ => Err(of_shard(shard, "its primary has not started to archive WAL yet")),
             }
         };
-        let shards = self.router.shards.settings.borrow().shards;
-        futures::future::try_join_all((0..shards).map(archive)).await
+
+        futures::future::try_join_all((0..shards.count()).map(archive)).await
     }
 
     /// Waits until the WAL before `position` is in the bucket. Fails if the archive does not grow for `patience`.
@@ -93,7 +111,7 @@ impl Coordinator {
         let (shard, mut worked) = (archive.primary.shard, Instant::now());
         loop {
             let report = self.ask(&archive.manager, None).await;
-            if !self.router.shards.topology.confirm(&archive.primary).await {
+            if !archive.shards.topology.confirm(&archive.primary).await {
                 return Err(of_shard(shard, "its primary has changed"));
             }
             let is_same =

@@ -20,6 +20,7 @@ use quartet_security::MemberHttp;
 use quartet_topology::client::{Access, TopologyClient, TopologyError};
 use tokio::sync::watch;
 
+use crate::inputs::Inputs;
 use crate::server::Router;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,6 +46,7 @@ pub struct BackupOptions {
 pub struct Coordinator {
     router: Arc<Router>,
     options: BackupOptions,
+    inputs: Option<watch::Receiver<Inputs>>,
     topology: TopologyClient,
     http: MemberHttp,
     state: Arc<Mutex<State>>,
@@ -68,12 +70,18 @@ struct State {
 impl Coordinator {
     /// If the database is being restored, the router refuses clients until [`Self::run`] has seen all shards.
     pub fn new(router: Arc<Router>, options: BackupOptions) -> Result<Self, TopologyError> {
-        router.shared.restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
-        let security = router.shards.topology.security.clone();
+        router.shared().restoring.store(options.backups.restore().is_some(), Ordering::Relaxed);
+        let security = router.shards().topology.security.clone();
         let topology = TopologyClient::with_security(security.clone())?;
         let http =
             MemberHttp::new(security, |http| http.timeout(REQUEST_TIMEOUT)).map_err(TopologyError::Client)?;
-        Ok(Self { router, options, topology, http, state: Arc::default() })
+        Ok(Self { router, options, inputs: None, topology, http, state: Arc::default() })
+    }
+
+    /// Their version of PostgreSQL replaces that of the options.
+    #[must_use]
+    pub fn following(self, inputs: watch::Receiver<Inputs>) -> Self {
+        Self { inputs: Some(inputs), ..self }
     }
 
     /// Runs as long as the router. `makes_points`: some of the routers are enough for that.
@@ -102,8 +110,8 @@ impl Coordinator {
 
     /// Passes the errors of the instances on to the operator.
     async fn wait_for_restore(&self) {
-        let (backups, shards) = (&self.options.backups, self.router.shards.settings.borrow().shards);
-        let has_all = || (0..shards).all(|shard| self.router.shards.topology.primary(shard).is_some());
+        let (backups, shards) = (&self.options.backups, self.router.shards().settings.borrow().shards);
+        let has_all = || (0..shards).all(|shard| self.router.shards().topology.primary(shard).is_some());
         while backups.restore().is_some() && !has_all() {
             let access = self.options.access.borrow().clone();
             if let Ok(overview) = self.topology.overview(&access).await {
@@ -116,7 +124,7 @@ impl Coordinator {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         backups.set_restore_error(None);
-        self.router.shared.restoring.store(false, Ordering::Relaxed);
+        self.router.shared().restoring.store(false, Ordering::Relaxed);
     }
 
     /// Returns the time until the next check.

@@ -31,7 +31,7 @@ impl Coordinator {
         patience: Duration,
     ) -> Result<Point, Error> {
         let (began, mut attempts) = (Timestamp::now(), 1..ATTEMPTS);
-        let are_primaries = || archives.iter().all(|it| self.router.shards.topology.has_role(&it.primary));
+        let are_primaries = || archives.iter().all(|it| it.shards.topology.has_role(&it.primary));
         let (name, shards, at) = loop {
             match self.mark(archives, last.clone()).await {
                 Ok(done) => break done,
@@ -46,7 +46,7 @@ impl Coordinator {
             .zip(&shards)
             .map(|(it, mark)| self.wait_until_archived(it, mark.position, patience));
         try_join_all(waits).await?;
-        let settings = self.router.shards.settings.borrow().clone();
+        let settings = archives[0].shards.settings.borrow().clone();
         let (sharding, reference_tables) = (settings.tables.clone(), settings.reference_tables.clone());
         Ok(Point { began, at, name, shards, sharding, reference_tables })
     }
@@ -102,7 +102,7 @@ impl Coordinator {
     /// Those in which transactions can commit on several shards. Shard 0 is the last to get the gate.
     async fn databases(&self, archives: &[Archive]) -> Result<Vec<String>, QueryError> {
         let [first, _, ..] = archives else { return Ok(Vec::new()) };
-        let (shards, mut gated) = (&self.router.shards, Vec::new());
+        let (shards, mut gated) = (&first.shards, Vec::new());
         let all =
             shards.at("postgres", &first.primary).await?.query(&format!("{DATABASES} ORDER BY 1")).await?;
         for database in all.into_iter().flatten() {
@@ -116,8 +116,7 @@ impl Coordinator {
 
     /// In the order of the shards. With many databases, these are more connections than the pool has.
     async fn connect(&self, database: &str, archives: &[Archive]) -> Result<Vec<Instance>, QueryError> {
-        let admins =
-            try_join_all(archives.iter().map(|it| self.router.shards.at(database, &it.primary))).await?;
+        let admins = try_join_all(archives.iter().map(|it| it.shards.at(database, &it.primary))).await?;
         Ok(admins.into_iter().map(crate::shards::Admin::detach).collect())
     }
 }

@@ -32,7 +32,7 @@ impl Source for Coordinator {
         let point = self.make_point(&archives, None, PATIENCE).await?;
         point.store(backup.cluster()).await?;
         let version = async {
-            let mut admin = self.router.shards.admin("postgres", 0).await?;
+            let mut admin = archives[0].shards.admin("postgres", 0).await?;
             admin.value("SELECT current_setting('server_version_num')::int / 10000").await
         };
         let version = version.await.map_err(|error| of_shard(0, &error.describe()))?;
@@ -77,7 +77,12 @@ impl Source for Coordinator {
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {
         let details = Details::of(backup.manifest())?;
-        if self.options.version.as_ref().is_some_and(|version| *version != details.version) {
+        let listed = self.inputs.as_ref().and_then(|inputs| inputs.borrow().generations.version.clone());
+        if listed
+            .as_ref()
+            .or(self.options.version.as_ref())
+            .is_some_and(|version| *version != details.version)
+        {
             return Err(Error::new(format!(
                 "spec.version must be \"{}\", as in the backup",
                 details.version
@@ -93,7 +98,7 @@ impl Source for Coordinator {
             None if wanted.backup == backup.manifest().summary.name => details.point,
             time => details.last_point(backup, time).await?,
         };
-        point.check_sharding(&self.router.shards.settings.borrow())?;
+        point.check_sharding(&self.router.shards().settings.borrow())?;
         Ok(Some(point.at.to_string()))
     }
 

@@ -202,7 +202,7 @@ impl Alignment<'_, '_> {
                 optional.push(table.oid);
             } else {
                 let why = "is not distributed as the spec says, because it had rows when it was listed. It works as \
-                           before. Empty it, or rename it, create it again and insert its rows";
+                           before. Set spec.moves.enabled to move its rows, or empty it";
                 decision.problems.insert(table.oid, why.into());
                 continue;
             }

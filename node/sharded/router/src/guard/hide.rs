@@ -11,7 +11,7 @@ use pg_query::protobuf::{ScanToken, Token};
 use quartet_plan::{Statement, tokens};
 
 const SCHEMA: &str = "'quartet'::pg_catalog.regnamespace";
-const TRIGGERS: &str = "('quartet_copies', 'quartet_truncate')";
+const TRIGGERS: &str = "('quartet_copies', 'quartet_truncate', 'quartet_move')";
 
 /// For each catalog or view, the condition for the rows that clients see.
 fn condition(schema: &str, name: &str) -> Option<String> {
@@ -25,9 +25,10 @@ fn condition(schema: &str, name: &str) -> Option<String> {
         ("pg_catalog", "pg_statistic_ext") => format!("stxnamespace <> {SCHEMA}"),
         ("pg_catalog", "pg_trigger") => format!("tgname NOT IN {TRIGGERS}"),
         ("pg_catalog", "pg_event_trigger") => {
-            "evtname NOT IN ('quartet_definitions', 'quartet_drops')".into()
+            "evtname NOT IN ('quartet_definitions', 'quartet_drops') AND evtname !~ '^quartet_move_'".into()
         }
-        ("pg_catalog", "pg_db_role_setting") => "true".into(),
+        ("pg_catalog", "pg_publication") => "pubname !~ '^quartet_move_'".into(),
+        ("pg_catalog", "pg_db_role_setting") => "setrole <> 'quartet'::pg_catalog.regrole".into(),
         ("pg_catalog", "pg_tables" | "pg_indexes" | "pg_stat_user_tables" | "pg_stat_user_indexes") => {
             other("schemaname")
         }

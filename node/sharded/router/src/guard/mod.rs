@@ -67,7 +67,7 @@ pub(crate) fn is_outdated(snapshot: &Snapshot) -> bool {
 }
 
 /// Tables that are not distributed as the spec says, with what it says.
-fn pending<'a>(
+pub(crate) fn pending<'a>(
     snapshot: &'a Snapshot,
     settings: &'a Settings,
 ) -> impl Iterator<Item = (&'a Relation, Result<Placement, String>)> {

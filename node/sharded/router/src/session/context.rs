@@ -1,4 +1,4 @@
-//! What never changes in a session. All its parts read it.
+//! What changes in a session only when it follows a move. All its parts read it.
 
 use std::sync::Arc;
 
@@ -19,6 +19,30 @@ pub(super) struct Context {
 }
 
 impl Context {
+    /// The value of `quartet.session`.
+    pub(super) fn kind(router: &Shared, direct: Option<u16>) -> &'static str {
+        match (router.shards.count(), direct) {
+            (1, _) => "whole",
+            (_, Some(_)) => "direct",
+            (_, None) => "routed",
+        }
+    }
+
+    /// The same session on other shards.
+    pub(super) fn on(&self, router: Arc<Shared>) -> Self {
+        let mut credentials = self.credentials.clone();
+        for (_, kind) in credentials.options.iter_mut().filter(|(name, _)| name == "quartet.session") {
+            Self::kind(&router, self.direct).clone_into(kind);
+        }
+        Self {
+            router,
+            direct: self.direct,
+            credentials,
+            database: self.database.clone(),
+            handle: self.handle.clone(),
+        }
+    }
+
     /// The shard that has the unsharded tables, the sequences and the advisory locks.
     pub(super) fn home(&self) -> u16 {
         self.direct.unwrap_or(0)

@@ -1,4 +1,4 @@
-//! What all sessions of a router share.
+//! What all sessions of a router share. Each generation of shards has its own.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quartet_plan::Parsed;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 
 use crate::broadcast::Message;
 use crate::catalogs::Catalogs;
+use crate::door::Door;
 use crate::interrupts::{CancelKey, Sessions};
 use crate::metrics::Metrics;
 use crate::notifications::Notifications;
@@ -21,6 +22,8 @@ const CANCELS: usize = 2;
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
 /// Logins that use one of the router's own connections at the same time.
 const LOGINS: usize = 2;
+/// How long a move waits for a client to ask for `currval`.
+const CURRVAL_HOLD: Duration = Duration::from_millis(100);
 
 pub(crate) struct Shared {
     /// Of the router. Random.
@@ -28,8 +31,11 @@ pub(crate) struct Shared {
     pub(crate) shards: Arc<Shards>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) catalogs: Catalogs,
-    pub(crate) sessions: Sessions,
-    pub(crate) metrics: Metrics,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) door: Arc<Door>,
+    /// Set when other shards serve.
+    pub(super) successor: SetOnce<Arc<Self>>,
     /// Not all shards have been restored yet.
     pub(crate) restoring: AtomicBool,
     pub(super) notifications: Notifications,
@@ -48,8 +54,10 @@ impl Shared {
             id,
             pool: Arc::new(pool),
             catalogs: Catalogs::new(shards.clone(), id),
-            sessions: Sessions::default(),
-            metrics: Metrics::default(),
+            sessions: Arc::default(),
+            metrics: Arc::default(),
+            door: Arc::default(),
+            successor: SetOnce::new(),
             restoring: AtomicBool::default(),
             notifications: Notifications::new(shards.clone()),
             parsed: Parsed::default(),
@@ -57,6 +65,37 @@ impl Shared {
             login_turns: Semaphore::new(LOGINS),
             cancel_turns: Semaphore::new(CANCELS),
             shards,
+        }
+    }
+
+    /// Sessions follow before their next transaction.
+    pub(crate) fn hand_over(&self, shards: Arc<Shards>) -> Arc<Self> {
+        let next = Arc::new(Self {
+            id: self.id,
+            catalogs: Catalogs::new(shards.clone(), self.id),
+            pool: self.pool.clone(),
+            sessions: self.sessions.clone(),
+            metrics: self.metrics.clone(),
+            door: self.door.clone(),
+            ..Self::new(shards)
+        });
+        self.successor.set(next.clone()).ok();
+        next
+    }
+
+    /// Returns when an idle session should give up its connections. `kept_until`: for `currval`.
+    pub(super) async fn until_wanted(&self, kept_until: Option<Instant>, is_outdated: bool) {
+        let by_others = async {
+            if let Some(until) = kept_until {
+                tokio::time::sleep_until(until.into()).await;
+            }
+            if !is_outdated {
+                self.pool.until_wanted().await;
+            }
+        };
+        tokio::select! {
+            () = by_others => {}
+            () = self.door.closing_for(kept_until.map_or(Duration::ZERO, |_| CURRVAL_HOLD)) => {}
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the state machine with scripted instances.
 
+mod moves;
 mod rebuild;
 mod safety;
 mod schedules;
@@ -357,7 +358,7 @@ fn a_shard_is_full_if_its_primary_or_a_standby_that_writes_wait_for_is_full() {
 fn invalid_reports_are_rejected() {
     let mut fixture = Fixture::default();
     for wrong in [
-        Report { shard: 256, ..Report::default() },
+        Report { shard: u32::MAX, ..Report::default() },
         Report { id: Id { ordinal: 16, incarnation: 1 }, ..Report::default() },
         Report { address: "x".repeat(301), ..Report::default() },
     ] {

@@ -78,6 +78,14 @@ impl Connections {
         }
     }
 
+    /// Positions of other shards say nothing here, so a client that has written reads from primaries until it writes again.
+    pub(super) fn move_to(&mut self, context: Arc<Context>) {
+        if !self.written.is_empty() {
+            self.written = (0..context.router.shards.count()).map(|shard| (shard, u64::MAX)).collect();
+        }
+        self.context = context;
+    }
+
     fn position(&self, connection: Connection) -> Option<usize> {
         self.held.iter().position(|it| Connection::to(&it.instance.target) == connection)
     }
@@ -108,7 +116,7 @@ impl Connections {
         self.held.iter().map(|it| Connection::to(&it.instance.target)).collect()
     }
 
-    fn has_slot(&self) -> bool {
+    pub(super) fn has_slot(&self) -> bool {
         self.slot.is_some()
     }
 

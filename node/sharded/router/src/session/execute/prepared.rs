@@ -76,6 +76,13 @@ impl Prepared {
         self.described().map_or_else(|| self.types.clone(), |it| it.description.parameters.clone())
     }
 
+    /// The highest OID among the types of its parameters and columns.
+    pub(in crate::session) fn highest_type(&self) -> u32 {
+        let described = self.described();
+        let columns = described.iter().flat_map(|it| &it.description.columns).map(|column| column.oid);
+        columns.chain(self.types()).max().unwrap_or(0)
+    }
+
     pub(super) fn is_described(&self) -> bool {
         self.described().is_some()
     }

@@ -2,6 +2,7 @@
 
 mod dispatch;
 mod extended;
+mod moving;
 mod named;
 mod startup;
 
@@ -47,6 +48,10 @@ struct Session {
     temporary: BTreeSet<String>,
     /// After an error, messages are skipped until Sync.
     skipping: bool,
+    /// Until it has returned its connections, or is known to need them.
+    pass: Option<crate::door::Pass>,
+    /// See [`moving::reads_types`].
+    knows_types: bool,
 }
 
 /// Serves one client until it disconnects.
@@ -86,8 +91,7 @@ impl Session {
 
     /// Returns the client if it has ended the session itself.
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<Option<Client>> {
-        let (pool, _client) =
-            (self.context.router.pool.clone(), Counted::new(&self.context.router.metrics.clients));
+        let _client = Counted::new(&self.context.router.metrics.clients);
         let mut stop = std::pin::pin!(stopped(&mut stops));
         let last = loop {
             if let Some(error) = self.transaction.take_fatal_error() {
@@ -96,17 +100,14 @@ impl Session {
             let (is_idle, holds_locks) =
                 (!self.transaction.is_open(), self.transaction.connections.settings.holds_locks);
             let can_give_way = is_idle && self.transaction.connections.become_idle();
+            if is_idle && !can_give_way && self.portals.is_empty() {
+                self.pass = None;
+            }
+            let (context, may_end) = (&self.context, is_idle && self.may_end_with_move());
             let (home, kept_until) =
                 (self.context.home(), self.transaction.connections.kept_for_currval_until());
             let is_outdated = can_give_way && self.transaction.connections.all().any(|it| it.is_outdated());
-            let wanted = async {
-                if let Some(until) = kept_until {
-                    tokio::time::sleep_until(until.into()).await;
-                }
-                if !is_outdated {
-                    pool.until_wanted().await;
-                }
-            };
+            let wanted = context.router.until_wanted(kept_until, is_outdated);
             let frame = tokio::select! {
                 biased;
                 () = self.transaction.connections.until_lost(home), if holds_locks => break locks_lost(),
@@ -117,6 +118,10 @@ impl Session {
                     Box::pin(self.transaction.connections.give_way(&mut self.client)).await;
                     continue;
                 }
+                _ = context.router.successor.wait(), if may_end => match self.enter().await {
+                    Ok(()) => continue,
+                    Err(error) => break error,
+                },
                 notifications = self.transaction.listening.next(), if is_idle => {
                     match notifications {
                         Ok(notifications) => self.client.forward(&notifications),
@@ -142,6 +147,9 @@ impl Session {
             };
             // As in PostgreSQL, a request to cancel has no effect on an idle session.
             self.context.handle.interrupts.take();
+            if let Err(error) = self.enter().await {
+                break error;
+            }
             self.context.handle.activity().busy_since = Some(Instant::now());
             self.transaction.connections.set_usage(Usage::Active);
             let ended = match frame.tag {

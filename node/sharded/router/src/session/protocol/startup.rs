@@ -55,16 +55,7 @@ pub(super) async fn start_session(
     let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
     let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
     let own = [
-        (
-            "quartet.session",
-            if router.shards.count() == 1 {
-                "whole"
-            } else if direct.is_some() {
-                "direct"
-            } else {
-                "routed"
-            },
-        ),
+        ("quartet.session", Context::kind(&router, direct)),
         ("quartet.scope", ""),
         ("quartet.repeated", ""),
         ("quartet.now", ""),
@@ -82,6 +73,8 @@ pub(super) async fn start_session(
         opened: Vec::new(),
         temporary: BTreeSet::new(),
         skipping: false,
+        pass: None,
+        knows_types: false,
     };
     match session.open().await {
         Ok(()) => Ok(Some(session)),
@@ -92,6 +85,15 @@ pub(super) async fn start_session(
 impl Session {
     /// Connects to a shard, which checks the database and the options, and returns its settings.
     async fn open(&mut self) -> Result<(), QueryError> {
+        self.enter().await?;
+        if let Some(shard) = self.context.direct.filter(|shard| *shard >= self.context.router.shards.count())
+        {
+            return Err(SqlError::new(
+                SqlState::CANNOT_CONNECT_NOW,
+                format!("shard {shard} no longer exists"),
+            )
+            .into());
+        }
         let topology = self.context.router.shards.topology.clone();
         let deadline = Instant::now() + topology.patience;
         // Direct access does not depend on shard 0. It needs the catalog only to open a new database.

@@ -104,6 +104,12 @@ impl Transaction {
         }
     }
 
+    /// Between transactions, and without connections.
+    pub(in crate::session) fn move_to(&mut self, context: Arc<crate::session::context::Context>) {
+        self.connections.move_to(context.clone());
+        self.context = context;
+    }
+
     pub(in crate::session) fn take_fatal_error(&mut self) -> Option<SqlError> {
         self.fatal_error.take()
     }

@@ -1,0 +1,126 @@
+//! The order of a move's steps. Before the switch, the answer to a failure is to continue or to start again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quartet_client::moves::Phase;
+use tokio::time::sleep;
+
+use super::Mover;
+use super::run::{Run, Stop};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_PAUSE: Duration = Duration::from_secs(3);
+
+impl Mover {
+    /// Runs as long as the router.
+    pub(super) async fn drive(self: Arc<Self>) {
+        let mut epoch = 0;
+        loop {
+            if let Some(run) = Run::claim(&self, std::mem::take(&mut epoch)).await {
+                epoch = run.found.epoch;
+                tracing::info!(epoch, "driving the move");
+                let ended = tokio::select! {
+                    () = run.keep() => Ok(()),
+                    ended = Box::pin(run.steps()) => ended,
+                };
+                if let Err(Stop::Interrupted(why) | Stop::Blocked(why, _) | Stop::Failed(why)) = ended {
+                    tracing::warn!(why, "the move was interrupted");
+                    if run.phase() > Phase::Failed {
+                        run.say(why);
+                    }
+                    run.publish(|_| {}).await.ok();
+                }
+            }
+            sleep(if self.moves().held { INTERVAL / 5 } else { INTERVAL }).await;
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn steps(&self) -> Result<(), Stop> {
+        if self.phase() < Phase::Switched {
+            self.reopen().await?;
+        }
+        let can_continue = self.phase() >= Phase::Copying && !self.found.broken && !self.wanted.canceled;
+        if (Phase::Preparing..Phase::Switched).contains(&self.phase()) && !can_continue {
+            self.enter(Phase::Checking, String::new()).await?;
+        }
+        let mut pause = Duration::ZERO;
+        while self.phase() < Phase::Switched {
+            if self.phase() < Phase::Copying {
+                self.release_old().await?;
+            }
+            if self.wanted.canceled {
+                return self.enter(Phase::Canceled, String::new()).await;
+            }
+            if self.phase() == Phase::Failed {
+                return std::future::pending().await;
+            }
+            sleep(pause).await;
+            let (phase, why) = match Box::pin(self.attempt()).await {
+                Ok(()) => break,
+                Err(Stop::Blocked(why, wait)) => {
+                    pause = wait;
+                    (Phase::Blocked, why)
+                }
+                Err(Stop::Failed(why)) => (Phase::Failed, why),
+                interrupted => return interrupted,
+            };
+            self.reopen().await?;
+            // A failover explains any failure.
+            if self.publish(|_| {}).await?.broken {
+                return Err(Stop::Interrupted("A shard has another primary. Starting again.".into()));
+            }
+            self.enter(phase, why).await?;
+        }
+        self.finish().await
+    }
+
+    /// From the current phase to the switch.
+    async fn attempt(&self) -> Result<(), Stop> {
+        if self.phase() < Phase::Copying {
+            self.check_all().await?;
+            self.enter(Phase::Creating, "Waiting for the new instances.".into()).await?;
+            self.until_created().await;
+            self.enter(Phase::Preparing, "Copying the schema.".into()).await?;
+            self.freeze().await?;
+            // The schema may have changed while the instances were created.
+            self.check_all().await?;
+            self.copy_schema().await?;
+            self.subscribe(&mut self.databases().await?).await?;
+            self.enter(Phase::Copying, String::new()).await?;
+        }
+        let databases = &mut self.databases().await?;
+        if self.phase() == Phase::Copying {
+            self.catch_up(databases).await?;
+            self.say("Collecting statistics.".into());
+            super::schema::analyze(databases).await?;
+            self.enter(Phase::Comparing, String::new()).await?;
+        }
+        if self.phase() == Phase::Comparing {
+            self.compare(databases).await?;
+            self.enter(Phase::Switching, String::new()).await?;
+        }
+        self.switch(databases).await
+    }
+
+    async fn check_all(&self) -> Result<(), Stop> {
+        let began = Instant::now();
+        let obstacles = self.obstacles().await?;
+        // A check that reads large tables is repeated less often.
+        let pause = CHECK_PAUSE.max(10 * began.elapsed().saturating_sub(CHECK_PAUSE));
+        if obstacles.is_empty() { Ok(()) } else { Err(Stop::Blocked(obstacles.join(" "), pause)) }
+    }
+
+    async fn until_created(&self) {
+        let shards = &self.new.shards;
+        let is_whole = |shard| {
+            let wanted = self.replicas(shard);
+            shards.topology.shard(shard, |it| it.primary.is_some() && it.replicas.len() >= wanted)
+        };
+        while !(0..shards.count()).all(is_whole) {
+            sleep(INTERVAL / 5).await;
+        }
+    }
+}

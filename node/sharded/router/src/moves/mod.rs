@@ -1,0 +1,188 @@
+//! Moves the data to a new generation of shards by logical replication, and switches once.
+//!
+//! | file | |
+//! |---|---|
+//! | `mod` | every router: follows the generation that serves |
+//! | `hold` | every router: holds its sessions when the driver asks for it |
+//! | `driver` | one router: the order of the steps, and what follows a failure |
+//! | `check`, `schema`, `streams`, `compare`, `switch` | the steps |
+//! | `database`, `run` | the tables of a database on both sides; the driver's lease and connections |
+
+mod check;
+mod compare;
+mod database;
+mod driver;
+mod hold;
+mod run;
+mod schema;
+mod streams;
+mod switch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quartet_client::database::PROBLEM;
+use quartet_client::moves::{Report, Tables};
+use quartet_client::sharding::Settings;
+use quartet_topology::client::{TopologyClient, TopologyError};
+use quartet_topology::moves::Moves;
+use quartet_topology::view::{Shard, View};
+use quartet_topology::{Seen, follow_all};
+use tokio::sync::watch;
+
+use crate::catalogs::DATABASES;
+use crate::inputs::Inputs;
+use crate::instance::QueryError;
+use crate::server::{Options, Router};
+use crate::session::Shared;
+use crate::shards::Shards;
+
+/// Less than the operator waits for a report.
+const REPORT_WITHIN: Duration = Duration::from_millis(500);
+
+/// The tables that are not distributed, and may have rows.
+const FILLED: &str = "SELECT DISTINCT coalesce(pg_partition_root(oid)::oid, oid) FROM pg_class WHERE oid >= 16384 AND relkind = 'r' \
+    AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = pg_class.oid AND conname = 'quartet_shard') AND pg_relation_size(oid) > 0";
+
+/// A router that follows the topology through moves.
+pub struct Mover {
+    pub router: Arc<Router>,
+    options: Options,
+    inputs: watch::Receiver<Inputs>,
+    client: TopologyClient,
+    /// It shows a switch only after the router has followed it.
+    seen: watch::Sender<Seen>,
+}
+
+/// The shards of one generation, and what keeps them up to date.
+struct Generation {
+    shards: Arc<Shards>,
+    settings: watch::Sender<Arc<Settings>>,
+    view: watch::Sender<View>,
+}
+
+impl Generation {
+    fn new(options: &Options, number: u32, settings: Arc<Settings>) -> Self {
+        let (settings, view) = (watch::Sender::new(settings), watch::Sender::default());
+        Self { shards: options.shards(number, settings.subscribe(), view.subscribe()), settings, view }
+    }
+
+    fn update(&self, seen: &Seen) {
+        self.view.send_replace(seen.view(self.shards.generation));
+    }
+
+    /// To all who still use them, their primaries have been replaced.
+    fn retire(&self) {
+        let replaced = Shard { term: u64::MAX, ..Shard::default() };
+        self.view.send_replace(View { shards: vec![replaced; self.shards.count().into()] });
+    }
+}
+
+impl Mover {
+    /// Works until the sender of `inputs` is dropped. `drives`: some of the routers are enough for that.
+    pub fn start(
+        options: Options,
+        inputs: watch::Receiver<Inputs>,
+        drives: bool,
+    ) -> Result<Arc<Self>, TopologyError> {
+        let Inputs { settings, generations, .. } = inputs.borrow().clone();
+        let first = Generation::new(&options, generations.generation, settings);
+        let router = Router::of(first.shards.clone(), &options);
+        let client = TopologyClient::with_security(options.security.clone())?;
+        let mover = Arc::new(Self { router, options, inputs, client, seen: watch::Sender::default() });
+        let own = mover.clone();
+        tokio::spawn(async move {
+            let mut tasks = tokio::task::JoinSet::new();
+            tasks.spawn(own.clone().hold_sessions());
+            if drives {
+                tasks.spawn(own.clone().drive());
+            }
+            own.follow(first).await;
+        });
+        Ok(mover)
+    }
+
+    /// For the operator. None until the topology has answered.
+    pub async fn report(&self) -> Option<Report> {
+        self.seen.borrow().asked?;
+        let (Moves { serving, generation, progress, .. }, shared) = (self.moves(), self.router.shared());
+        let tables = tokio::time::timeout(REPORT_WITHIN, tables(&shared)).await.ok().and_then(Result::ok);
+        Some(Report {
+            serving,
+            generation,
+            progress,
+            tables: tables.filter(|_| shared.shards.generation == serving),
+        })
+    }
+
+    /// Of the shards that serve.
+    pub fn view(&self) -> watch::Receiver<View> {
+        self.router.shards().topology.view.clone()
+    }
+
+    fn moves(&self) -> Moves {
+        self.seen.borrow().moves.clone()
+    }
+
+    async fn follow(&self, mut current: Generation) {
+        let mut changes = self.inputs.clone();
+        let access = watch::Sender::new(changes.borrow().access.clone());
+        let mut answers = follow_all(self.client.clone(), access.subscribe());
+        loop {
+            let (seen, inputs) = (answers.borrow_and_update().clone(), changes.borrow_and_update().clone());
+            let serving =
+                seen.moves.serving.max(inputs.generations.generation).max(current.shards.generation);
+            let settings = inputs.settings_of(serving);
+            if serving == current.shards.generation {
+                current.update(&seen);
+                settings.map(|settings| current.settings.send_replace(settings));
+            } else {
+                current.retire();
+                if let Some(settings) = settings {
+                    tracing::info!(
+                        generation = serving,
+                        shards = settings.shards,
+                        "switching to the new shards"
+                    );
+                    current = Generation::new(&self.options, serving, settings);
+                    current.update(&seen);
+                    self.router.switch_to(current.shards.clone());
+                }
+            }
+            access.send_replace(inputs.access);
+            self.seen.send_replace(seen);
+            let changed = tokio::select! {
+                changed = answers.changed() => changed,
+                changed = changes.changed() => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+async fn tables(shared: &Shared) -> Result<Tables, QueryError> {
+    let (mut tables, settings) = (Tables::default(), shared.shards.settings.borrow().clone());
+    let databases = shared.shards.admin("postgres", 0).await?.query(DATABASES).await?;
+    for database in databases.concat() {
+        let catalog = shared.catalogs.get(&database).await?;
+        let distributed = catalog.placements.keys().filter_map(|oid| catalog.snapshot.relation(*oid));
+        tables.distributed.extend(distributed.map(|table| table.name.clone()));
+        let filled = match settings.shards {
+            1 => continue,
+            _ => shared.shards.admin(&database, 0).await?.query(FILLED).await?.concat(),
+        };
+        let filled = filled.iter().filter_map(|oid| catalog.snapshot.relation(oid.parse().ok()?));
+        tables.unplaced.extend(
+            filled
+                .filter(|it| it.table && !catalog.placements.contains_key(&it.oid))
+                .map(|it| it.name.clone()),
+        );
+        let Some(problems) = catalog.snapshot.settings.get(PROBLEM) else { continue };
+        let pending =
+            crate::guard::pending(&catalog.snapshot, &settings).map(|(table, _)| table.name.clone());
+        tables.unplaced.extend(pending.filter(|name| problems.contains(&format!("\"{name}\""))));
+    }
+    Ok(tables)
+}

@@ -1,0 +1,241 @@
+//! One epoch of a driver: its lease, its steps in the topology, and its connections.
+//!
+//! An earlier driver may only have been paused. So a connection is used only if the lease was valid after it got the name of
+//! its epoch, and it first ends the connections of earlier epochs to its server.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use quartet_client::moves::{Generations, Phase, Progress, shard_id, shard_name};
+use quartet_topology::client::TopologyError;
+use quartet_topology::moves::{Claim, DRIVER_LEASE_MS, MoveCommand, Moves, Step};
+use tokio::time::sleep;
+
+use super::{Generation, Mover};
+use crate::inputs::Inputs;
+use crate::instance::{Instance, QueryError};
+use crate::shards::RETRY_INTERVAL;
+
+const LEASE: Duration = Duration::from_millis(DRIVER_LEASE_MS);
+const RENEW_INTERVAL: Duration = Duration::from_millis(400);
+/// A condition has at most 32 KiB.
+const MESSAGE_BYTES_MAX: usize = 24_000;
+/// After an error of PostgreSQL that may come again. Each attempt stops DDL for a while.
+const ERROR_PAUSE: Duration = Duration::from_mins(1);
+
+/// Why the steps do not go on.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// The next epoch continues.
+    Interrupted(String),
+    /// The old shards are released, and the move starts again after this time.
+    Blocked(String, Duration),
+    /// The old shards are released.
+    Failed(String),
+}
+
+impl From<QueryError> for Stop {
+    fn from(error: QueryError) -> Self {
+        // Connections, conflicts, resources, locks, shutdowns, and a server that is no primary any more.
+        let passes = ["08", "40", "53", "55P03", "55006", "57", "25006"]
+            .iter()
+            .any(|it| error.code().code().starts_with(it));
+        let why = format!("PostgreSQL: {}.", error.describe());
+        if passes { Self::Interrupted(why) } else { Self::error(why) }
+    }
+}
+
+impl Stop {
+    pub(super) fn error(why: String) -> Self {
+        Self::Blocked(why, ERROR_PAUSE)
+    }
+}
+
+pub(super) struct Run<'a> {
+    pub(super) mover: &'a Mover,
+    pub(super) old: Generation,
+    pub(super) new: Generation,
+    pub(super) wanted: Generations,
+    /// As the claim has found it.
+    pub(super) found: Moves,
+    /// The step that renewals repeat, and the end of the lease.
+    state: Mutex<(Step, Instant)>,
+}
+
+impl<'a> Run<'a> {
+    /// None if there is nothing to do, or another router does it.
+    pub(super) async fn claim(mover: &'a Mover, after: u64) -> Option<Self> {
+        let (Inputs { settings, generations: wanted, access }, known) =
+            (mover.inputs.borrow().clone(), mover.moves());
+        if known.serving < wanted.generation {
+            mover.client.drive(&access, &MoveCommand::Serves(wanted.generation)).await.ok();
+            return None;
+        }
+        let next =
+            wanted.next.as_ref().filter(|next| next.generation > known.generation || known.is_under_way())?;
+        let (router, id) = (mover.router.shared().id, uuid::Uuid::new_v4().as_u64_pair().1);
+        let claim = Claim { generation: next.generation, after: after.max(known.epoch), router, id };
+        let until = Instant::now() + LEASE;
+        let found = mover.client.drive(&access, &MoveCommand::Claim(claim)).await.ok()?;
+        let step = Step { claim: id, progress: found.progress.clone(), held: found.held, ..Step::default() };
+        let new = Generation::new(&mover.options, next.generation, next.settings(&settings).into());
+        let old = Generation::new(&mover.options, wanted.generation, settings);
+        let is_current = [wanted.generation, next.generation].contains(&found.serving);
+        is_current.then(|| Self { mover, old, new, wanted, found, state: Mutex::new((step, until)) })
+    }
+
+    /// Returns when this epoch must end.
+    pub(super) async fn keep(&self) {
+        let views = async {
+            let mut seen = self.mover.seen.subscribe();
+            loop {
+                let now = seen.borrow_and_update().clone();
+                self.old.update(&now);
+                self.new.update(&now);
+                if seen.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let lease = async {
+            let mut was_broken = self.found.broken;
+            while let Ok(moves) = self.publish(|_| {}).await
+                && (std::mem::replace(&mut was_broken, moves.broken) || !moves.broken)
+                && self.mover.inputs.borrow().generations == self.wanted
+            {
+                sleep(RENEW_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = views => {}
+            () = lease => {}
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, (Step, Instant)> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.state().0.progress.phase
+    }
+
+    /// The next renewal publishes it.
+    pub(super) fn note(&self, change: impl FnOnce(&mut Progress)) {
+        change(&mut self.state().0.progress);
+    }
+
+    pub(super) fn say(&self, mut message: String) {
+        if message.len() > MESSAGE_BYTES_MAX {
+            message.replace_range(message.floor_char_boundary(MESSAGE_BYTES_MAX).., "…");
+        }
+        self.note(|progress| progress.message = message);
+    }
+
+    pub(super) async fn enter(&self, phase: Phase, message: String) -> Result<(), Stop> {
+        if phase != self.phase() {
+            tracing::info!(?phase, why = message, "moving to new shards");
+        }
+        self.note(|it| {
+            *it = Progress { phase, ..if phase > Phase::Copying { it.clone() } else { Progress::default() } }
+        });
+        self.say(message);
+        self.publish(|_| {}).await.map(drop)
+    }
+
+    /// After an error, the outcome is unknown, and only the next epoch may act.
+    pub(super) async fn publish(&self, change: impl FnOnce(&mut Step)) -> Result<Moves, Stop> {
+        change(&mut self.state().0);
+        loop {
+            self.check_lease()?;
+            self.state().0.sequence += 1;
+            let (step, until) = (MoveCommand::Step(self.state().0.clone()), Instant::now() + LEASE);
+            let access = self.mover.inputs.borrow().access.clone();
+            match self.mover.client.drive(&access, &step).await {
+                Ok(moves) => {
+                    let mut state = self.state();
+                    state.1 = state.1.max(until);
+                    return Ok(moves);
+                }
+                Err(TopologyError::Refused { status: 409, message, .. }) => {
+                    return Err(Stop::Interrupted(message));
+                }
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    fn check_lease(&self) -> Result<(), Stop> {
+        let is_valid = Instant::now() < self.state().1;
+        is_valid.then_some(()).ok_or_else(|| Stop::Interrupted("The routers have no leader.".into()))
+    }
+
+    pub(super) fn application_name(&self) -> String {
+        format!("quartet-move-{:020}", self.found.epoch)
+    }
+
+    pub(super) async fn connect(
+        &self,
+        side: &Generation,
+        database: &str,
+        shard: u16,
+    ) -> Result<Instance, Stop> {
+        let absent = |error: QueryError| {
+            Stop::Interrupted(format!("Waiting for {}: {}.", side.name(shard), error.describe()))
+        };
+        let (mut instance, name) =
+            (side.shards.admin(database, shard).await.map_err(absent)?.detach(), self.application_name());
+        let settings = format!(
+            "SET application_name = '{name}'; SET quartet.moving = on; SET idle_in_transaction_session_timeout = 0; \
+             SET lock_timeout = 0; SET TimeZone = UTC; SET bytea_output = hex; SET quote_all_identifiers = off; \
+             SET log_min_error_statement = panic"
+        );
+        instance.query(&settings).await?;
+        self.check_lease()?;
+        let end_earlier = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = current_user \
+             AND application_name ~ '^quartet-move-' AND application_name < '{name}' COLLATE \"C\""
+        );
+        until_none(&mut instance, &end_earlier).await?;
+        Ok(instance)
+    }
+
+    /// In the order of the shards.
+    pub(super) async fn connect_all(&self, side: &Generation, database: &str) -> Result<Vec<Instance>, Stop> {
+        try_join_all((0..side.shards.count()).map(|shard| self.connect(side, database, shard))).await
+    }
+}
+
+impl Generation {
+    pub(super) fn name(&self, shard: u16) -> String {
+        shard_name(shard_id(self.shards.generation, shard))
+    }
+}
+
+/// Repeats a statement until it returns no row.
+pub(super) async fn until_none(instance: &mut Instance, sql: &str) -> Result<(), QueryError> {
+    let began = Instant::now();
+    while !instance.query(sql).await?.is_empty() {
+        sleep((began.elapsed() / 8).min(RENEW_INTERVAL)).await;
+    }
+    Ok(())
+}
+
+/// The first column of each last row.
+pub(super) async fn on_all(instances: &mut [Instance], sql: &str) -> Result<Vec<String>, QueryError> {
+    try_join_all(instances.iter_mut().map(|instance| instance.value(sql))).await
+}
+
+/// The rows of a query with `N` columns.
+pub(super) async fn rows<const N: usize>(
+    instance: &mut Instance,
+    sql: &str,
+) -> Result<Vec<[String; N]>, QueryError> {
+    let wrong = |_| std::io::Error::other("a row has an unexpected number of columns").into();
+    instance.query(sql).await?.into_iter().map(|row| row.try_into().map_err(wrong)).collect()
+}
+
+pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, QueryError> {
+    text.parse().map_err(|_| std::io::Error::other(format!("{text:?} is not a number")).into())
+}

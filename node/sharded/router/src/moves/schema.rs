@@ -1,0 +1,234 @@
+//! Freezes the schema of the old shards, copies it to the new ones, and undoes what a move has changed.
+//!
+//! The servers run `pg_dump` and `pg_restore` themselves. So each side uses the programs of its own version, and they end
+//! with the driver's connection.
+
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_archive::moves::{IS_OPEN, THAW};
+use quartet_client::database::{INTERNAL_USER, PROBLEM};
+use quartet_pgwire::SqlState;
+use tokio::time::sleep;
+
+use super::database::{Database, names};
+use super::run::{Run, Stop, on_all, rows};
+use crate::guard::{self, Effort};
+use crate::instance::Instance;
+use crate::shards::OPTIONS;
+
+const FREEZE: &str = include_str!("freeze.sql");
+const PAUSE: Duration = Duration::from_millis(500);
+/// Clients queue behind a statement that waits for a lock. Autovacuum gives way after `deadlock_timeout`.
+const BRIEFLY: &str = "SET LOCAL lock_timeout = '200ms'; SET LOCAL deadlock_timeout = '50ms'";
+
+/// A digest of the roles and databases, whose changes no trigger can refuse.
+pub(super) const GLOBALS: &str = "SELECT md5(string_agg(item, ' ' ORDER BY item COLLATE \"C\")) FROM ( \
+    SELECT (datname, datdba, datacl)::text FROM pg_database UNION ALL SELECT rolname FROM pg_roles \
+    UNION ALL SELECT (roleid, member)::text FROM pg_auth_members UNION ALL SELECT description FROM pg_shdescription \
+    UNION ALL SELECT (setdatabase, setrole, setting)::text FROM pg_db_role_setting, unnest(setconfig) AS setting \
+    WHERE setting !~ '^quartet[.]' AND setrole <> current_user::text::regrole) AS items (item)";
+
+/// The statements that make a restored database one that `align` guards anew.
+const UNGUARD: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) \
+    FROM pg_constraint WHERE conname = 'quartet_shard' AND coninhcount = 0 \
+    UNION ALL SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger \
+    JOIN pg_proc ON pg_proc.oid = tgfoid WHERE pronamespace = 'quartet'::regnamespace AND tgparentid = 0 \
+    UNION ALL SELECT format('DROP STATISTICS quartet.%I', stxname) FROM pg_statistic_ext WHERE stxnamespace = 'quartet'::regnamespace";
+const START: &str = "INSERT INTO quartet.state VALUES ('md5', false); INSERT INTO quartet.serializable VALUES (0); \
+    COMMENT ON SCHEMA quartet IS NULL";
+/// A dump lacks them, and no statement changes them.
+const EXTENSION_OWNERS: &str = "SELECT format('UPDATE pg_extension SET extowner = %L::regrole WHERE extname = %L', \
+    extowner::regrole, extname) FROM pg_extension";
+/// What an earlier attempt has left on a new shard.
+const CLEAR: &str = "SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database WHERE oid >= 16384 \
+    UNION ALL SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE oid >= 16384";
+
+/// The materialized views that have rows, each after those that it reads.
+const REFRESH: &str = "WITH RECURSIVE reads (name, source, depth) AS ( \
+    SELECT oid, oid, 0 FROM pg_class WHERE relkind = 'm' AND relispopulated \
+    UNION SELECT name, refobjid, depth + 1 FROM reads JOIN pg_rewrite ON ev_class = source \
+    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_rewrite'::regclass, pg_rewrite.oid, 'pg_class'::regclass) \
+    WHERE refobjid <> source AND depth < 100) \
+    SELECT 'REFRESH MATERIALIZED VIEW ' || name::regclass FROM reads GROUP BY name ORDER BY max(depth), name";
+
+impl Run<'_> {
+    /// Returns when no change of the schema can commit any more.
+    pub(super) async fn freeze(&self) -> Result<(), Stop> {
+        let mut servers = self.connect_all(&self.old, "postgres").await?;
+        let globals = escape_literal(&servers[0].value(GLOBALS).await?);
+        for name in names(&mut servers[0]).await? {
+            for mut old in self.connect_all(&self.old, &name).await? {
+                let (shard, now) = (old.target.shard, jiff::Timestamp::now().as_microsecond());
+                old.query(&format!(
+                    "{FREEZE} INSERT INTO quartet.move_marks VALUES ({shard}, {now}, {globals})"
+                ))
+                .await?;
+            }
+        }
+        // The transactions of the first round may end as prepared ones.
+        for _ in 0..2 {
+            let began = Instant::now();
+            while self.reports_transaction(&mut servers, began.elapsed()).await? {
+                sleep(PAUSE / 10).await;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn copy_schema(&self) -> Result<(), Stop> {
+        self.say("Copying the schema.".into());
+        let (mut source, mut servers) =
+            (self.connect(&self.old, "postgres", 0).await?, self.connect_all(&self.new, "postgres").await?);
+        if on_all(&mut servers, IS_OPEN).await?.iter().any(|it| it != "f") {
+            return Err(Stop::Failed(
+                "The volumes of the new shards have served before. Their data was not changed.".into(),
+            ));
+        }
+        for server in &mut servers {
+            self.unsubscribe(server).await?;
+            for statement in server.query(CLEAR).await?.concat() {
+                server.query(&statement).await?;
+            }
+        }
+        // The managers set the passwords.
+        let roles = self.program(&mut source, "pg_dumpall --roles-only --no-role-passwords", "").await?;
+        let psql = format!("grep -vxE 'CREATE ROLE \"?{INTERNAL_USER}\"?;' | psql -X -v ON_ERROR_STOP=1");
+        try_join_all(servers.iter_mut().map(|server| self.program(server, &psql, &roles))).await?;
+        for name in names(&mut source).await? {
+            let mut old = self.connect(&self.old, &name, 0).await?;
+            let dump = self.program(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
+            let restore = "pg_restore --create --exit-on-error --dbname=postgres";
+            try_join_all(servers.iter_mut().map(|server| self.program(server, restore, &dump))).await?;
+            self.guard(&name, &old.query(EXTENSION_OWNERS).await?.concat().join(";")).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the guards of the old shard 0 in the restored database.
+    async fn guard(&self, name: &str, owners: &str) -> Result<(), Stop> {
+        let (mut shards, settings) =
+            (self.connect_all(&self.new, name).await?, self.new.settings.borrow().clone());
+        let unguard = shards[0].query(UNGUARD).await?.concat().join(";");
+        let reset = format!("ALTER DATABASE {} RESET {PROBLEM}", escape_identifier(name));
+        on_all(&mut shards, &format!("{START}; {THAW}; {unguard}; {owners}; {reset}")).await?;
+        // Partitions get their guards after their tables.
+        for _ in 0..2 {
+            guard::align(&self.new.shards, name, &settings, Effort::Quick, &mut false).await?;
+        }
+        if let Some(problem) = guard::snapshot(&mut shards[0]).await?.settings.get(PROBLEM) {
+            return Err(Stop::error(format!("Database {name}: {problem}")));
+        }
+        on_all(&mut shards, FREEZE).await?;
+        Ok(())
+    }
+
+    /// Runs a shell command beside the server, for the connection's database. Its input and output are in Base64.
+    async fn program(&self, server: &mut Instance, command: &str, input: &str) -> Result<String, Stop> {
+        let facts = "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), current_database() \
+            FROM pg_config WHERE name = 'BINDIR'";
+        let [programs, folder, port, database] = rows(server, facts).await?.pop().unwrap_or_default();
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let options = format!("{OPTIONS} -c quartet.moving=on -c synchronous_commit=off");
+        let environment = [
+            ("PGHOST", &folder[..]),
+            ("PGPORT", &port),
+            ("PGUSER", INTERNAL_USER),
+            ("PGDATABASE", &database),
+            ("PGOPTIONS", &options),
+            ("PGAPPNAME", &self.application_name()),
+        ]
+        .map(|(name, value)| format!("{name}={}", quoted(value)));
+        let [output, errors] = ["out", "log"].map(|name| format!("{folder}/move.{name}"));
+        let script = format!(
+            "export PATH={}:\"$PATH\" {}; base64 -d | {command} >{} 2>{}",
+            quoted(&programs),
+            environment.join(" "),
+            quoted(&output),
+            quoted(&errors)
+        );
+        match server
+            .query(&format!("COPY (SELECT {}) TO PROGRAM {}", escape_literal(input), escape_literal(&script)))
+            .await
+        {
+            Err(error) if error.code() == SqlState::EXTERNAL_ROUTINE_EXCEPTION => {
+                let why = server
+                    .value(&format!("SELECT left(pg_read_file({}), 1000)", escape_literal(&errors)))
+                    .await?;
+                return Err(Stop::error(format!(
+                    "Cannot copy the schema: {}",
+                    Vec::from_iter(why.split_whitespace()).join(" ")
+                )));
+            }
+            ran => ran?,
+        };
+        let read = format!("SELECT encode(pg_read_binary_file({}), 'base64')", escape_literal(&output));
+        Ok(server.value(&read).await?.replace('\n', ""))
+    }
+
+    /// Changes a frozen database until it is thawed.
+    pub(super) async fn change(
+        &self,
+        instance: &mut Instance,
+        [subject, change, undo]: [&str; 3],
+    ) -> Result<(), Stop> {
+        let values = [subject, undo].map(escape_literal).join(", ");
+        self.briefly(
+            instance,
+            subject,
+            &format!("{change}; INSERT INTO quartet.move_undo (subject, change) VALUES ({values})"),
+        )
+        .await
+    }
+
+    /// For all databases of a server. One change at a time, so that no table stays locked.
+    pub(super) async fn thaw(&self, side: &super::Generation, server: &mut Instance) -> Result<(), Stop> {
+        for name in names(server).await? {
+            let instance = &mut self.connect(side, &name, server.target.shard).await?;
+            if instance.value("SELECT to_regclass('quartet.move_undo')").await?.is_empty() {
+                continue;
+            }
+            for [number, subject, undo] in rows(instance, "TABLE quartet.move_undo ORDER BY 1 DESC").await? {
+                self.briefly(
+                    instance,
+                    &subject,
+                    &format!("{undo}; DELETE FROM quartet.move_undo WHERE number = {number}"),
+                )
+                .await?;
+            }
+            instance.query(THAW).await?;
+        }
+        Ok(())
+    }
+
+    async fn briefly(&self, instance: &mut Instance, subject: &str, sql: &str) -> Result<(), Stop> {
+        loop {
+            match instance.query(&format!("{BRIEFLY}; {sql}")).await {
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        SqlState::LOCK_NOT_AVAILABLE | SqlState::T_R_DEADLOCK_DETECTED
+                    ) => {}
+                done => return Ok(done.map(drop)?),
+            }
+            // The cause of a failure must stay.
+            if self.phase() > quartet_client::moves::Phase::Blocked {
+                self.say(format!("Waiting for a lock on {subject} on shard {}.", instance.target.shard));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Gives the new shards what follows from their rows: statistics, and the rows of materialized views.
+pub(super) async fn analyze(databases: &mut [Database]) -> Result<(), Stop> {
+    for database in databases {
+        on_all(&mut database.new, "ANALYZE").await?;
+        for refresh in database.old[0].query(REFRESH).await?.concat() {
+            on_all(&mut database.new, &format!("SET LOCAL search_path = \"$user\", public; {refresh}"))
+                .await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,166 @@
+//! Fences the old shards, switches, and opens the new ones.
+//!
+//! The fence is a connection limit of 0. It is removed only on proof that there was no switch and can be none.
+
+use std::time::{Duration, Instant};
+
+use futures::future::{join_all, try_join, try_join_all};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_archive::moves::{IS_OPEN, OPEN};
+use quartet_client::moves::{Phase, shard_id};
+use tokio::time::timeout;
+
+use super::database::Database;
+use super::run::{Run, Stop, on_all, until_none};
+use super::schema::GLOBALS;
+use crate::instance::{Instance, QueryError};
+
+const FENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A database that is being created is closed, too.
+const UNFENCE: &str = "SELECT format('ALTER DATABASE %I CONNECTION LIMIT -1', datname) FROM pg_database \
+    WHERE datconnlimit = 0 AND datname !~ ' ' AND NOT EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) AS setting \
+    WHERE setdatabase = pg_database.oid AND setting ~ '^quartet[.]new=')";
+
+/// In this order, because a client passes through them: it logs in, it works, and it leaves a prepared transaction.
+const END_CLIENTS: [&str; 3] = [
+    "SELECT FROM pg_locks JOIN pg_database ON oid = objid WHERE classid = 'pg_database'::regclass AND datname = current_database()",
+    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND usename <> current_user",
+    "SELECT FROM pg_prepared_xacts WHERE database = current_database()",
+];
+
+/// For each sequence, a query that returns the statement that copies its value.
+const SEQUENCES: &str = "SELECT format('SELECT format(''SELECT setval(%%L, %%L, %%L)'', %L, last_value, is_called) FROM %1$s', \
+    oid::regclass) FROM pg_class WHERE relkind = 'S' AND relpersistence <> 't' AND relnamespace <> 'quartet'::regnamespace";
+
+impl Run<'_> {
+    /// Returns when the topology has recorded the switch.
+    pub(super) async fn switch(&self, databases: &mut [Database]) -> Result<(), Stop> {
+        let mut servers = self.connect_all(&self.new, "postgres").await?;
+        let mut first = self.connect(&self.old, "postgres", 0).await?;
+        // A replica with a delay must not show tables that are half copied.
+        self.say("Waiting for the new replicas.".into());
+        self.replicated(&mut servers, "replay_lsn").await?;
+        self.hold(databases).await?;
+        let began = Instant::now();
+        let last_steps = async {
+            try_join_all(databases.iter_mut().map(fence)).await?;
+            if super::database::names(&mut first).await?.len() != databases.len() {
+                return Err(changed());
+            }
+            while !super::streams::flush(databases, FENCE_MAX).await? {}
+            Ok(self.replicated(&mut servers, "flush_lsn").await?)
+        };
+        timeout(FENCE_MAX, last_steps)
+            .await
+            .map_err(|_| Stop::Interrupted("The switch took too long. Trying again.".into()))??;
+        self.enter(Phase::Switched, String::new()).await?;
+        // On these connections, because clients are waiting.
+        self.open(&mut servers).await.map_err(|_| Stop::Interrupted("Waiting for the new shards.".into()))?;
+        tracing::info!(took_ms = began.elapsed().as_millis(), "switched to the new shards");
+        Ok(())
+    }
+
+    /// After the switch.
+    pub(super) async fn finish(&self) -> Result<(), Stop> {
+        let mut servers = self.connect_all(&self.new, "postgres").await?;
+        self.open(&mut servers).await?;
+        for server in &mut servers {
+            self.unsubscribe(server).await?;
+            self.thaw(&self.new, server).await?;
+            replicated(server, "flush_lsn", 0).await?;
+        }
+        self.enter(Phase::Done, String::new()).await
+    }
+
+    /// The new shards record the switch before they serve, because the routers may lose their volumes.
+    async fn open(&self, servers: &mut [Instance]) -> Result<(), Stop> {
+        on_all(servers, OPEN).await?;
+        try_join_all(servers.iter_mut().map(|server| replicated(server, "flush_lsn", 0))).await?;
+        self.enter(Phase::Finishing, String::new()).await
+    }
+
+    /// Lets clients use the old shards again, unless the new ones show that there was a switch.
+    pub(super) async fn reopen(&self) -> Result<(), Stop> {
+        let unfence = |shard| async move {
+            let mut server = self.connect(&self.old, "postgres", shard).await?;
+            let statements = server.query(UNFENCE).await?.concat();
+            if statements.is_empty() {
+                return Ok(false);
+            }
+            // In any other phase, the topology does not know of this fence.
+            if self.publish(|_| {}).await?.progress.phase != Phase::Switching
+                && on_all(&mut self.connect_all(&self.new, "postgres").await?, IS_OPEN)
+                    .await?
+                    .iter()
+                    .any(|it| it != "f")
+            {
+                return Ok(true);
+            }
+            server.query(&statements.join(";")).await?;
+            replicated(&mut server, "flush_lsn", 0).await?;
+            Ok::<_, Stop>(false)
+        };
+        let outcomes = join_all((0..self.old.shards.count()).map(unfence)).await;
+        if outcomes.iter().any(|it| matches!(it, Ok(true))) {
+            self.publish(|step| step.was_switched = true).await?;
+            return self.enter(Phase::Switched, String::new()).await;
+        }
+        self.publish(|step| step.held = false).await?;
+        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+    }
+
+    /// The number that a new shard should have.
+    pub(super) fn replicas(&self, shard: u16) -> usize {
+        let seen = self.mover.seen.borrow();
+        let known = seen.overview.shards.get(&shard_id(self.new.shards.generation, shard));
+        let instances = known.into_iter().flat_map(|it| &it.instances).min_by_key(|it| it.heard_ms_ago);
+        instances.map_or(0, |it| it.report.instances.saturating_sub(1) as usize)
+    }
+
+    async fn replicated(&self, servers: &mut [Instance], column: &str) -> Result<(), QueryError> {
+        let waits = servers.iter_mut().map(|server| {
+            let replicas = self.replicas(server.target.shard);
+            replicated(server, column, replicas)
+        });
+        try_join_all(waits).await.map(drop)
+    }
+}
+
+fn changed() -> Stop {
+    Stop::Blocked("A role, a database or a large object has changed. Starting again.".into(), Duration::ZERO)
+}
+
+/// Afterwards the database cannot change, and the new shards have its sequences.
+async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Stop> {
+    on_all(old, &format!("ALTER DATABASE {} CONNECTION LIMIT 0", escape_identifier(name))).await?;
+    for sql in END_CLIENTS {
+        try_join_all(old.iter_mut().map(|old| until_none(old, sql))).await?;
+    }
+    let is_same = format!(
+        "SELECT (shard > 0 OR globals = ({GLOBALS})) AND NOT EXISTS (SELECT FROM pg_largeobject_metadata) FROM quartet.move_marks"
+    );
+    if on_all(old, &is_same).await?.iter().any(|it| it != "t") {
+        return Err(changed());
+    }
+    let read = old[0].query(SEQUENCES).await?.concat().join(";");
+    let copy = old[0].query(&read).await?.concat().join(";");
+    try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(|old| replicated(old, "flush_lsn", 0))))
+        .await?;
+    Ok(())
+}
+
+/// Waits until all commits so far are on disk, and all replicas that stream have reached them, at least `count`.
+/// `column`: of `pg_stat_replication`.
+pub(super) async fn replicated(server: &mut Instance, column: &str, count: usize) -> Result<(), QueryError> {
+    // Subscriptions commit without waiting for the disk.
+    server
+        .query("SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'quartet', '')")
+        .await?;
+    let end = escape_literal(&server.value("SELECT pg_current_wal_flush_lsn()").await?);
+    let behind = format!(
+        "SELECT FROM pg_stat_replication WHERE application_name ~ '^quartet_[0-9]' AND state = 'streaming' \
+         HAVING count(*) FILTER (WHERE {column} >= {end}) < greatest(count(*), {count})"
+    );
+    until_none(server, &behind).await
+}

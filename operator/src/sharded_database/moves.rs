@@ -1,0 +1,269 @@
+//! Which shards exist: those that serve, those of a move, and retired ones. The routers move the data.
+//!
+//! A move ends only when the routers report that it is done or canceled, so no shards are removed that may serve.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::Time};
+use quartet_client::moves::{Layout, Phase, Progress, Report, Tables};
+use quartet_crds::{
+    common::BackupStatus,
+    conditions::Reason,
+    sharded_database::{
+        MoveStatus, MovesStatus, RetiredShards, ShardSet, ShardedDatabase, ShardedDatabaseSpec,
+    },
+};
+use serde_json::json;
+
+use super::{Plan, Shard};
+use crate::{
+    children::Parent,
+    plan::{Record, WAITING},
+    reconcile::Fault,
+    spec::faults::fault,
+};
+
+/// On the claims of the serving shards: a copy of the record, for a resource that is created again on them.
+pub const ANNOTATION: &str = "quartet.dev/shards";
+/// The annotation has the rules twice, and at most 256 KiB.
+const RULES_BYTES_MAX: usize = 100 << 10;
+/// Of the old volumes, without backups.
+const KEPT_FOR: SignedDuration = SignedDuration::from_hours(24);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Moves {
+    pub record: MovesStatus,
+    /// Of each router that has answered.
+    pub reports: Vec<Report>,
+    pub next: Vec<Shard>,
+    /// In the order of the record.
+    pub retired: Vec<Vec<Shard>>,
+}
+
+pub fn of_spec(spec: &ShardedDatabaseSpec, generation: i32) -> ShardSet {
+    let ShardedDatabaseSpec { shards, version, image, sharding, reference_tables, .. } = spec.clone();
+    ShardSet { generation, shards, version, image: image.unwrap_or_default(), sharding, reference_tables }
+}
+
+pub fn layout(set: &ShardSet) -> Layout {
+    // Both types have the same JSON form.
+    serde_json::from_value(json!(set)).unwrap_or_default()
+}
+
+/// For a resource whose status has no record. `claims`: those with its labels.
+pub fn recover(obj: &ShardedDatabase, parent: &Parent, claims: &[PersistentVolumeClaim]) -> MovesStatus {
+    let stay = claims.iter().map(|claim| &claim.metadata).filter(|it| {
+        it.deletion_timestamp.is_none()
+            && it.owner_references.iter().flatten().all(|owner| owner.uid == parent.uid)
+    });
+    let copies = stay
+        .filter_map(|it| serde_json::from_str::<MovesStatus>(it.annotations.as_ref()?.get(ANNOTATION)?).ok());
+    let age = |it: &MovesStatus| {
+        (it.serving.as_ref().map(|it| it.generation), it.r#move.as_ref().map(|it| it.to.generation))
+    };
+    copies.max_by_key(age).unwrap_or_else(|| {
+        // The spec may have changed since version 0.1 wrote this status.
+        let serving = obj.status.as_ref().and_then(|status| {
+            let shards = i32::try_from(status.shards.len()).ok().filter(|count| *count > 0)?;
+            let mut set = ShardSet { shards, version: status.version.clone()?, ..of_spec(&obj.spec, 0) };
+            set.sharding.retain(|_| shards == obj.spec.shards);
+            Some(set)
+        });
+        MovesStatus { serving, ..MovesStatus::default() }
+    })
+}
+
+fn is_same(one: &ShardSet, other: &ShardSet) -> bool {
+    let (one, other) = (layout(one), layout(other));
+    one.includes(&other) && other.includes(&one)
+}
+
+impl Moves {
+    /// The shards that serve, with those changes of the spec that need no move.
+    pub fn serving(&self, spec: &ShardedDatabaseSpec) -> ShardSet {
+        let Some(recorded) = &self.record.serving else { return of_spec(spec, 0) };
+        let wanted = of_spec(spec, recorded.generation);
+        // Without moves, the routers report the tables that they cannot distribute.
+        let kept = Layout { reference_tables: Vec::new(), ..layout(recorded) };
+        let fits = !spec.moves.enabled && layout(&wanted).includes(&kept)
+            || self
+                .tables()
+                .is_some_and(|tables| layout(recorded).needs_move(&layout(&wanted), tables).is_none());
+        if fits && self.record.r#move.is_none() { wanted } else { with_image(recorded, spec) }
+    }
+
+    /// The shards of the move, if their pods should exist.
+    pub fn created(&self, spec: &ShardedDatabaseSpec) -> Option<ShardSet> {
+        let exists = |shard: &Shard| shard.members.stateful_set.is_some() || !shard.members.claims.is_empty();
+        let is_due = self.phase() >= Some(Phase::Creating) || self.next.iter().any(exists);
+        self.record.r#move.as_ref().filter(|_| is_due).map(|it| with_image(&it.to, spec))
+    }
+
+    /// A restart of a primary would start the copy again.
+    pub fn allows_restarts(&self) -> bool {
+        self.record.r#move.is_none() || self.phase().is_some_and(|phase| phase <= Phase::Creating)
+    }
+
+    fn progress(&self) -> Option<&Progress> {
+        let generation = self.record.r#move.as_ref()?.to.generation.unsigned_abs();
+        self.reports.iter().find(|report| report.generation == generation).map(|report| &report.progress)
+    }
+
+    fn phase(&self) -> Option<Phase> {
+        self.progress().map(|progress| progress.phase)
+    }
+
+    fn tables(&self) -> Option<&Tables> {
+        let serving = self.record.serving.as_ref()?.generation.unsigned_abs();
+        self.reports
+            .iter()
+            .filter(|report| report.serving == serving)
+            .find_map(|report| report.tables.as_ref())
+    }
+
+    /// The field that asks for a move, as far as that is known.
+    fn needed(&self, spec: &ShardedDatabaseSpec) -> Option<&'static str> {
+        layout(&self.serving(spec))
+            .needs_move(&layout(&of_spec(spec, 0)), self.tables().unwrap_or(&Tables::default()))
+    }
+
+    pub fn fault(&self, spec: &ShardedDatabaseSpec) -> Option<Fault> {
+        let serving = self.serving(spec);
+        let field = self.needed(spec).filter(|_| !is_same(&serving, &of_spec(spec, 0)))?;
+        let (field, why) = if spec.version < serving.version {
+            ("version", format!("cannot be lowered from {}", serving.version))
+        } else if !spec.moves.enabled {
+            (
+                field,
+                "differs from status.serving. Set spec.moves.enabled to move the data to new shards".into(),
+            )
+        } else if json!((&spec.sharding, &serving.sharding)).to_string().len() > 2 * RULES_BYTES_MAX {
+            ("sharding", format!("must have at most {} KiB for a move", RULES_BYTES_MAX >> 10))
+        } else {
+            return None;
+        };
+        Some(fault(format!("spec.{field}"), Reason::SpecInvalid, why))
+    }
+
+    /// Records a move if the spec asks for one. `voters`: all of them must know moves.
+    pub fn start(&self, spec: &ShardedDatabaseSpec, voters: u16) -> Option<Plan> {
+        let (serving, needed) = (self.serving(spec), self.needed(spec).filter(|_| spec.moves.enabled));
+        if self.record.r#move.is_some()
+            || self.fault(spec).is_some()
+            || needed.is_none() && is_same(&serving, &of_spec(spec, 0))
+        {
+            return None;
+        }
+        let Some(field) = needed.filter(|_| self.reports.len() >= voters.into() && self.tables().is_some())
+        else {
+            let message = "Waiting for the routers to read all databases. They need version 0.2 or later.";
+            return Some(Plan::wait(Reason::Moving, message));
+        };
+        let reported = self.reports.iter().map(|it| it.generation.max(it.serving).cast_signed());
+        let last = reported
+            .chain(self.record.retired.iter().map(|it| it.generation))
+            .fold(serving.generation, i32::max);
+        let next = MoveStatus { to: of_spec(spec, last + 1), ..MoveStatus::default() };
+        let record = MovesStatus { serving: Some(serving), r#move: Some(next), ..self.record.clone() };
+        Some(recording(&record, &format!("Moving the data to new shards for spec.{field}.")))
+    }
+
+    /// Records the end of the move, or that the spec no longer asks for it.
+    pub fn advance(&self, spec: &ShardedDatabaseSpec, now: Timestamp) -> Option<Plan> {
+        let mut record = self.record.clone();
+        let current = record.r#move.take()?;
+        let mut retire = |ShardSet { generation, shards, .. }, served_until| {
+            record.retired.push(RetiredShards { generation, shards, served_until });
+        };
+        let is_idle =
+            self.phase() == Some(Phase::Blocked) && self.tables().is_some() && self.needed(spec).is_none();
+        let is_wanted = spec.moves.enabled && is_same(&current.to, &of_spec(spec, 0)) && !is_idle;
+        let message = match self.phase() {
+            Some(Phase::Done) => {
+                retire(
+                    record.serving.replace(current.to)?,
+                    Timestamp::from_second(now.as_second()).ok().map(Time),
+                );
+                "The new shards serve."
+            }
+            Some(Phase::Canceled) => {
+                retire(current.to, None);
+                "The move is canceled."
+            }
+            _ if is_wanted || current.canceled => return None,
+            _ => {
+                record.r#move = Some(MoveStatus { canceled: true, ..current });
+                "Canceling the move."
+            }
+        };
+        Some(recording(&record, message))
+    }
+
+    /// What the move is doing.
+    pub fn waiting(&self) -> Option<Plan> {
+        let current = self.record.r#move.as_ref()?;
+        let (reason, message) = match self.progress() {
+            None => (Reason::Moving, "Waiting for the routers to report on the move.".into()),
+            Some(it) if current.canceled && it.phase < Phase::Switched => {
+                (Reason::Moving, format!("Canceling the move. {}", it.message))
+            }
+            Some(it) if it.phase == Phase::Blocked => {
+                (Reason::MoveBlocked, format!("The data cannot move yet. {}", it.message))
+            }
+            Some(it) if it.phase == Phase::Failed => (
+                Reason::MoveBlocked,
+                format!(
+                    "The move has failed. {} To try again, revert the spec, and change it again.",
+                    it.message
+                ),
+            ),
+            Some(it) => (Reason::Moving, format!("Moving to new shards: {it}. {}", it.message)),
+        };
+        Some(Plan::wait(reason, message.trim_end()).after(WAITING))
+    }
+
+    /// Without the retired shards of which nothing is left.
+    pub fn status(&self, spec: &ShardedDatabaseSpec) -> MovesStatus {
+        let mut status = MovesStatus { serving: Some(self.serving(spec)), ..self.record.clone() };
+        if let Some((current, progress)) = status.r#move.as_mut().zip(self.progress()) {
+            (current.phase, current.summary) = (format!("{:?}", progress.phase), progress.to_string());
+            current.copied_bytes = progress.copied_bytes.cast_signed();
+            current.total_bytes = progress.total_bytes.cast_signed();
+            current.lag_ms = progress.lag_ms.map(u64::cast_signed);
+        }
+        let is_gone = |it: &Shard| {
+            it.members.stateful_set.is_none() && it.members.pods.is_empty() && it.members.claims.is_empty()
+        };
+        let mut seen = self.retired.iter();
+        status.retired.retain(|_| !seen.next().is_some_and(|shards| shards.iter().all(is_gone)));
+        status
+    }
+
+    /// The value of [`ANNOTATION`]. None if the spec alone describes the volumes.
+    pub fn annotation(&self, spec: &ShardedDatabaseSpec) -> Option<String> {
+        let (serving, mut copy) = (self.serving(spec), self.record.clone());
+        let has_moved = serving.generation > 0 || copy.r#move.is_some() || !copy.retired.is_empty();
+        copy.r#move =
+            copy.r#move.map(|it| MoveStatus { to: it.to, canceled: it.canceled, ..MoveStatus::default() });
+        has_moved.then(|| json!(MovesStatus { serving: Some(serving), ..copy }).to_string())
+    }
+}
+
+/// Whether the volumes may be deleted, while the serving shards are healthy.
+pub fn is_expired(retired: &RetiredShards, backups: Option<&BackupStatus>, now: Timestamp) -> bool {
+    retired.served_until.as_ref().is_none_or(|until| match backups {
+        Some(status) => status.backups.iter().any(|it| it.started_at >= *until && it.verified.is_some()),
+        None => now.duration_since(until.0) >= KEPT_FOR,
+    })
+}
+
+/// `spec.image` is for the version of the spec.
+fn with_image(set: &ShardSet, spec: &ShardedDatabaseSpec) -> ShardSet {
+    let image =
+        if set.version == spec.version { spec.image.clone().unwrap_or_default() } else { set.image.clone() };
+    ShardSet { image, ..set.clone() }
+}
+
+fn recording(record: &MovesStatus, message: &str) -> Plan {
+    let status = json!({"serving": record.serving, "move": record.r#move, "retired": record.retired});
+    Plan::wait(Reason::Moving, message).recording(Some(Record { status, operation: None }))
+}

@@ -1,0 +1,170 @@
+//! The operator's part in a move.
+
+use quartet_client::moves::{Phase, Progress, Report, Tables};
+use serde_json::{Value, json};
+
+use super::{
+    Kind, Object, ObjectKind, Observed, Plan, Reason, ShardedDatabase, ShardedDatabases, children, inputs,
+    planned, running, shard, status,
+};
+use crate::{
+    children::Parent,
+    sharded_database::{LABEL, Shard, moves::recover},
+};
+
+/// A resource that serves, and whose status is kept as the control loop keeps it.
+struct Store {
+    obj: ShardedDatabase,
+    seen: Observed,
+}
+
+fn with_claim(name: &str) -> Shard {
+    let (mut shard, name) = (shard(name, ["new", "new"], true), format!("data-{name}-0"));
+    let claim = json!({
+        "metadata": {"name": name, "uid": name, "resourceVersion": "1"},
+        "spec": {"resources": {"requests": {"storage": "2Gi"}}},
+    });
+    shard.members.claims.insert(0, serde_json::from_value(claim).unwrap());
+    shard
+}
+
+impl Store {
+    fn new() -> Self {
+        let (obj, seen) = running();
+        let shards = ["store-shard-0", "store-shard-1"].map(with_claim).into();
+        let mut store = Self { obj, seen: Observed { shards, ..seen } };
+        store.reports(0, Phase::Checking).reconcile();
+        store
+    }
+
+    /// To one shard of version 17.
+    fn moving() -> Self {
+        let mut store = Self::new();
+        store
+            .edit(&json!({"shards": 1, "version": "17", "sharding": [], "moves": {"enabled": true}}))
+            .reconcile();
+        store.seen.moves.next = super::nothing(1).shards;
+        store
+    }
+
+    fn edit(&mut self, spec: &Value) -> &mut Self {
+        self.obj.spec = super::store(spec).spec;
+        self
+    }
+
+    fn reports(&mut self, generation: u32, phase: Phase) -> &mut Self {
+        let tables = Some(Tables { distributed: ["data".into()].into(), unplaced: ["filled".into()].into() });
+        let progress = Progress { phase, ..Progress::default() };
+        let serving = if phase == Phase::Done { generation } else { 0 };
+        self.seen.moves.reports = vec![Report { serving, generation, progress, tables }; 3];
+        self
+    }
+
+    fn reconcile(&mut self) -> Plan {
+        let plan = planned(&self.obj, &self.seen);
+        if let Some(record) = &plan.record {
+            self.obj.status.as_mut().unwrap().moves = serde_json::from_value(record.status.clone()).unwrap();
+        }
+        let status = status(&self.obj, &self.seen, 100);
+        (self.seen.moves.record, self.obj.status) = (status.moves.clone(), Some(status));
+        plan
+    }
+
+    /// Their pods have ended.
+    fn retire(&mut self, mut shards: Vec<Shard>) {
+        for shard in &mut shards {
+            (shard.members.stateful_set, shard.members.pods) = Default::default();
+        }
+        self.seen.moves.retired = vec![shards];
+    }
+
+    fn deleted_at(&self, second: i64) -> Vec<String> {
+        let valid = ShardedDatabases::validate(&self.obj, &self.seen, &inputs(second)).unwrap();
+        ShardedDatabases::plan(&self.obj, &valid, &self.seen, &inputs(second))
+            .delete
+            .into_iter()
+            .map(|it| it.name)
+            .collect()
+    }
+}
+
+#[test]
+fn a_move_changes_no_pod_that_serves_and_creates_its_own_after_the_check() {
+    let sets = |plan: Plan| {
+        Vec::from_iter(plan.apply.into_iter().filter(|it| it.object.kind() == ObjectKind::StatefulSet))
+    };
+    let (before, mut store) = (sets(Store::new().reconcile()), Store::moving());
+    let blocked = store.reports(1, Phase::Blocked).reconcile();
+    assert_eq!((blocked.reason, &sets(blocked)), (Reason::MoveBlocked, &before));
+    let during = sets(store.reports(1, Phase::Creating).reconcile());
+    assert_eq!((&during[..3], during[3].name()), (&before[..], "store-g1-0"));
+    assert!(during[3].object.to_value().unwrap().to_string().contains("/17/bin"));
+    let status = store.obj.status.unwrap();
+    assert_eq!((status.shards.len(), status.version.as_deref()), (2, Some("15")));
+}
+
+#[test]
+fn only_tables_with_rows_are_moved_and_only_if_moves_are_enabled() {
+    for (table, enabled, moves) in [("empty", true, false), ("filled", false, false), ("filled", true, true)]
+    {
+        let mut store = Store::new();
+        store.edit(&json!({"referenceTables": [table], "moves": {"enabled": enabled}})).reconcile();
+        let record = store.seen.moves.record;
+        assert_eq!(
+            (record.r#move.is_some(), record.serving.unwrap().reference_tables.is_empty()),
+            (moves, moves),
+            "{table}"
+        );
+    }
+    let mut store = Store::new();
+    store.edit(&json!({"shards": 3}));
+    let faults = ShardedDatabases::validate(&store.obj, &store.seen, &inputs(100)).unwrap_err();
+    assert!(faults[0].field == "spec.shards" && faults[0].message.contains("moves.enabled"), "{faults:?}");
+}
+
+#[test]
+fn the_shards_of_a_reverted_move_stay_until_the_routers_have_canceled_it() {
+    let mut store = Store::moving();
+    store.seen.moves.next = vec![with_claim("store-g1-0")];
+    store.reports(1, Phase::Switching).edit(&json!({})).reconcile();
+    store.seen.moves.reports.clear();
+    assert!(children(&store.reconcile(), ObjectKind::StatefulSet).contains(&"store-g1-0"));
+    store.reports(1, Phase::Canceled).reconcile();
+    let next = std::mem::take(&mut store.seen.moves.next);
+    store.retire(next);
+    assert_eq!(
+        (store.deleted_at(100), store.reconcile().reason),
+        (vec!["data-store-g1-0-0".into()], Reason::Settled)
+    );
+}
+
+#[test]
+fn the_old_volumes_stay_for_a_day_or_until_a_later_backup_is_verified() {
+    let mut store = Store::moving();
+    store.reports(1, Phase::Done).reconcile();
+    let old = std::mem::replace(&mut store.seen.shards, vec![with_claim("store-g1-0")]);
+    store.retire(old);
+    let day = 100 + 24 * 3600;
+    assert_eq!([day - 1, day].map(|second| store.deleted_at(second).len()), [0, 2]);
+    store.obj.spec.common.backup =
+        serde_json::from_value(json!({"s3": {"bucket": "b", "secretRef": {"name": "s3"}}})).unwrap();
+    let (early, late) = ("1970-01-01T00:01:00Z", "1970-01-01T00:02:00Z");
+    for (started, verified, deleted) in [(early, Some(late), 0), (late, None, 0), (late, Some(late), 2)] {
+        let backup = json!([{"name": "b", "startedAt": started, "completedAt": late, "bytes": 1, "verified": verified}]);
+        store.obj.status.as_mut().unwrap().backup.backups = serde_json::from_value(backup).unwrap();
+        assert_eq!(store.deleted_at(day).len(), deleted);
+    }
+    store.seen.shards[0].reports.clear();
+    assert!(store.deleted_at(day).is_empty(), "the new shards have no primary");
+}
+
+#[test]
+fn a_resource_that_is_created_again_finds_its_move_on_the_claims() {
+    let mut store = Store::moving();
+    let claims = store.reconcile().apply.into_iter().filter_map(|child| match child.object {
+        Object::PersistentVolumeClaim(claim) => Some(*claim),
+        _ => None,
+    });
+    let again = ShardedDatabase { status: None, ..store.obj };
+    assert_eq!(recover(&again, &Parent::of(&again, LABEL), &Vec::from_iter(claims)), store.seen.moves.record);
+}
