@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use quartet_galera::{proxy, server};
 
 use crate::process::stops;
-use crate::values::{duration, size};
+use crate::values::{between, duration, size};
 
 #[derive(Debug, Args)]
 pub(crate) struct Galera {
@@ -45,6 +45,9 @@ pub(crate) struct Galera {
     /// Folder that may contain backup.json and restore.json; changes are applied
     #[arg(long, env = "QUARTET_BACKUPS", default_value = "/etc/quartet/admin")]
     pub(crate) backups: PathBuf,
+    /// Archive all transactions with the backups, with this time between restore points, 1s to 1m
+    #[arg(long, env = "QUARTET_RESTORE_POINT_INTERVAL", value_parser = between("1s", "1m"))]
+    pub(crate) restore_point_interval: Option<Duration>,
     /// How long to wait for clients to disconnect on shutdown
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     pub(crate) drain_timeout: Duration,
@@ -136,6 +139,7 @@ pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
         ordinal: galera.id,
         security: galera.tls.follow(None)?,
         backups: quartet_backup::Backups::follow(&galera.backups).context("--backups")?,
+        restore_point_interval: galera.restore_point_interval,
         address: galera.pod_ip,
         data: galera.data,
         settings: galera.settings,

@@ -13,7 +13,7 @@
 //! | [`peers`] | polls the other members, and detects dead servers |
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
-//! | `backup` | backups with `mariadb-backup`, and the restore |
+//! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
 //! | [`manager`] | the task that owns the state |
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |

@@ -29,6 +29,8 @@ pub struct Options {
     pub admin_token_file: PathBuf,
     pub security: Security,
     pub backups: Backups,
+    /// Turns the binary log and its archive on.
+    pub restore_point_interval: Option<Duration>,
     /// After a stop request, clients are served for at most this time.
     pub drain_timeout: Duration,
     pub gcache_bytes: u64,

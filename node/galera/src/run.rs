@@ -10,6 +10,7 @@ use quartet_supervise::files::FileError;
 use tokio::sync::{mpsc, watch};
 
 use crate::backup::Databases;
+use crate::backup::archive::{Archiver, logs};
 use crate::inputs;
 use crate::manager::{Manager, Parts};
 use crate::options::Options;
@@ -46,7 +47,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?.with_tls(&security, Port::Members);
     let operators = OperatorPort::bind(options.admin, options.admin_token_file.clone(), &security).await?;
     let inputs = inputs::follow(options.settings.clone(), options.passwords.clone())?;
-    let volume = Volume::open(&options.data)?;
+    let volume = Arc::new(Volume::open(&options.data)?);
     let (identity, history) = (volume.identity()?, volume.history()?);
     let children = Children::default();
     children.adopt();
@@ -58,6 +59,11 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     if let Some(why) = &installed.refusal {
         tracing::error!(why, "the server rejects spec.config and starts without it");
         options.server_config.clear();
+    }
+    if let Some(setting) = logs::conflict(&options.server_config)
+        && options.restore_point_interval.take().is_some()
+    {
+        tracing::warn!(setting, "with this setting in spec.config, backups cannot be restored to a time");
     }
     if !installed.version.as_ref().is_ok_and(|version| version.quotes_names()) {
         tracing::warn!(
@@ -73,7 +79,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let version = installed.version.clone();
     let (manager, published) = Manager::new(Parts {
         options: Arc::clone(&options),
-        volume: Arc::new(volume),
+        volume: Arc::clone(&volume),
         children: children.clone(),
         installed,
         inputs,
@@ -85,7 +91,10 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         stops,
     });
     let (applied, revision) = watch::channel(String::new());
+    let archiver = Archiver::new(&options, volume, published.clone());
+    let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
     let backups = options.backups.routes(Databases {
+        archiver,
         options: Arc::clone(&options),
         children: children.clone(),
         version,
@@ -100,8 +109,9 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
-    reaping.abort();
-    certificates.abort();
+    for task in [reaping, certificates].into_iter().chain(archiving) {
+        task.abort();
+    }
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;
     tracing::info!("stopped");
     Ok(())

@@ -42,7 +42,7 @@ pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
         ),
         (Some(spec), _) if spec.time.is_some() && !view.restores_to_time => invalid(
             "spec.restore.time",
-            "only a ShardedDatabase can be restored to a time; use spec.restore.backup",
+            "only a GaleraCluster or ShardedDatabase can be restored to a time; use spec.restore.backup",
         ),
         (Some(spec), _) => settings::bucket("spec.restore", &spec.s3, seen).err().into_iter().collect(),
     }

@@ -61,6 +61,7 @@ impl Kind for GaleraClusters {
     type Status = GaleraClusterStatus;
 
     const LABEL: &'static str = LABEL;
+    const RESTORES_TO_TIME: bool = true;
 
     async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, Failure> {
         observe::observe(ctx, obj).await

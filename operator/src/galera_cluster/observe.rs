@@ -57,13 +57,15 @@ impl LiveCluster {
     }
 
     /// A backup pauses its member for a moment, so the writer takes one only if it is the only member. Joiners prefer
-    /// the highest ordinal as their donor, so this is the lowest.
+    /// the highest ordinal as their donor, so this is the lowest of those that will not restart soon.
     pub fn member_for_backup(&self) -> Option<u16> {
         let is_single = self.members.live_replicas() == Some(1);
         let can = |report: &&MemberReport| {
             report.state == MemberState::Synced && !report.draining && (is_single || !report.writes)
         };
-        self.reports().find(can).map(|report| report.ordinal)
+        let outdated = crate::members::rollout::outdated(&self.members);
+        let restarts = |ordinal: &u16| outdated.iter().any(|(old, _)| old == ordinal);
+        self.reports().filter(can).map(|report| report.ordinal).min_by_key(restarts)
     }
 
     pub fn ready_proxies(&self) -> u16 {

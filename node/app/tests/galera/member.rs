@@ -45,6 +45,8 @@ pub(super) struct Cluster {
     addresses: Vec<Ipv4Addr>,
     processes: Vec<Process>,
     admin: AdminClient,
+    /// Members that start from now on archive their transactions.
+    pub(super) archives: bool,
     root: tempfile::TempDir,
 }
 
@@ -80,7 +82,7 @@ impl Cluster {
         let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
         let (http, scheme) = Security::follow(sources).unwrap().now().http();
         let admin = AdminClient::with(http, scheme, PATIENCE).unwrap();
-        let mut cluster = Self { shape, processes: Vec::new(), addresses, admin, root };
+        let mut cluster = Self { shape, processes: Vec::new(), addresses, admin, archives: false, root };
         cluster.processes = (0..shape.members).map(|member| cluster.process(member)).collect();
         cluster
     }
@@ -95,6 +97,9 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, member: usize) {
+        const INTERVAL: &str = "QUARTET_RESTORE_POINT_INTERVAL";
+        let command = &mut self.processes[member].command;
+        command.env_remove(INTERVAL).envs(self.archives.then_some((INTERVAL, "1s")));
         self.processes[member].start();
     }
 
@@ -141,14 +146,28 @@ impl Cluster {
 
     /// Kills the manager, and waits until all its processes have ended.
     pub(super) fn kill(&mut self, member: usize) {
-        let process = &mut self.processes[member];
-        let children =
-            process.id().and_then(|id| fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok());
-        if let Ok(manager) = children.unwrap_or_default().trim().parse() {
+        let (manager, process) = (self.manager(member), &mut self.processes[member]);
+        if let Some(manager) = manager {
             signal(manager, Signal::KILL);
             process.child().wait().unwrap();
         }
         process.kill();
+    }
+
+    /// Kills all members at the same moment.
+    pub(super) fn crash(&mut self) {
+        (0..self.shape.members)
+            .filter_map(|member| self.manager(member))
+            .for_each(|manager| signal(manager, Signal::KILL));
+        for process in &mut self.processes {
+            process.child().wait().unwrap();
+            process.kill();
+        }
+    }
+
+    fn manager(&self, member: usize) -> Option<u32> {
+        let id = self.processes[member].id()?;
+        fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok()?.trim().parse().ok()
     }
 
     pub(super) fn admin(&self, member: usize) -> MemberClient {
@@ -167,9 +186,13 @@ impl Cluster {
 
     /// Gives member 0 the permission to bootstrap, when it is in this state.
     pub(super) async fn grant(&self, state: MemberState) {
-        let MemberReport { incarnation, run, position, .. } = self.reaches(0, state).await;
+        self.grant_to(0, state).await;
+    }
+
+    pub(super) async fn grant_to(&self, member: usize, state: MemberState) {
+        let MemberReport { incarnation, run, position, .. } = self.reaches(member, state).await;
         let grant = Bootstrap { operation: Uuid::new_v4(), incarnation, run, position, new_history: false };
-        let manager = ManagerClient::new(self.admin(0));
+        let manager = ManagerClient::new(self.admin(member));
         until("the permission is accepted", async || manager.bootstrap(&grant).await.ok()).await;
     }
 

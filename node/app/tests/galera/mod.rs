@@ -6,6 +6,8 @@
 mod listed;
 mod member;
 #[cfg(feature = "long")]
+mod to_a_time;
+#[cfg(feature = "long")]
 mod upgrade;
 
 use std::collections::BTreeMap;

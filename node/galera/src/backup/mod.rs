@@ -1,5 +1,7 @@
-//! Backups with `mariadb-backup`, and the creation of a cluster from one. A backup has one part: the program's stream.
+//! Backups with `mariadb-backup`, and the creation of a cluster from one. A backup has the program's stream, and the
+//! transactions from its end to the next restore point.
 
+pub(crate) mod archive;
 mod program;
 mod pump;
 mod restore;
@@ -7,7 +9,8 @@ mod restore;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use quartet_backup::{Error, Manifest, Reader, Restore, Source, Writer, async_trait};
+use futures::future::OptionFuture;
+use quartet_backup::{Archive, Error, Folder, Manifest, Reader, Restore, Source, Writer, async_trait};
 use quartet_client::galera::{MemberState, Position};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,6 +25,7 @@ use crate::server::config::SST_USER;
 use crate::server::installed::{Version, VersionError};
 use crate::server::status::Status;
 use crate::server::{CONFIG, Children};
+use archive::{Archiver, Point, Store};
 use program::Program;
 
 const PROGRAM: &str = "mariadb-backup";
@@ -30,6 +34,7 @@ const PART: &str = "mbstream";
 /// The data of this member.
 pub(crate) struct Databases {
     pub(crate) options: Arc<Options>,
+    pub(crate) archiver: Option<Arc<Archiver>>,
     pub(crate) children: Children,
     pub(crate) version: Result<Version, VersionError>,
     pub(crate) published: watch::Receiver<Arc<Published>>,
@@ -43,6 +48,8 @@ struct Details {
     version: String,
     /// The last transaction in the backup. None if this release of `mariadb-backup` does not report it.
     position: Option<Position>,
+    /// Where the archive continues it.
+    point: Option<Point>,
 }
 
 #[async_trait]
@@ -57,6 +64,7 @@ impl Source for Databases {
             .send(Command::BackupRuns)
             .await
             .map_err(|_| Error::new("the member is shutting down"))?;
+        let _logs = OptionFuture::from(self.archiver.as_ref().map(|archiver| archiver.backup.lock())).await;
         let mut program = Program::spawn(&self.children, &mut self.command())?;
         let output = program.child.stdout.take().ok_or_else(|| Error::new("mariadb-backup has no output"))?;
         let (to, from) = tokio::io::duplex(pump::CHUNK_BYTES);
@@ -67,12 +75,46 @@ impl Source for Databases {
         };
         let pumping = async { pump::pump(output, to, is_synced).await.map_err(|error| failed(&error)) };
         // The first error drops the program, and the server releases its locks.
-        let (position, (), ()) = tokio::try_join!(program.wait(), pumping, backup.part(PART, from))?;
-        Ok(json!(Details { version, position }))
+        let ((position, place), (), ()) = tokio::try_join!(program.wait(), pumping, backup.part(PART, from))?;
+        let mut point = None;
+        if let Some((archiver, place)) = self.archiver.as_ref().zip(place) {
+            // It is still a backup. The writer reports that no archive follows it.
+            let completed = archiver.complete(backup, place, &version).await;
+            point =
+                completed.inspect_err(|error| tracing::warn!(%error, "the backup has no restore point")).ok();
+        }
+        Ok(json!(Details { version, position, point }))
     }
 
-    async fn choose(&self, backup: &Reader, _: &Restore) -> Result<Option<String>, Error> {
-        details(backup.manifest(), *self.version.as_ref().map_err(failed)?).map(|_| None)
+    async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {
+        let details = details(backup.manifest(), *self.version.as_ref().map_err(failed)?)?;
+        let name = &backup.manifest().summary.name;
+        match (details.point, wanted.time) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(Error::new(format!(
+                "spec.restore.time: no transactions were archived after {name}. Remove the time, and set \
+                 spec.restore.backup to that name"
+            ))),
+            (Some(point), None) if wanted.backup == *name => Ok(Some(point.at.to_string())),
+            (Some(point), time) => Ok(Some(
+                Store::new(backup.cluster(), &details.version).choose(point.at, time).await?.to_string(),
+            )),
+        }
+    }
+
+    async fn prune(&self, cluster: &Folder, kept: &[Manifest]) -> Result<(), Error> {
+        let mut starts = Vec::new();
+        for manifest in kept {
+            starts.push(
+                manifest.details::<Details>()?.point.map_or(manifest.summary.started_at, |point| point.at),
+            );
+        }
+        let Some(oldest) = starts.into_iter().min() else { return Ok(()) };
+        Store::prune(cluster, oldest).await
+    }
+
+    fn archive(&self) -> Archive {
+        self.archiver.as_ref().map(|archiver| archiver.report()).unwrap_or_default()
     }
 }
 

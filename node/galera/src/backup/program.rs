@@ -8,12 +8,15 @@ use quartet_client::galera::Position;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
 
+use super::archive::{Place, logs};
 use crate::server::Children;
 
 const LINE_BYTES_MAX: u64 = 400;
 const LINES_MAX: usize = 3;
 /// Followed by the content of the file that `--galera-info` adds.
 const POSITION: &str = " Writing Galera info succeeded with ";
+/// Followed by `NAME', position 'OFFSET'`.
+const PLACE: &str = " binlog position: filename '";
 const REDO_LOST: &str = "increasing the innodb_log_file_size";
 
 /// Dropping it kills the process.
@@ -32,11 +35,11 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// Waits for its exit. Returns the position of a backup, if it reported one.
-    pub(super) async fn wait(mut self) -> Result<Option<Position>, Error> {
+    /// Waits for its exit. Returns the position of a backup, and its place in the binary log, if it reported them.
+    pub(super) async fn wait(mut self) -> Result<(Option<Position>, Option<Place>), Error> {
         let messages = Messages::read(self.child.stderr.take()).await;
         match self.children.wait(&mut self.child).await {
-            Ok(status) if status.success() => Ok(messages.position),
+            Ok(status) if status.success() => Ok((messages.position, messages.place)),
             Ok(status) => Err(Error::new(format!("{} failed ({status}): {}", self.name, messages.errors()))),
             Err(error) => Err(Error::caused(format!("cannot wait for {}", self.name), &error)),
         }
@@ -46,6 +49,7 @@ impl<'a> Program<'a> {
 #[derive(Default)]
 struct Messages {
     position: Option<Position>,
+    place: Option<Place>,
     redo_lost: bool,
     first_errors: Vec<String>,
     last: VecDeque<String>,
@@ -69,6 +73,12 @@ impl Messages {
         };
         if let Some((_, rest)) = line.split_once(POSITION) {
             self.position = rest.split(' ').next().and_then(|position| position.parse().ok());
+        }
+        if let Some((_, rest)) = line.split_once(PLACE) {
+            let mut quoted = rest.split('\'');
+            let (file, offset) =
+                (quoted.next().and_then(logs::number), quoted.nth(1).and_then(|it| it.parse().ok()));
+            self.place = file.zip(offset).map(|(file, offset)| Place { file, offset });
         }
         self.redo_lost |= line.contains(REDO_LOST);
         if has_word("error") || has_word("failed") {

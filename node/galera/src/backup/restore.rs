@@ -5,13 +5,14 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::{fs, io};
 
-use quartet_backup::{Error, Reader};
+use quartet_backup::{Chosen, Error, Reader};
 use quartet_client::galera::{Position, Settings};
 use tokio::process::Command;
 use uuid::Uuid;
 
+use super::archive::{Replay, Store};
 use super::program::Program;
-use super::{PART, PROGRAM, details, failed};
+use super::{Details, PART, PROGRAM, details, failed};
 use crate::options::Options;
 use crate::schema::restored;
 use crate::server::installed::Version;
@@ -30,15 +31,21 @@ pub(crate) async fn restore(
     options: &Options,
     settings: &Settings,
 ) -> Position {
-    let attempt = |backup: Reader, _| async move {
+    let attempt = |backup: Reader, chosen: Chosen| async move {
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
-        let position = details(backup.manifest(), version)?.position;
+        let Details { version, position, point } = details(backup.manifest(), version)?;
         tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");
         on_volume(volume, |volume| volume.note_restored(Restored::Partly).and_then(|()| volume.clear()))
             .await?;
         check_room(volume, options, &backup)?;
         download(children, &backup, volume.data()).await?;
         prepare(children, volume.data()).await?;
+        if let Some(until) = chosen.point {
+            let unknown = || Error::new(format!("{until} is no restore point of this backup"));
+            let (first, until) = point.zip(until.parse().ok()).ok_or_else(unknown)?;
+            let store = Store::new(backup.cluster(), &version);
+            Replay { volume, children, run: &options.run_dir }.run(&backup, &store, first, until).await?;
+        }
         hand_over(children, &options.run_dir, settings).await?;
         let cluster = Uuid::new_v4();
         on_volume(volume, move |volume| {

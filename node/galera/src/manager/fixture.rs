@@ -106,6 +106,7 @@ impl Published {
             buffer_pool_bytes: 1,
             snapshot_isolation: false,
             server_config: String::new(),
+            restore_point_interval: None,
         }
     }
 

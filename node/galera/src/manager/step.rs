@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::Mark;
 use super::running_server::RunningServer;
 use super::status_poller::StatusPoller;
+use crate::backup::archive::logs;
 use crate::decide::{Join, Start};
 use crate::examine::{self, ExamineError, Found, TRANSFER_FOLDER, saved};
 use crate::inputs::Inputs;
@@ -73,12 +74,14 @@ fn write_config(
     options: &Options,
     inputs: &Inputs,
     group_name: &str,
+    has_logs: bool,
 ) -> Result<(), VolumeError> {
     let name = server::server_name(&inputs.settings.name, options.ordinal);
     let run = &options.run_dir;
     let security = std::fs::create_dir_all(run).and_then(|()| tls::write(run, &options.security));
     let security = security.map_err(|source| VolumeError::Write { path: run.join(tls::MEMBER), source })?;
-    let config = config(volume, options, inputs, &name, group_name, security.mode);
+    let more = [options.server_config.as_str(), if has_logs { logs::CONFIG } else { "" }].concat();
+    let config = Config { more: &more, ..config(volume, options, inputs, &name, group_name, security.mode) };
     let (path, files) = (options.run_dir.join(CONFIG), config.files());
     std::fs::create_dir_all(&files).map_err(|source| VolumeError::Write { path: files, source })?;
     std::fs::write(&path, config.render()).map_err(|source| VolumeError::Write { path, source })?;
@@ -99,7 +102,8 @@ pub(super) async fn examine(
 ) -> Result<(Identity, Found), ExamineError> {
     end_orphans(&children).await?;
     save_mark(volume, mark)?;
-    write_config(volume, options, inputs, &inputs.settings.cluster_name)?;
+    let has_logs = logs::exist(volume.data()).map_err(unwritten(volume))?;
+    write_config(volume, options, inputs, &inputs.settings.cluster_name, has_logs)?;
     let found = examine::examine(volume, &recovery(children, options)).await?;
     save_history(volume, &found)?;
     Ok((volume.identity()?, found))
@@ -139,7 +143,8 @@ pub(super) async fn start(
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
     end_orphans(children).await?;
     let group_name = group_name(&start, inputs);
-    write_config(volume, options, inputs, group_name)?;
+    let has_logs = options.restore_point_interval.is_some();
+    write_config(volume, options, inputs, group_name, has_logs)?;
     let effective = match &start {
         Start::Found => found(volume, children, options, inputs).await?,
         other => other.clone(),
@@ -147,7 +152,15 @@ pub(super) async fn start(
     let (prepared, wanted, sst) = (Arc::clone(volume), effective.clone(), inputs.settings.sst);
     // This syncs several files, so it must not block the async runtime.
     let preparing = move || {
+        let continued = match &wanted {
+            Start::Bootstrap(from) | Start::Join(Join { from: Some(from), .. }) if has_logs => {
+                Some(from.seqno)
+            }
+            _ => None,
+        };
+        let span = logs::before_start(prepared.data(), continued).map_err(unwritten(&prepared))?;
         prepare(&prepared, &wanted, sst)?;
+        logs::keep(prepared.data(), span).map_err(unwritten(&prepared))?;
         // It describes the records that have just been replaced.
         prepared.forget_expelled()
     };
@@ -243,9 +256,15 @@ pub(super) fn remove_markers(volume: &Volume, history: Option<Uuid>) -> Result<I
     if let Some(history) = history {
         volume.note_history(history)?;
     }
+    let is_kept = volume.joining()?.map_or(Ok(true), |joining| volume.witnessed(&joining))?;
+    logs::after_start(volume.data(), !is_kept).map_err(unwritten(volume))?;
     volume.end_joining()?;
     volume.end_founding()?;
     volume.identity()
+}
+
+fn unwritten(volume: &Volume) -> impl Fn(std::io::Error) -> VolumeError {
+    |source| VolumeError::Write { path: volume.data().to_owned(), source }
 }
 
 const FILES_MAX: usize = 100_000;

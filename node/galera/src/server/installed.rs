@@ -35,7 +35,7 @@ pub enum VersionError {
     #[error("MariaDB {0} is not supported: use an image of MariaDB 10.11, 11.4 or 11.8")]
     Unsupported(Version),
     #[error(
-        "the data was upgraded to MariaDB {data}, and MariaDB {server} cannot use it: set spec.image to MariaDB {data} again. \
+        "the data was upgraded to MariaDB {data}, and MariaDB {server} cannot use it: set spec.version or spec.image to MariaDB {data} again. \
          Only while other members serve clients, you can delete this member's volume claim and pod to get a copy from them"
     )]
     Downgrade { data: Version, server: Version },

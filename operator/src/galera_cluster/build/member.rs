@@ -114,15 +114,17 @@ fn environment(valid: &Valid) -> Vec<EnvVar> {
 }
 
 /// Settings that the server reads only when it starts.
-pub(super) fn server(valid: &Valid) -> [(&'static str, String); 4] {
+pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
     let server = &valid.spec.server;
     // The CRD schema allows only valid sizes.
     let bytes = |size: &quartet_crds::quantity::Bytes| size.bytes().unwrap_or(128 << 20).to_string();
-    [
+    let mut all = vec![
         ("QUARTET_GCACHE_SIZE", bytes(&server.gcache_size)),
         ("QUARTET_BUFFER_POOL_SIZE", bytes(&server.buffer_pool_size)),
         ("QUARTET_SNAPSHOT_ISOLATION", server.snapshot_isolation.to_string()),
         // Kubernetes replaces `$$` in environment variables by `$`.
         ("QUARTET_SERVER_CONFIG", valid.server_config.replace('$', "$$")),
-    ]
+    ];
+    all.extend(valid.spec.common.backup.iter().map(|_| ("QUARTET_RESTORE_POINT_INTERVAL", "5s".to_owned())));
+    all
 }

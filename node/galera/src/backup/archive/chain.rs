@@ -1,0 +1,118 @@
+//! The writer follows the pieces from the newest backup on, and asks for a backup if they do not reach its own.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quartet_backup::{Archive, Error, Folder, Reader, catalog};
+use tokio::time::Instant;
+
+use super::FOLLOWER_INTERVALS;
+use super::scan::Piece;
+use super::store::{Store, whole_second};
+use crate::backup::Details;
+
+/// Other members have so many intervals to close a gap.
+const GRACE_INTERVALS: u32 = 4 * FOLLOWER_INTERVALS;
+/// Each backup that does not help doubles that time, because it replaces an older one.
+const DOUBLINGS_MAX: u32 = 10;
+/// Between two looks for a newer backup, while there is no gap.
+const LOOK_INTERVAL: Duration = Duration::from_mins(5);
+/// After this time without a gap, the next one counts as the first.
+const CALM: Duration = Duration::from_hours(1);
+
+pub(super) struct Chain {
+    interval: Duration,
+    /// The last piece of this member that is in the bucket.
+    head: Option<Piece>,
+    base: Option<Base>,
+    looked: Option<Instant>,
+    requests: u32,
+}
+
+/// The newest backup.
+struct Base {
+    name: String,
+    series: String,
+    completed: Timestamp,
+    found: Instant,
+    /// The last point that follows it. None if it has no point.
+    reached: Option<Timestamp>,
+    /// When a gap was noticed.
+    gap: Option<(Instant, Timestamp)>,
+    is_reported: bool,
+}
+
+impl Chain {
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval, head: None, base: None, looked: None, requests: 0 }
+    }
+
+    pub(super) fn add(&mut self, piece: Piece) {
+        if let Some(base) =
+            self.base.as_mut().filter(|it| it.reached == Some(piece.from) && it.series == piece.series)
+        {
+            base.reached = Some(piece.to.at);
+        }
+        self.head = Some(piece);
+    }
+
+    pub(super) async fn report(&mut self, cluster: &Folder) -> Result<Archive, Error> {
+        let pause = if self.is_whole() { LOOK_INTERVAL } else { self.interval };
+        if self.looked.is_none_or(|looked| looked.elapsed() >= pause) {
+            self.look(cluster).await?;
+            self.looked = Some(Instant::now());
+        }
+        let is_whole = self.is_whole();
+        let Some(base) = &mut self.base else { return Ok(Archive::default()) };
+        let until = base.reached.map(|reached| whole_second(reached.max(base.completed)));
+        if is_whole {
+            (base.gap, base.is_reported) = (None, false);
+            self.requests = if base.found.elapsed() > CALM { 0 } else { self.requests };
+            return Ok(Archive { until, ..Archive::default() });
+        }
+        let (since, at) = *base.gap.get_or_insert_with(|| (Instant::now(), Timestamp::now()));
+        let grace = self.interval * GRACE_INTERVALS;
+        if !base.is_reported && since.elapsed() >= grace * (1 << self.requests.min(DOUBLINGS_MAX)) {
+            (base.is_reported, self.requests) = (true, self.requests + 1);
+        }
+        let problem = (since.elapsed() >= grace).then(|| {
+            let after = until.unwrap_or(whole_second(base.completed));
+            format!("transactions after {after} are missing in the archive; later times need a new backup")
+        });
+        Ok(Archive { problem, needs_backup_after: base.is_reported.then_some(at), until })
+    }
+
+    fn is_whole(&self) -> bool {
+        self.base.as_ref().is_some_and(|base| base.reached >= self.head.as_ref().map(|head| head.to.at))
+    }
+
+    async fn look(&mut self, cluster: &Folder) -> Result<(), Error> {
+        for name in catalog::names(cluster).await? {
+            if self.base.as_ref().is_some_and(|base| base.name == name) {
+                break;
+            }
+            match Reader::open(cluster.clone(), &name).await {
+                Err(error @ Error::Failed(_)) => return Err(error),
+                Ok(backup) if backup.damage().is_none() => {
+                    let Details { version, point, .. } = backup.manifest().details()?;
+                    self.base = Some(Base {
+                        name,
+                        series: version,
+                        completed: backup.manifest().summary.completed_at,
+                        found: Instant::now(),
+                        reached: point.map(|point| point.at),
+                        gap: None,
+                        is_reported: false,
+                    });
+                    break;
+                }
+                _ => {}
+            }
+        }
+        if let Some(Base { series, reached: Some(reached), .. }) = &mut self.base {
+            *reached =
+                Store::new(cluster, series).points(*reached, Timestamp::MAX).await?.pop().unwrap_or(*reached);
+        }
+        Ok(())
+    }
+}

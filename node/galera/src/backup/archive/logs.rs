@@ -1,0 +1,136 @@
+//! The binary logs on the volume, and the proof that they lack no transaction.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::events;
+use crate::volume::Volume;
+
+/// Lines of my.cnf after the user's. With a binary log, it decides after a crash what is committed, so it must be synced.
+pub(crate) const CONFIG: &str = "
+log_bin = quartet-binlog
+log_slave_updates = ON
+sync_binlog = 1
+binlog_checksum = CRC32
+log_bin_compress = OFF
+binlog_annotate_row_events = OFF
+max_binlog_size = 16M
+binlog_expire_logs_seconds = 0
+gtid_strict_mode = OFF
+loose_max_binlog_total_size = 0
+loose_slave_connections_needed_for_purge = 0
+";
+const PREFIX: &str = "quartet-binlog.";
+const INDEX: &str = "quartet-binlog.index";
+/// Contains the [`Span`]. Every manager uses up this temporary file when it starts a server. So the proof is also gone
+/// after an earlier release has run the server without a log.
+const SPAN: &str = ".grastate.dat.new";
+
+/// The files from `first` on contain every change of the data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    id: Uuid,
+    pub(super) first: u32,
+}
+
+/// The user's setting that turns the log off, moves it, encrypts it, or leaves something out of it.
+pub(crate) fn conflict(config: &str) -> Option<String> {
+    let name =
+        |line: &str| line.split('=').next().unwrap_or_default().trim().to_lowercase().replace('-', "_");
+    config.lines().map(name).find(|name| {
+        let bare = ["loose_", "skip_", "disable_", "enable_"]
+            .iter()
+            .fold(name.as_str(), |name, word| name.trim_start_matches(word));
+        let starts = ["log_bin_i", "log_ba", "binlog_do", "binlog_ig", "encrypt_b", "replicate_"];
+        bare == "log_bin" || starts.iter().any(|start| bare.starts_with(start))
+    })
+}
+
+/// Whether the last server wrote logs. Its crash recovery needs them.
+pub(crate) fn exist(data: &Path) -> io::Result<bool> {
+    data.join(INDEX).try_exists()
+}
+
+/// Before a start. Deletes the logs, unless the server continues them from this seqno. Pass the result to [`keep`].
+pub(crate) fn before_start(data: &Path, seqno: Option<u64>) -> io::Result<Option<Span>> {
+    if let (Some(seqno), Some(span), true) = (seqno, read_span(data), exist(data)?) {
+        let mut newest_first = files(data, span)?.into_iter().rev();
+        let last = newest_first.find_map(|(file, _)| events::last_seqno(&path(data, file)).transpose());
+        // The log must have nothing that the data lacks.
+        if last.is_none_or(|last| last.is_ok_and(|last| last <= seqno)) {
+            return Ok(Some(span));
+        }
+    }
+    remove(&data.join(SPAN))?;
+    remove(&data.join(INDEX))?;
+    remove_all(data, PREFIX).map(|()| None)
+}
+
+/// When the server has its data. `is_replaced`: by an SST, which no log shows.
+pub(crate) fn after_start(data: &Path, is_replaced: bool) -> io::Result<()> {
+    if is_replaced {
+        remove(&data.join(SPAN))?;
+    }
+    if read_span(data).is_none() && exist(data)? {
+        let all = Span { id: Uuid::new_v4(), first: 0 };
+        keep(data, files(data, all)?.last().map(|(first, _)| Span { first: *first, ..all }))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn keep(data: &Path, span: Option<Span>) -> io::Result<()> {
+    span.map_or(Ok(()), |span| fs::write(data.join(SPAN), serde_json::to_vec(&span)?))
+}
+
+/// None while the data may be replaced.
+pub(super) fn span(volume: &Volume) -> Option<Span> {
+    matches!(volume.joining(), Ok(None)).then(|| read_span(volume.data()))?
+}
+
+fn read_span(data: &Path) -> Option<Span> {
+    serde_json::from_slice(&fs::read(data.join(SPAN)).ok()?).ok()
+}
+
+/// Numbers and sizes, oldest first.
+pub(super) fn files(data: &Path, span: Span) -> io::Result<Vec<(u32, u64)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        if let Some(file) = entry.file_name().to_str().and_then(number).filter(|file| *file >= span.first) {
+            files.push((file, entry.metadata()?.len()));
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+pub(crate) fn number(name: &str) -> Option<u32> {
+    name.strip_prefix(PREFIX)?.parse().ok()
+}
+
+pub(super) fn name(file: u32) -> String {
+    format!("{PREFIX}{file:06}")
+}
+
+pub(super) fn path(data: &Path, file: u32) -> PathBuf {
+    data.join(name(file))
+}
+
+/// `prefix` contains a dot, which the folder of a database never does.
+pub(super) fn remove_all(data: &Path, prefix: &str) -> io::Result<()> {
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(prefix) {
+            remove(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,308 @@
+//! The transactions between backups, for a restore to a time.
+//!
+//! Every member logs all transactions in the same order. The writer makes restore points, and sends each *piece* between
+//! two of them to the bucket. The others send what is still missing a little later, so members need not agree on anything.
+
+mod chain;
+mod events;
+pub(crate) mod logs;
+mod point;
+mod replay;
+mod scan;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
+use quartet_backup::{Archive, Error, Folder, Writer};
+use quartet_client::galera::is_volume_full;
+use tokio::io::{DuplexStream, duplex};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+pub(super) use point::Point;
+pub(super) use replay::Replay;
+pub(super) use scan::Place;
+pub(super) use store::Store;
+
+use super::failed;
+use super::pump::CHUNK_BYTES;
+use crate::manager::Published;
+use crate::options::Options;
+use crate::server::config::SOCKET;
+use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::volume::Volume;
+use chain::Chain;
+use logs::Span;
+use scan::{Piece, Scanner};
+
+/// The part of a backup with the transactions up to its point.
+const PART: &str = "binlog";
+const TICK: Duration = Duration::from_millis(500);
+const IDLE_INTERVAL: Duration = Duration::from_secs(55);
+/// So many intervals pass before other members than the writer look for a piece.
+const FOLLOWER_INTERVALS: u32 = 3;
+/// Without a new point in the bucket for this time, the archive has a problem.
+const LATE: Duration = Duration::from_secs(150);
+const PATIENCE: Duration = Duration::from_mins(1);
+/// The logs may fill one in so many parts of the volume.
+const VOLUME_PARTS: u64 = 4;
+
+pub(crate) struct Archiver {
+    options: Arc<Options>,
+    interval: Duration,
+    volume: Arc<Volume>,
+    published: watch::Receiver<Arc<Published>>,
+    sql: Sql,
+    state: Mutex<State>,
+    /// Held by a backup, which needs the logs after its end.
+    pub(super) backup: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Not known to be in the bucket, with the time at which they were found.
+    pending: VecDeque<(Span, Piece, Instant)>,
+    needs_point: bool,
+    /// The logs have used half of their room.
+    is_urgent: bool,
+    error: Option<String>,
+    /// Only on the writer: with the time of the last progress.
+    report: Option<(Archive, Instant)>,
+}
+
+impl Archiver {
+    /// None if the server writes no logs for it.
+    pub(crate) fn new(
+        options: &Arc<Options>,
+        volume: Arc<Volume>,
+        published: watch::Receiver<Arc<Published>>,
+    ) -> Option<Arc<Self>> {
+        Some(Arc::new(Self {
+            interval: options.restore_point_interval?,
+            sql: Sql::new(&options.run_dir.join(SOCKET)),
+            options: Arc::clone(options),
+            volume,
+            published,
+            state: Mutex::default(),
+            backup: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Never ends. The server or the bucket may keep one of its loops waiting.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.make_points(), self.read_logs(), self.send_pieces());
+    }
+
+    pub(super) fn report(&self) -> Archive {
+        let state = self.state();
+        let Some((mut report, progress)) = state.report.clone() else { return Archive::default() };
+        if progress.elapsed() > LATE {
+            let why = state.error.as_deref().unwrap_or("the server or the bucket is slow");
+            report.problem.get_or_insert(format!("the archiving of transactions is behind: {why}"));
+        }
+        report
+    }
+
+    /// Adds the transactions from the end of a backup to the next point.
+    pub(super) async fn complete(
+        &self,
+        backup: &mut Writer,
+        end: Place,
+        series: &str,
+    ) -> Result<Point, Error> {
+        let lost = || Error::new("the binary log after the backup is incomplete");
+        let span = logs::span(&self.volume).ok_or_else(lost)?;
+        let (mut scanner, began) = (Scanner::after(end, series), Instant::now());
+        let piece = loop {
+            let made = point::make(&self.sql).await;
+            let pieces = self.scan(span, &mut scanner).await.map_err(|error| failed(&error))?;
+            if let Some(piece) = pieces.into_iter().next() {
+                break Some(piece).filter(|piece| piece.start == end).ok_or_else(lost)?;
+            }
+            if began.elapsed() > PATIENCE {
+                return Err(made.map_or_else(|error| failed(&error), |()| lost()));
+            }
+            sleep(TICK).await;
+        };
+        let (to, from) = duplex(CHUNK_BYTES);
+        tokio::try_join!(self.copy(span, &piece, to), backup.part(PART, from))?;
+        Ok(piece.to)
+    }
+
+    async fn make_points(&self) {
+        let mut last: Option<Instant> = None;
+        loop {
+            sleep(TICK).await;
+            if !self.published.borrow().member.writes || self.options.backups.target().is_none() {
+                (self.state().report, last) = (None, None);
+                continue;
+            }
+            self.state().report.get_or_insert_with(|| (Archive::default(), Instant::now()));
+            let pause = if self.state().needs_point { self.interval } else { IDLE_INTERVAL };
+            if last.is_none_or(|last| last.elapsed() >= pause) {
+                match point::make(&self.sql).await {
+                    Ok(()) => last = Some(Instant::now()),
+                    Err(error) => self.note(&Error::caused("cannot make a restore point", &error)),
+                }
+            }
+        }
+    }
+
+    async fn read_logs(&self) {
+        let (mut known, mut scanner) = (None, Scanner::default());
+        loop {
+            sleep(TICK).await;
+            let Some(span) = logs::span(&self.volume) else { continue };
+            if known.replace(span) != Some(span) {
+                scanner = Scanner::at_file(span.first);
+                self.state().pending.clear();
+            }
+            match self.scan(span, &mut scanner).await {
+                Ok(pieces) => {
+                    let mut state = self.state();
+                    state.pending.extend(pieces.into_iter().map(|piece| (span, piece, Instant::now())));
+                    state.needs_point = scanner.needs_point();
+                }
+                Err(error) => {
+                    self.note(&Error::caused("cannot read the binary log", &error));
+                    known = None;
+                }
+            }
+            if let Err(error) = self.purge(span, scanner.needed_file()).await {
+                self.note(&Error::caused("cannot remove old binary logs", &error));
+            }
+        }
+    }
+
+    async fn scan(&self, span: Span, scanner: &mut Scanner) -> io::Result<Vec<Piece>> {
+        let (mut moved, data) = (std::mem::take(scanner), self.volume.data().to_owned());
+        let scan = move || moved.scan(&data, &logs::files(&data, span)?).map(|pieces| (moved, pieces));
+        let (moved, pieces) = tokio::task::spawn_blocking(scan).await??;
+        *scanner = moved;
+        Ok(pieces)
+    }
+
+    /// Removes the logs that are archived. Others go before they would stop writes.
+    async fn purge(&self, span: Span, needed: u32) -> io::Result<()> {
+        let (files, room) = (logs::files(self.volume.data(), span)?, self.volume.room()?);
+        let Some(&(oldest, _)) = files.first() else { return Ok(()) };
+        let kept = {
+            let mut state = self.state();
+            state.pending.retain(|(_, piece, _)| piece.start.file >= oldest);
+            state.is_urgent = files.iter().map(|(_, bytes)| bytes).sum::<u64>() > room.1 / VOLUME_PARTS / 2;
+            let needed = state.pending.front().map_or(needed, |(_, piece, _)| piece.start.file);
+            oldest_kept(&files, if self.backup.try_lock().is_ok() { needed } else { oldest }, room)
+        };
+        let Some(kept) = kept.filter(|kept| *kept > oldest && self.published.borrow().status.is_some())
+        else {
+            return Ok(());
+        };
+        let purging = async {
+            let mut connection = self.sql.connect().await?;
+            within(PATIENCE, connection.query_drop(format!("PURGE BINARY LOGS TO '{}'", logs::name(kept))))
+                .await?;
+            disconnect(connection).await;
+            Ok::<_, SqlError>(())
+        };
+        purging.await.map_err(io::Error::other)
+    }
+
+    async fn send_pieces(&self) {
+        loop {
+            sleep(TICK).await;
+            let Some(target) = self.options.backups.target() else { continue };
+            let cluster = self.options.backups.open(&target.s3).map(|prefix| prefix.child(&target.cluster));
+            let mut chain = Chain::new(self.interval);
+            while self.options.backups.target().as_ref() == Some(&target) {
+                if let Err(error) = async { self.send_due(&cluster.clone()?, &mut chain).await }.await {
+                    self.note(&error);
+                    sleep(self.interval).await;
+                }
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    async fn send_due(&self, cluster: &Folder, chain: &mut Chain) -> Result<(), Error> {
+        let is_writer = self.state().report.is_some();
+        let due = self.due(is_writer);
+        // The writer's one new piece is hardly there already.
+        let (must_look, mut listed, mut stored) = (!is_writer || due.len() > 1, None, BTreeMap::new());
+        for (span, piece) in due {
+            let (store, hour) = (Store::new(cluster, &piece.series), store::hour(piece.from));
+            let folder = Some((piece.series.clone(), hour.clone()));
+            if must_look && listed != folder {
+                (stored, listed) = (store.pieces(&hour).await?, folder);
+            }
+            if stored.get(&piece.from) != Some(&piece.to.at) {
+                let (to, from) = duplex(CHUNK_BYTES);
+                tokio::try_join!(self.copy(span, &piece, to), store.put(piece.from, piece.to, from))?;
+            }
+            let mut state = self.state();
+            state.pending.pop_front_if(|(_, first, _)| *first == piece);
+            if let Some((_, progress)) = &mut state.report {
+                *progress = Instant::now();
+            }
+            state.error = None;
+            chain.add(piece);
+        }
+        if is_writer {
+            let found = chain.report(cluster).await?;
+            if let Some((report, _)) = &mut self.state().report {
+                *report = found;
+            }
+        } else {
+            *chain = Chain::new(self.interval);
+        }
+        Ok(())
+    }
+
+    /// Other members than the writer look for several pieces with one listing.
+    fn due(&self, is_writer: bool) -> Vec<(Span, Piece)> {
+        let state = self.state();
+        let delay =
+            if is_writer || state.is_urgent { Duration::ZERO } else { self.interval * FOLLOWER_INTERVALS };
+        let is_time = state.pending.front().is_some_and(|(.., found)| found.elapsed() >= 2 * delay);
+        let due = state.pending.iter().take_while(|(.., found)| is_time && found.elapsed() >= delay);
+        due.map(|(span, piece, _)| (*span, piece.clone())).collect()
+    }
+
+    /// After an error, the reader of `to` must not go on: it would take what it has for the whole.
+    async fn copy(&self, span: Span, piece: &Piece, mut to: DuplexStream) -> Result<(), Error> {
+        let copied = piece.copy(self.volume.data(), &mut to).await;
+        copied.map_err(|error| Error::caused("cannot read the binary log", &error))?;
+        if logs::span(&self.volume) == Some(span) {
+            Ok(())
+        } else {
+            Err(Error::new("the member is joining the cluster"))
+        }
+    }
+
+    fn note(&self, error: &Error) {
+        if self.state().error.replace(error.to_string()) != Some(error.to_string()) {
+            tracing::warn!(%error, "the archiving of transactions is delayed");
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The newest file always stays.
+fn oldest_kept(files: &[(u32, u64)], needed: u32, (mut free, total): (u64, u64)) -> Option<u32> {
+    let mut used: u64 = files.iter().map(|(_, bytes)| bytes).sum();
+    for (file, bytes) in files {
+        if *file >= needed && used <= total / VOLUME_PARTS && !is_volume_full(free / 3 * 2, total) {
+            return Some(*file);
+        }
+        (used, free) = (used - bytes, free + bytes);
+    }
+    files.last().map(|(file, _)| *file)
+}

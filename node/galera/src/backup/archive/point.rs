@@ -1,0 +1,56 @@
+//! A restore point is two updates of one row. The first is the *cut*: a negative number, at which a replay stops. The
+//! second gives it a time after its commit, so that a point never contains a transaction of a later time.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
+use serde::{Deserialize, Serialize};
+
+use crate::server::sql::{Sql, SqlError, disconnect, within};
+
+pub(super) const READ: &str = "SELECT microseconds FROM quartet.points WHERE id = 1";
+const CREATE: [&str; 3] = [
+    "CREATE DATABASE IF NOT EXISTS quartet",
+    "CREATE TABLE IF NOT EXISTS quartet.points (id TINYINT PRIMARY KEY, microseconds BIGINT NOT NULL) ENGINE=InnoDB",
+    "INSERT IGNORE INTO quartet.points VALUES (1, 0)",
+];
+const NO_SUCH_TABLE: u16 = 1146;
+/// DDL holds up all commits. A connection that is given up would wait on.
+const LIMIT: Duration = Duration::from_mins(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Point {
+    /// Identifies it. Times only increase.
+    pub(crate) at: Timestamp,
+    /// The row's value after a replay.
+    pub(super) cut: i64,
+}
+
+/// Makes none if another member does so at the same time.
+pub(super) async fn make(sql: &Sql) -> Result<(), SqlError> {
+    let mut connection = sql.connect().await?;
+    let made = within(LIMIT, write(&mut connection)).await;
+    disconnect(connection).await;
+    made
+}
+
+async fn write(connection: &mut Conn) -> Result<(), Error> {
+    let old = match connection.query_first::<i64, _>(READ).await {
+        Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => None,
+        read => read?,
+    };
+    if old.is_none() {
+        for statement in CREATE {
+            connection.query_drop(statement).await?;
+        }
+    }
+    let update = |old, new| {
+        format!("UPDATE quartet.points SET microseconds = {new} WHERE id = 1 AND microseconds = {old}")
+    };
+    let old = old.unwrap_or(0);
+    let cut = Timestamp::now().as_microsecond().max(old.saturating_abs().saturating_add(1));
+    connection.query_drop(update(old, -cut)).await?;
+    connection.query_drop(update(-cut, Timestamp::now().as_microsecond().max(cut))).await
+}
