@@ -119,10 +119,11 @@ async fn one(
                 .await
         }
     };
-    let stage = match stage.context("prepare the namespace") {
+    let mut stage = match stage.context("prepare the namespace") {
         Ok(stage) => stage,
         Err(error) => return Outcome::report(scenario.name, started.elapsed(), Err(error)),
     };
+    stage.server = scenario.server;
     let mut result = bounded(scenario, &stage).await;
     let took = started.elapsed();
     if result.is_ok() && keep.passed {

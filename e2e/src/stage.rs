@@ -13,6 +13,7 @@ use tokio::io::AsyncReadExt;
 use crate::cluster::images::Images;
 use crate::cluster::ready::pod_is_ready;
 use crate::cluster::routes;
+use crate::cluster::servers::Server;
 use crate::faults::target::Target;
 use crate::objects;
 use crate::wait::until;
@@ -33,12 +34,20 @@ pub struct Stage {
     pub namespace: String,
     /// None with `--existing`.
     pub images: Option<Images>,
+    /// See [`crate::scenarios::Scenario::server`].
+    pub server: Option<Server>,
     http: reqwest::Client,
 }
 
 impl Stage {
     fn new(client: Client, namespace: String, images: Option<Images>) -> Result<Self> {
-        Ok(Self { client, namespace, images, http: quartet_client::http().timeout(HTTP_DEADLINE).build()? })
+        Ok(Self {
+            client,
+            namespace,
+            images,
+            server: None,
+            http: quartet_client::http().timeout(HTTP_DEADLINE).build()?,
+        })
     }
 
     /// Creates the namespace `e2e-<scenario>`. Deletes an old one first.

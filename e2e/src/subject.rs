@@ -70,7 +70,11 @@ pub struct Subject<K> {
 
 impl<K: Kind> Subject<K> {
     /// Applies a complete spec. Fields that it omits get their defaults.
-    pub async fn apply(stage: &Stage, name: &str, spec: Value) -> Result<Self> {
+    pub async fn apply(stage: &Stage, name: &str, mut spec: Value) -> Result<Self> {
+        if let Some(server) = stage.server.filter(|it| it.kind == K::title() && spec.get("version").is_none())
+        {
+            spec["version"] = json!(server.version);
+        }
         let object = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": {"name": name}, "spec": spec,
         });

@@ -1,5 +1,6 @@
 //! `cargo e2e test`: the checks and the default scenarios, everything, or the scenarios that match a filter.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -48,8 +49,15 @@ async fn on_cluster(
     meanwhile: impl Future<Output = Vec<Outcome>>,
 ) -> Vec<Outcome> {
     let started = Instant::now();
-    let (mut outcomes, cluster) =
-        tokio::join!(meanwhile, Box::pin(up::bring_up(paths, progress, &options.up)));
+    let starting = async {
+        let cluster = up::bring_up(paths, progress, &options.up).await?;
+        let newer = chosen.iter().filter_map(|scenario| scenario.server).filter(|_| !options.up.existing);
+        for server in newer.collect::<BTreeSet<_>>() {
+            server.provide(paths, progress).await?;
+        }
+        Ok(cluster)
+    };
+    let (mut outcomes, cluster) = tokio::join!(meanwhile, Box::pin(starting));
     match cluster {
         Ok(test_cluster) => {
             println!("==> {} scenarios", chosen.len());

@@ -6,6 +6,7 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::args::Up;
 use crate::cluster::images::{self, Image, Images};
+use crate::cluster::servers::{MARIADB_11_8, POSTGRES_17, POSTGRES_18};
 use crate::cluster::{self, install, kind, routes};
 use crate::machine::{self, lock::RunLock, rust, tools};
 use crate::needs::{self, Work};
@@ -23,7 +24,22 @@ pub struct TestCluster {
 pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()> {
     let _lock = RunLock::take(paths).await?;
     needs::check(paths, progress, Work::Cluster, options).await?;
-    let TestCluster { client, .. } = start(paths, progress, options).await?;
+    let newer = if options.existing { &[][..] } else { &[POSTGRES_17, MARIADB_11_8, POSTGRES_18] };
+    let building = async {
+        // That of 18 may need the image of 15. Errors are shown below.
+        for server in newer.iter().filter(|server| **server != POSTGRES_18) {
+            server.build(paths, progress).await.ok();
+        }
+        Ok(())
+    };
+    let (TestCluster { client, .. }, ()) =
+        tokio::try_join!(Box::pin(start(paths, progress, options)), Box::pin(building))?;
+    for server in newer {
+        if let Err(error) = Box::pin(server.provide(paths, progress)).await {
+            progress
+                .note(&format!("no image for a {} of version {}: {error:#}", server.kind, server.version));
+        }
+    }
     // Only scenarios need them, but they are useful for trying things by hand.
     if !options.existing
         && machine::is_root()
@@ -82,14 +98,14 @@ async fn start(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestC
         .step("images", async {
             let loads = images::load(paths, progress, &programs).await?;
             let images = Images::new(programs, databases);
-            images::tag_as_released(&images).await?;
+            images::tag_as_released(&images.of_chart().map(|(_, image)| image)).await?;
             let done = format!("{}, {}; loaded into {loads} hosts", images.operator, images.node);
             Ok((images, done))
         })
         .await?;
     let client = cluster::client(Some(cluster::CONTEXT)).await?;
     install::operator(paths, progress, &client, &images).await?;
-    images::prune(&images).await?;
+    images::prune(&images.of_chart().map(|(_, image)| image)).await?;
     Ok(TestCluster { client, images: Some(images) })
 }
 

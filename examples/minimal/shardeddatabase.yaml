@@ -4,6 +4,7 @@ kind: ShardedDatabase
 metadata:
   name: store
 spec:
+  version: "17"
   shards: 1
   replicasPerShard: 0
   router: {replicas: 1}

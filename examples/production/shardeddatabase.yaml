@@ -4,6 +4,7 @@ kind: ShardedDatabase
 metadata:
   name: store
 spec:
+  version: "17"
   shards: 4 # cannot be changed
   replicasPerShard: 2
   replication: {mode: sync}

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use tokio::sync::OnceCell;
 
-use super::{hosts, newer_postgres, programs};
+use super::{hosts, programs};
 use crate::command::Command;
 use crate::machine::{packages, rust, stamp};
 use crate::paths::Paths;
@@ -16,8 +16,7 @@ use crate::progress::Progress;
 
 const IMAGE_DEADLINE: Duration = Duration::from_mins(10);
 /// The chart's appVersion.
-const RELEASE: &str = env!("CARGO_PKG_VERSION");
-const DEBIAN: &str = "debian:12-slim";
+pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "no_proxy"];
 
 #[derive(Clone, Debug)]
@@ -73,7 +72,7 @@ pub async fn databases(paths: &Paths, progress: &Progress) -> Result<[Image; 4]>
         build("quartet-mariadb", "10.11", "").await?,
         build("quartet-mariadb", "10.11", "released").await?,
         build("quartet-haproxy", "2.6", "").await?,
-        newer_postgres::add(paths, progress, build("quartet-postgres", "15", "").await?).await?,
+        build("quartet-postgres", "15", "").await?,
     ])
 }
 
@@ -97,29 +96,37 @@ pub async fn programs(paths: &Paths, progress: &Progress, profile: &str) -> Resu
     ])
 }
 
-/// The Debian base image: one built earlier, or the published one, or one built now.
-async fn debian(paths: &Paths) -> Result<&'static str> {
-    static CHOSEN: OnceCell<String> = OnceCell::const_new();
+pub(super) async fn has_registry(paths: &Paths) -> Result<bool> {
+    Ok(debian(paths, "15").await?.starts_with("debian:"))
+}
+
+/// The Debian that has this version of a server: an image built earlier, or the published one, or one built now.
+async fn debian(paths: &Paths, version: &str) -> Result<&'static str> {
+    static CHOSEN: [OnceCell<String>; 2] = [const { OnceCell::const_new() }; 2];
+    let (chosen, suite, published) = match version {
+        "11.8" | "17" => (&CHOSEN[1], "trixie", "debian:13-slim"),
+        _ => (&CHOSEN[0], "bookworm", "debian:12-slim"),
+    };
     let choose = async || {
         let script = paths.checkout().join("images/build-debian-base");
-        let local = format!("quartet-debian:{}", stamp::short(&stamp::digest([read(&script)?])));
+        let local = format!("quartet-debian:{suite}-{}", stamp::short(&stamp::digest([read(&script)?])));
         if exists(&local).await {
             return Ok(local);
         }
-        if exists(DEBIAN).await || is_published(&format!("docker.io/library/{DEBIAN}")).await {
-            return Ok(DEBIAN.to_owned());
+        if exists(published).await || is_published(&format!("docker.io/library/{published}")).await {
+            return Ok(published.to_owned());
         }
         packages::install(paths, packages::NODE_IMAGE).await?;
-        let build = Command::new(script).env("BASE", &local).deadline(IMAGE_DEADLINE);
+        let build = Command::new(script).env("BASE", &local).env("SUITE", suite).deadline(IMAGE_DEADLINE);
         build.logged(&paths.logs().join("images.log")).await.context("build the Debian base image")?;
         anyhow::Ok(local)
     };
-    Ok(CHOSEN.get_or_try_init(choose).await?)
+    Ok(chosen.get_or_try_init(choose).await?)
 }
 
 /// `variant` distinguishes images with the same content. `binaries` is the folder with the program of the image's name;
 /// without it, the image is a database's.
-async fn build_image(
+pub(super) async fn build_image(
     paths: &Paths,
     progress: &Progress,
     repository: &'static str,
@@ -127,14 +134,15 @@ async fn build_image(
     variant: &str,
     binaries: Option<&Path>,
 ) -> Result<Image> {
-    let debian = debian(paths).await?;
+    let debian = debian(paths, version).await?;
+    let server = repository.trim_end_matches(&format!("-{version}"));
     let files = paths.checkout().join("images");
     let (dockerfile, content) = match binaries {
         Some(folder) => (
             programs::without_compiling(&read(&paths.checkout().join(programs::DOCKERFILE))?, repository)?,
             stamp::digest_of_file(&folder.join(repository))?,
         ),
-        None => (read(&files.join(format!("{repository}.Dockerfile")))?, debian.to_owned()),
+        None => (read(&files.join(format!("{server}.Dockerfile")))?, debian.to_owned()),
     };
     let digest = stamp::digest([&dockerfile, &content]);
     let suffix = if variant.is_empty() { String::new() } else { format!("-{variant}") };
@@ -155,9 +163,8 @@ async fn build_image(
     } else if !variant.is_empty() {
         build = build.args(["--build-arg", &format!("VARIANT={variant}")]);
     }
-    if repository == "quartet-postgres" && debian != DEBIAN {
-        // A machine without a registry has no access to the PostgreSQL project's packages either.
-        build = build.args(["--build-arg", "NEWER="]);
+    if server != repository {
+        build = build.args(["--build-arg", &format!("VERSION={version}")]);
     }
     build.arg(&folder).deadline(IMAGE_DEADLINE).logged(&paths.logs().join("images.log")).await?;
     std::fs::remove_dir_all(&folder).ok();
@@ -214,11 +221,10 @@ pub async fn load(paths: &Paths, progress: &Progress, images: &[Image]) -> Resul
 }
 
 /// Also tags the images with their default names in the chart, so that the chart can be installed without values.
-pub async fn tag_as_released(images: &Images) -> Result<()> {
+pub async fn tag_as_released(images: &[&Image]) -> Result<()> {
     let names: Vec<_> = images
-        .of_chart()
         .iter()
-        .flat_map(|(_, image)| {
+        .flat_map(|image| {
             let name = |tag: &str| format!("docker.io/library/{}:{tag}", image.repository);
             [name(&image.tag), name(RELEASE)]
         })
@@ -236,8 +242,8 @@ fn missing_images(wanted: &[String], present: &str) -> Vec<String> {
 }
 
 /// Removes all images except those of the current and the previous build, from this machine and the hosts.
-pub async fn prune(images: &Images) -> Result<()> {
-    for (_, current) in images.of_chart() {
+pub async fn prune(images: &[&Image]) -> Result<()> {
+    for current in images {
         let repository = current.repository;
         let listed =
             Command::new("docker").args(["images", repository, "--format", "{{.Tag}}"]).text().await?;

@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use kube::Client;
 use serde_json::json;
 
-use super::images::Images;
+use super::images::{self, Images};
 use super::{CONTEXT, OPERATOR_NAMESPACE};
 use crate::command::Command;
 use crate::machine::tools;
@@ -47,12 +47,15 @@ pub async fn helm(paths: &Paths, chart: &Path, images: &Images, more: &[&str]) -
             set("tag", &image.tag),
         ]
     });
+    // See `Server::provide`. Earlier charts lack these values.
+    let newer = format!("--set-string=image.postgres17.tag={0},image.postgres18.tag={0}", images::RELEASE);
     let version = Command::new(tools::path(paths, "helm")).args(["version", "--short"]).text().await?;
     Command::new(tools::path(paths, "helm"))
         .args(["upgrade", "--install", RELEASE])
         .arg(chart)
         .args(["--kube-context", CONTEXT, "-n", OPERATOR_NAMESPACE])
         .args(own)
+        .args((chart == paths.checkout().join("charts/quartet")).then_some(newer))
         .args(more)
         .args(["--set-string", "image.pullPolicy=IfNotPresent"])
         .args(["--set", "console.write=true"])

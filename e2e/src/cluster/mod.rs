@@ -4,11 +4,11 @@ pub mod hosts;
 pub mod images;
 pub mod install;
 pub mod kind;
-mod newer_postgres;
 pub mod node_image;
 mod programs;
 pub mod ready;
 pub mod routes;
+pub mod servers;
 
 use anyhow::{Context, Result};
 use kube::config::{KubeConfigOptions, Kubeconfig};

@@ -6,7 +6,7 @@
 
 /// Defines a list of scenarios: name, function, options, description.
 macro_rules! scenarios {
-    ($($name:literal = $run:path $(, $how:ident $(($value:literal))?)*: $description:literal;)*) => {
+    ($($name:literal = $run:path $(, $how:ident $(($value:expr))?)*: $description:literal;)*) => {
         &[$(Scenario {
             name: $name,
             description: $description,
@@ -15,6 +15,7 @@ macro_rules! scenarios {
             on_kind: false,
             deadline: Duration::from_mins(10),
             by_default: false,
+            server: None,
             run: |stage| Box::pin($run(stage)),
         }$(.$how($($value)?))*),*]
     };
@@ -38,6 +39,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
+use crate::cluster::servers::Server;
 use crate::stage::Stage;
 
 #[derive(Clone, Copy)]
@@ -57,12 +59,19 @@ pub struct Scenario {
     pub deadline: Duration,
     /// Part of `cargo e2e test`. Others run by name or with `--all`.
     pub by_default: bool,
+    /// Its image is provided, and resources of its kind that name no version get this one.
+    pub server: Option<Server>,
     pub run: fn(Stage) -> LocalBoxFuture<'static, Result<()>>,
 }
 
 impl Scenario {
     const fn series(mut self, name: &'static str) -> Self {
         self.series = Some(name);
+        self
+    }
+
+    const fn server(mut self, server: Server) -> Self {
+        self.server = Some(server);
         self
     }
 

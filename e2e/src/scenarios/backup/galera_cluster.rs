@@ -1,10 +1,12 @@
 //! The tables of the bank, and one with large rows.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use jiff::{SignedDuration, Timestamp};
 use mysql_async::prelude::Queryable;
 use quartet_crds::galera_cluster::GaleraCluster;
 use serde_json::{Value, json};
 
+use super::steps::{self, BACKUP_DEADLINE};
 use super::{SOON, Saved, with};
 use crate::galera_cluster::{Cluster, DATABASE, USER};
 use crate::load::bank::{self, Account, BankLoad, Options, Report, Work};
@@ -50,10 +52,15 @@ impl Saved for Bank {
         Ok(())
     }
 
+    /// The time is after further writes, and before a table is dropped.
     async fn write_late(&mut self, cluster: &Cluster) -> Result<Option<String>> {
-        transfer(&connectable(cluster).await?).await?;
-        ensure!(checksums(cluster).await? != self.checksums, "the transfers have changed no table");
-        Ok(None)
+        let account = connectable(cluster).await?;
+        self.write(cluster, 1).await?;
+        let time = restorable(cluster).await?;
+        transfer(&account).await?;
+        account.connect().await?.query_drop(format!("DROP TABLE {LARGE}")).await?;
+        restorable(cluster).await?;
+        Ok(Some(time.to_string()))
     }
 
     async fn check(&self, cluster: &Cluster) -> Result<()> {
@@ -66,6 +73,19 @@ impl Saved for Bank {
         ensure!(is_denied, "a login with the old password: {old:?}");
         Ok(())
     }
+}
+
+/// A past time that can be restored, with all that was written so far.
+async fn restorable(cluster: &Cluster) -> Result<Timestamp> {
+    // The status rounds up.
+    let since = Timestamp::now() + SignedDuration::from_secs(1);
+    until("a restore point", BACKUP_DEADLINE, async || {
+        let until = steps::backups(&cluster.status().await?)?.restorable_until.map(|time| time.0);
+        until
+            .filter(|until| (since..Timestamp::now()).contains(until))
+            .with_context(|| format!("restorable until {until:?}"))
+    })
+    .await
 }
 
 /// A Service reaches new pods a moment after they are ready.

@@ -11,6 +11,7 @@ pub(super) mod short;
 pub(super) mod steps;
 mod storage_cluster;
 mod sync_cluster;
+mod vectors;
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ pub use bucket::Bucket;
 use serde_json::{Value, json};
 
 use super::Scenario;
+use crate::cluster::servers::{MARIADB_11_8, POSTGRES_17};
 use crate::stage::Stage;
 use crate::subject::{Kind, Subject};
 
@@ -28,9 +30,13 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "backup-storage" = life::run::<storage_cluster::Files>, on_kind, within_mins(15):
         "a member killed during a backup and a restore: only new blocks are sent, all files and objects are back";
     "backup-galera" = life::run::<galera_cluster::Bank>, on_kind, within_mins(25):
-        "a member killed during a backup and a restore: tables have their checksums, only the new password works";
+        "a member killed during a backup and a restore to a time: tables have their checksums, only the new password works";
+    "backup-galera-11-8" = life::run::<galera_cluster::Bank>, server(MARIADB_11_8), on_kind, within_mins(25):
+        "the same with MariaDB 11.8";
     "backup-sharded" = life::run::<sharded_database::Transfers>, on_kind, within_mins(25):
         "pods killed during a backup over HTTPS and a restore to a time amid transfers: the balances add up";
+    "backup-sharded-17" = life::run::<vectors::Vectors>, server(POSTGRES_17), on_kind, within_mins(25):
+        "the same with PostgreSQL 17 and pgvector: the nearest neighbors are found again";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };
@@ -97,6 +103,8 @@ async fn measure<S: Saved>(stage: &Stage, bucket: &Bucket, mebibytes: usize) -> 
 
     bucket.publish(stage).await?;
     cluster.change(json!({"backup": {"s3": bucket.s3()}})).await?;
+    // A GaleraCluster restarts for its binary log.
+    cluster.ready(TIMED_DEADLINE).await?;
     let backup = steps::backed_up(&cluster, None, TIMED_DEADLINE).await?;
     steps::lose(&cluster).await?;
 

@@ -185,7 +185,7 @@ async fn noise_digest(client: &mut Client) -> Result<String> {
 }
 
 /// Waits until the tables can be read.
-async fn client(cluster: &Cluster) -> Result<Client> {
+pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
     until("the tables to be read", SOON, async || {
         let mut client = cluster.client(&cluster.name).await?;
         client.rows("SELECT count(*) FROM accounts").await?;

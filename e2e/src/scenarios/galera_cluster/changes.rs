@@ -47,6 +47,18 @@ pub(super) async fn rolled_and_scaled(stage: Stage) -> Result<()> {
     report.one_reconnect_at_most()
 }
 
+pub(super) async fn upgraded(stage: Stage) -> Result<()> {
+    let (mut spec, wanted) =
+        (Cluster::spec(MEMBERS), stage.server.context("the scenario has no server")?.version);
+    (spec["version"], spec["tls"]) = (json!("10.11"), json!({"enabled": true}));
+    let test = LoadedCluster::with(&stage, spec, pools()).await?;
+    let before = version(&test).await?;
+    step(&test, "upgraded", json!({"version": wanted}), MEMBERS, 2).await?;
+    let after = version(&test).await?;
+    ensure!(before.starts_with("10.11") && after.starts_with(wanted), "from MariaDB {before} to {after}");
+    test.finish().await.map(drop)
+}
+
 fn restart() -> serde_json::Value {
     json!({"server": {"gcacheSize": "160Mi"}})
 }

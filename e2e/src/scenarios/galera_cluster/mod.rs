@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use super::Scenario;
 use super::operator::volume_growth;
+use crate::cluster::servers::MARIADB_11_8;
 use crate::galera_cluster::stand;
 
 /// Scenarios that have tight time limits, or break hosts, are exclusive. Those that change the spec or leave
@@ -29,6 +30,10 @@ use crate::galera_cluster::stand;
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-life" = life::whole, on_kind, by_default:
         "scaled from one to three members, killed, deleted: no acknowledged write is lost, the volumes are kept";
+    "galera-life-11-8" = life::whole, server(MARIADB_11_8), on_kind:
+        "the same with MariaDB 11.8: TLS, state transfers, and a crash of all members";
+    "galera-upgrade-11-8" = changes::upgraded, server(MARIADB_11_8), on_kind, exclusive, within_mins(20):
+        "from MariaDB 10.11 to 11.8 with TLS and under load: no acknowledged write is lost";
 
     // One series has all network faults that run beside others: the rules of a host share a chain and its counters.
     "galera-partitions" = partitions::partitioned, series("galera-network"), on_kind, within_mins(20):

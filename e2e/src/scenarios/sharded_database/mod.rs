@@ -6,14 +6,17 @@ mod settings;
 use std::time::Duration;
 
 use super::Scenario;
+use crate::cluster::servers::{POSTGRES_17, POSTGRES_18};
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "sharded-whole-life" = life::whole_life, on_kind, by_default:
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = life::primaries_lost, on_kind, exclusive, by_default:
         "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
-    "sharded-postgres-17" = settings::with_17, on_kind:
+    "sharded-whole-life-17" = life::whole_life, server(POSTGRES_17), on_kind:
+        "the whole life with PostgreSQL 17";
+    "sharded-postgres-17" = settings::run, server(POSTGRES_17), on_kind:
         "PostgreSQL 17 with extensions and a locale; switchovers and changed parameters lose no confirmed row";
-    "sharded-postgres-18" = settings::with_18, on_kind:
+    "sharded-postgres-18" = settings::run, server(POSTGRES_18), on_kind:
         "the same with PostgreSQL 18";
 };

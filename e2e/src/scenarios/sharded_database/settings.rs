@@ -16,17 +16,10 @@ use crate::wait::until;
 const DEADLINE: Duration = Duration::from_mins(4);
 const PROMOTE: &str = "quartet.dev/promote";
 
-pub(super) async fn with_17(stage: Stage) -> Result<()> {
-    run(stage, "17").await
-}
-
-pub(super) async fn with_18(stage: Stage) -> Result<()> {
-    run(stage, "18").await
-}
-
-async fn run(stage: Stage, version: &str) -> Result<()> {
+pub(super) async fn run(stage: Stage) -> Result<()> {
+    let version = stage.server.context("the scenario has no server")?.version;
     let spec = json!({
-        "version": version, "replication": {"mode": "sync"}, "router": {"replicas": 1}, "storage": {"size": "512Mi"},
+        "replication": {"mode": "sync"}, "router": {"replicas": 1}, "storage": {"size": "512Mi"},
         "parameters": {"jit": false, "random_page_cost": 1.5},
         "databases": [{
             "name": "app", "locale": "de_DE.UTF-8", "extensions": ["pg_trgm", "pg_stat_statements"],
