@@ -8,10 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use quartet_client::storage::admin::MEMBERS_MAX;
-use quartet_client::storage::s3::{HOSTS_FILE, S3Hosts, S3Key, S3Settings};
+use quartet_client::storage::s3::{HOSTS_FILE, PUBLIC_FILE, S3Hosts, S3Key, S3Public, S3Settings};
 use quartet_storage::{COPIES_MAX, S3, Settings};
 use quartet_supervise::files::{self, FileError};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::member::{BackupFiles, Member};
@@ -48,7 +49,8 @@ struct S3Options {
     #[arg(long = "s3", id = "s3", env = "QUARTET_S3", requires = "s3_settings")]
     listen: Option<SocketAddr>,
     /// JSON file with the domains, buckets and keys of S3, read again every second:
-    /// {"domains": [HOST], "buckets": [NAME], "keys": [{"accessKeyId", "secretAccessKey", "buckets"?, "readOnly"?}]}
+    /// {"domains": [HOST], "buckets": [NAME or {"name", "publicRead"}],
+    /// "keys": [{"accessKeyId", "secretAccessKey", "buckets"?, "readOnly"?, "canPublish"?}]}
     #[arg(long, env = "QUARTET_S3_SETTINGS", requires = "s3")]
     s3_settings: Option<PathBuf>,
     /// Multipart uploads are aborted so long after they began
@@ -95,10 +97,10 @@ pub(crate) async fn run(storage: Storage) -> anyhow::Result<()> {
         quartet_member::Settings { backups, ..member.settings(cluster.name.clone(), http, 1, Some(tokens))? };
     let port = if member.peers.is_none() { BLOCKS_PORT } else { 0 };
     let blocks = blocks.unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
-    let (s3, hosts) = s3.settings()?;
+    let (s3, hosts, public) = s3.settings()?;
     let settings = Settings { s3, ..cluster.settings(member, blocks) };
     let stops = stops()?;
-    let member = quartet_storage::start_with_hosts(settings, hosts).await?;
+    let member = quartet_storage::start_with_public(settings, hosts, public).await?;
     tracing::info!(id, %http, "serving");
     Ok(member.serve_until(stops).await?)
 }
@@ -121,14 +123,15 @@ impl Cluster {
 }
 
 impl S3Options {
-    fn settings(self) -> anyhow::Result<(Option<S3>, watch::Receiver<S3Hosts>)> {
+    fn settings(self) -> anyhow::Result<(Option<S3>, watch::Receiver<S3Hosts>, watch::Receiver<S3Public>)> {
         let Some((listen, path)) = self.listen.zip(self.s3_settings) else {
-            return Ok((None, watch::channel(S3Hosts::default()).1));
+            return Ok((None, watch::channel(S3Hosts::default()).1, watch::channel(S3Public::default()).1));
         };
-        let same = path.clone();
+        let (for_hosts, for_public) = (path.clone(), path.clone());
         let settings = files::follow(move || Ok(read_s3_settings(&path)?.0)).context("--s3-settings")?;
-        let hosts = files::follow(move || read_s3_hosts(&same)).context("--s3-settings")?;
-        Ok((Some(S3 { listen, settings, upload_expiry: self.s3_upload_expiry }), hosts))
+        let hosts = files::follow(move || read_s3_hosts(&for_hosts)).context("--s3-settings")?;
+        let public = files::follow(move || read_s3_public(&for_public)).context("--s3-settings")?;
+        Ok((Some(S3 { listen, settings, upload_expiry: self.s3_upload_expiry }), hosts, public))
     }
 }
 
@@ -136,26 +139,74 @@ impl S3Options {
 #[serde(deny_unknown_fields, default)]
 struct S3File {
     domains: Vec<String>,
-    buckets: Vec<String>,
-    keys: Vec<S3Key>,
+    buckets: Vec<BucketEntry>,
+    keys: Vec<KeyEntry>,
 }
 
-/// With the domains.
-fn read_s3_settings(path: &Path) -> Result<(S3Settings, Vec<String>), FileError> {
+#[derive(Deserialize)]
+#[serde(untagged, deny_unknown_fields, rename_all_fields = "camelCase")]
+#[serde(expecting = "buckets: each must be a name, or have name and publicRead (true or false)")]
+enum BucketEntry {
+    Name(String),
+    Fields {
+        name: String,
+        #[serde(default)]
+        public_read: bool,
+    },
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct KeyEntry {
+    access_key_id: String,
+    secret_access_key: String,
+    buckets: Option<Vec<String>>,
+    #[serde(default)]
+    read_only: bool,
+    #[serde(default)]
+    can_publish: bool,
+}
+
+/// With the domains, and what is public.
+fn read_s3_settings(path: &Path) -> Result<(S3Settings, Vec<String>, S3Public), FileError> {
     let S3File { domains, buckets, keys } = files::json(path)?;
-    let (settings, wrong) =
-        (S3Settings { buckets, keys }, |why| FileError::Wrong(format!("{}: {why}", path.display())));
+    let (mut settings, mut public) = (S3Settings::default(), S3Public::default());
+    for bucket in buckets {
+        if let BucketEntry::Fields { name, public_read: true } = &bucket {
+            public.buckets.push(name.clone());
+        }
+        let (BucketEntry::Name(name) | BucketEntry::Fields { name, .. }) = bucket;
+        settings.buckets.push(name);
+    }
+    for KeyEntry { access_key_id, secret_access_key, buckets, read_only, can_publish } in keys {
+        public.publishers.extend(can_publish.then(|| access_key_id.clone()));
+        settings.keys.push(S3Key { access_key_id, secret_access_key, buckets, read_only });
+    }
+    let wrong = |why| FileError::Wrong(format!("{}: {why}", path.display()));
     quartet_storage::check_s3_settings(&settings).map_err(wrong)?;
-    Ok((settings, quartet_storage::check_s3_domains(&domains).map_err(wrong)?))
+    Ok((settings, quartet_storage::check_s3_domains(&domains).map_err(wrong)?, public))
 }
 
 fn read_s3_hosts(settings: &Path) -> Result<S3Hosts, FileError> {
-    let mut hosts = match files::json(&settings.with_file_name(HOSTS_FILE)) {
-        Err(FileError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => S3Hosts::default(),
-        of_operator => of_operator?,
-    };
+    let mut hosts: S3Hosts = of_operator(&settings.with_file_name(HOSTS_FILE))?;
     hosts.domains.extend(read_s3_settings(settings)?.1);
     Ok(hosts)
+}
+
+fn read_s3_public(settings: &Path) -> Result<S3Public, FileError> {
+    let S3Public { buckets, publishers } = of_operator(&settings.with_file_name(PUBLIC_FILE))?;
+    let mut public = read_s3_settings(settings)?.2;
+    public.buckets.extend(buckets);
+    public.publishers.extend(publishers);
+    Ok(public)
+}
+
+/// Without Kubernetes, the file does not exist.
+fn of_operator<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
+    match files::json(path) {
+        Err(FileError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(T::default()),
+        read => read,
+    }
 }
 
 fn zone(text: &str) -> Result<String, String> {

@@ -90,7 +90,7 @@ filter?.addEventListener("submit", (event) => { event.preventDefault(); search()
 filter?.addEventListener("input", () => { clearTimeout(typing); typing = setTimeout(search, 250); });
 
 function search() {
-  const fields = ["bucket", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
+  const fields = ["bucket", "folder", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
   history.replaceState(null, "", fields.length ? "?" + new URLSearchParams(fields) : location.pathname);
   follow();
 }
@@ -270,7 +270,7 @@ async function put(files) {
 function putOne(file, progress, options = {}) {
   return new Promise((done) => {
     const request = new XMLHttpRequest();
-    request.open("POST", upload.dataset.upload + "?" + new URLSearchParams({ filename: file.name, ...options }));
+    request.open("POST", upload.dataset.upload + "?" + new URLSearchParams({ filename: (upload.dataset.folder ?? "") + file.name, ...options }));
     request.setRequestHeader("content-type", "application/octet-stream");
     request.upload.onprogress = ({ loaded, total }) => { progress.value = total ? loaded / total : 1; };
     request.onload = () => {

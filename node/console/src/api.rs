@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::fleet::{Detail, Fleet, Kind, Members, Resource};
 use crate::galera::Samples;
+use crate::sync::QueueSamples;
 
 pub(crate) struct Api {
     pub(crate) fleet: watch::Receiver<Fleet>,
@@ -26,6 +27,7 @@ pub(crate) struct Api {
     /// True if users can log out.
     pub(crate) has_login: bool,
     pub(crate) samples: Samples,
+    pub(crate) queue_samples: QueueSamples,
 }
 
 /// Timeout of members and servers. Slower ones are shown as unavailable.
@@ -43,6 +45,7 @@ impl Api {
             write,
             has_login,
             samples: Samples::default(),
+            queue_samples: QueueSamples::default(),
         }
     }
 

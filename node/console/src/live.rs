@@ -36,6 +36,8 @@ pub(crate) struct Search {
     pub(crate) after: Option<String>,
     /// On the page of a StorageCluster: the search is for objects in this bucket, not for files.
     pub(crate) bucket: Option<String>,
+    /// In that bucket. Empty, or with `/` at its end.
+    pub(crate) folder: Option<String>,
 }
 
 /// Kind, namespace and name of a resource. None for the overview.
@@ -52,6 +54,9 @@ impl View {
             return Ok(overview::content(&api.fleet.borrow(), search));
         };
         let resource = api.find(*kind, namespace, name)?;
+        if *kind == Kind::Storage && search.bucket.is_some() {
+            return storage::buckets::content(api, resource, search).await;
+        }
         let head = page::problems(&resource, api.fleet.borrow().problem.as_deref());
         let backups = resource.backups.as_ref().map(backups::section).unwrap_or_default();
         let content = match kind {
@@ -76,7 +81,8 @@ impl View {
             Kind::Galera => galera::frame(&resource),
             Kind::Sharded => sharded::frame(&resource),
         };
-        Ok(page::page(api, name, Some(&resource), search, &content, &frame))
+        let title = search.bucket.as_ref().filter(|_| *kind == Kind::Storage).unwrap_or(name);
+        Ok(page::page(api, title, Some(&resource), search, &content, &frame))
     }
 }
 

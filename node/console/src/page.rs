@@ -50,6 +50,7 @@ pub(crate) fn page(
                     input type="search" name="q" value=(search.q) placeholder=(frame.search)
                         aria-label=(frame.search) autocomplete="off" spellcheck="false";
                     @if let Some(bucket) = &search.bucket { input type="hidden" name="bucket" value=(bucket); }
+                    @if let Some(folder) = &search.folder { input type="hidden" name="folder" value=(folder); }
                     @if let Some(after) = &search.after { input type="hidden" name="after" value=(after); }
                 }
             }

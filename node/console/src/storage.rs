@@ -1,6 +1,7 @@
 //! The page of a StorageCluster: members, files, buckets and the replication queue.
 
-mod buckets;
+pub(crate) mod buckets;
+mod objects;
 mod s3;
 
 use std::sync::Arc;
@@ -49,7 +50,10 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/storage/{namespace}/{name}", get(seen))
         .route("/api/storage/{namespace}/{name}/files", post(upload))
         .route("/api/storage/{namespace}/{name}/files/{key}", get(download).delete(delete))
-        .route("/api/storage/{namespace}/{name}/buckets/{bucket}/objects", post(buckets::upload))
+        .route(
+            "/api/storage/{namespace}/{name}/buckets/{bucket}/objects",
+            post(objects::upload).get(objects::download).delete(objects::delete),
+        )
         .route("/api/storage/{namespace}/{name}/nodes/{node}/recover", post(recover))
 }
 
@@ -116,13 +120,16 @@ async fn upload(
 
 type File = Path<(String, String, Uuid)>;
 
-/// Downloads a file. Files can contain anything, so browsers must not show them as pages of this site.
 async fn download(
     State(api): Shared,
     resource: Resource,
     Path((_, _, key)): File,
 ) -> Result<Response, Failure> {
-    let found = client(&api, resource).await?.get(key).await?;
+    Ok(saved(client(&api, resource).await?.get(key).await?))
+}
+
+/// Files and objects can contain anything, so browsers must not show them as pages of this site.
+fn saved(found: reqwest::Response) -> Response {
     let kept: HeaderMap = [CONTENT_LENGTH, CONTENT_DISPOSITION]
         .into_iter()
         .filter_map(|name: HeaderName| found.headers().get(&name).map(|value| (name, value.clone())))
@@ -131,7 +138,7 @@ async fn download(
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
     ];
-    Ok((kept, own, Body::from_stream(found.bytes_stream())).into_response())
+    (kept, own, Body::from_stream(found.bytes_stream())).into_response()
 }
 
 async fn delete(
@@ -156,11 +163,14 @@ async fn recover(
 
 pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
     let (path, place) = match &search.bucket {
-        Some(bucket) => (format!("/buckets/{}/objects", in_url(bucket)), format!("the bucket {bucket}")),
+        Some(bucket) => (
+            format!("/buckets/{}/objects", in_url(bucket)),
+            format!("{bucket}/{}", search.folder.as_deref().unwrap_or_default()),
+        ),
         None => ("/files".to_owned(), "/files".to_owned()),
     };
     let above = html! {
-        form.drop #upload data-upload={ "/api" (resource.path()) (path) } {
+        form.drop #upload data-upload={ "/api" (resource.path()) (path) } data-folder=[search.bucket.as_ref().and(search.folder.as_ref())] {
             label {
                 b { "Drop files here" } " or click to choose. They are stored in " (place) "."
                 input type="file" multiple;
@@ -181,8 +191,8 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     Ok(html! {
         (nodes(&seen.nodes, &base, api.write))
         (lost(&seen.lost_files))
-        @if let Some(s3) = &seen.s3 { (buckets::content(s3, &page, search)) }
-        @if search.bucket.is_none() { (files(&seen.files, &base, &page, search, api.write)) }
+        @if let Some(s3) = &seen.s3 { (buckets::list(s3, &page)) }
+        (files(&seen.files, &base, &page, search, api.write))
         (queue(&seen.replication_queue))
     })
 }

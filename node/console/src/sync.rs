@@ -1,6 +1,7 @@
 //! The page of a SyncCluster: members, locks, queues and the cache, with a form for each operation.
 
 mod forms;
+mod queues;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::live::Search;
 use crate::page::{self, TableRow, figures, number, state, table};
 
 pub(crate) use forms::frame;
+pub(crate) use queues::QueueSamples;
 
 /// Maximum number of rows.
 const ROWS: usize = 100;
@@ -37,6 +39,8 @@ struct PageData {
     members: Vec<SeenMember>,
     locks: Vec<LockStatus>,
     queues: Vec<QueueStatus>,
+    #[serde(flatten)]
+    queue_load: queues::QueueLoad,
     /// Sums over all responding members, by the names in `/metrics`.
     figures: BTreeMap<String, u64>,
     /// Why locks and queues cannot be shown.
@@ -109,7 +113,8 @@ async fn forward(
 async fn load(api: &Api, cluster: &Members) -> PageData {
     // With invalid credentials, the page shows that no member answers.
     let (http, members) = (&api.http_of(cluster).unwrap_or_else(|_| api.http.clone()), &cluster.members);
-    let answers = join_all(members.iter().map(|member| ask(http, member))).await;
+    let answers = join_all(members.iter().map(|member| ask(http, member)));
+    let (answers, queue_load) = tokio::join!(answers, queues::load(api, http, members));
     let ready = members.iter().zip(&answers).find_map(|(member, (status, _))| {
         let status = status.as_ref().ok().filter(|status| status.ready)?;
         Some((member, status))
@@ -139,7 +144,7 @@ async fn load(api: &Api, cluster: &Members) -> PageData {
             problem: status.err().cloned(),
         }
     });
-    PageData { members: members.collect(), locks, queues, figures, problem }
+    PageData { members: members.collect(), locks, queues, queue_load, figures, problem }
 }
 
 async fn ask(http: &reqwest::Client, member: &Member) -> (Result<Status, String>, String) {
@@ -172,7 +177,9 @@ async fn contents(
 
 /// Sum of all series of a metric.
 fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
-    const WANTED: [&str; 8] = [
+    const WANTED: [&str; 10] = [
+        "state_bytes",
+        "state_capacity_bytes",
         "lock_held",
         "lock_waiting",
         "queue_inflight",
@@ -189,7 +196,8 @@ fn add_up(figures: &mut BTreeMap<String, u64>, metrics: &str) {
         let name = if labels.contains("hit=\"true\"") { "cache_hits_total" } else { name };
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts, never negative")]
         let value = value as u64;
-        *figures.entry(name.to_owned()).or_default() += value;
+        let sum = figures.entry(name.to_owned()).or_default();
+        *sum = sum.saturating_add(value);
     }
 }
 
@@ -198,11 +206,13 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     let of = |name: &str| seen.figures.get(name).copied().unwrap_or_default();
     let (hits, others) = (of("cache_hits_total"), of("cache_get_total"));
     let rate = (100 * hits).checked_div(hits + others).map_or("–".into(), |rate| format!("{rate} %"));
+    let used = (100 * of("state_bytes")).checked_div(of("state_capacity_bytes"));
     Ok(html! {
         (figures(&[
             ("Locks held", number(of("lock_held"))),
             ("Waiting for a lock", number(of("lock_waiting"))),
             ("Messages in flight", number(of("queue_inflight"))),
+            ("Capacity used", used.map_or("–".into(), |used| format!("{used} %"))),
             ("Cache hits", rate),
             ("Cache values", number(of("cache_items"))),
             ("Invalidations", number(of("cache_inval_total"))),
@@ -210,7 +220,7 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
         (members(&seen.members))
         @if let Some(problem) = &seen.problem { p.notice.bad { "Cannot show locks and queues: " (problem) } }
         @else {
-            (queues(&seen.queues, &search.q))
+            (queues::content(&seen.queues, &seen.queue_load, &search.q))
             (locks(&seen.locks, of("lock_held"), &search.q))
         }
     })
@@ -257,29 +267,6 @@ fn locks(locks: &[LockStatus], held: u64, wanted: &str) -> Markup {
             h2 { "Locks" }
             (table(&["Resource", "Mode", "Held by", "Expires in", "Waiting"], &rows, "There are no locks."))
             (page::shown(rows.len(), all, "locks"))
-        }
-    }
-}
-
-fn queues(queues: &[QueueStatus], wanted: &str) -> Markup {
-    let found: Vec<_> = queues.iter().filter(|queue| contains(&queue.queue, wanted)).collect();
-    let row = |queue: &&QueueStatus| {
-        let cells = html! {
-            td { b { (queue.queue) } }
-            td.number { (number(queue.ready)) }
-            td.number { (number(queue.in_flight)) }
-            td.number { (number(queue.delayed)) }
-            td.number.bad[queue.dead_lettered > 0] { (number(queue.dead_lettered)) }
-            td.number { (page::bytes(queue.bytes)) }
-        };
-        TableRow::new(&queue.queue, cells)
-    };
-    let rows: Vec<_> = found.iter().take(ROWS).map(row).collect();
-    html! {
-        section #queues {
-            h2 { "Queues" }
-            (table(&["Queue", "Ready", "In flight", "Delayed", "Dead", "Size"], &rows, "There are no messages."))
-            (page::shown(rows.len(), found.len() as u64, "queues"))
         }
     }
 }

@@ -12,20 +12,28 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use uuid::Uuid;
 
 use crate::blocks::CHUNK_BYTES;
-use crate::names::NamingError;
+use crate::names::{self, NamingError};
 use crate::naming::File;
+use crate::naming::message::{Keys, ObjectRead};
+use crate::pins::Pinned;
 use crate::read::Reader;
 use crate::storage::Storage;
+
+/// So little fits into the buffer of a socket, and needs neither a stream nor reserved memory.
+const SENT_AT_ONCE_BYTES: usize = 16 << 10;
 
 pub(crate) struct Download {
     storage: Arc<Storage>,
     /// What is left to read. The reader is that of the first range.
     ranges: VecDeque<(Uuid, Range<u64>)>,
     reader: Option<Reader>,
+    /// The records of the next ranges, as far as they are known.
+    files: VecDeque<File>,
     first: Option<Bytes>,
     /// Ends when the last piece was sent. A slow client then holds only one chunk in memory.
     sent: Option<oneshot::Receiver<()>>,
     _memory: OwnedSemaphorePermit,
+    _pinned: Option<Pinned>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -62,20 +70,46 @@ impl Download {
         known: Option<&File>,
     ) -> Result<Self, Unreadable> {
         ranges.retain(|(_, range)| !range.is_empty());
-        let known = ranges.front().zip(known).filter(|((key, _), file)| *key == file.key);
-        let is_local = ranges.len() == 1 && known.is_some_and(|(_, it)| it.held.contains(storage.view.node));
-        let reader =
-            known.map(|((_, range), file)| Reader::new(storage, file, range.start / CHUNK_BYTES as u64));
+        let known = known.filter(|file| ranges.front().is_some_and(|(key, _)| *key == file.key));
         let size_bytes = ranges.iter().map(|(_, range)| range.end - range.start).sum();
-        let memory = storage.memory.download(size_bytes, is_local).await.map_err(Unreadable::Refused)?;
-        let mut download =
-            Self { storage: Arc::clone(storage), ranges, reader, first: None, sent: None, _memory: memory };
+        let memory = storage.memory.download(size_bytes, ranges.len()).await.map_err(Unreadable::Refused)?;
+        let chunk = CHUNK_BYTES as u64;
+        let chunks: u64 = ranges.iter().map(|(_, it)| it.end.div_ceil(chunk) - it.start / chunk).sum();
+        let pinned = (chunks > 1).then(|| storage.pins.pin(ranges.iter().map(|(key, _)| *key).collect()));
+        let files = if pinned.is_some() && storage.view.layout().has_rules() {
+            let keys = ranges.iter().map(|(key, _)| key.as_bytes().to_vec()).collect();
+            let found = storage.names.objects(ObjectRead::Blocks(Keys { keys })).await?.blocks;
+            if found.len() < ranges.len() {
+                return Err(Unreadable::Deleted);
+            }
+            found.into_iter().map(names::file).collect::<Result<_, _>>()?
+        } else {
+            known.cloned().into_iter().collect()
+        };
+        let storage = Arc::clone(storage);
+        let mut download = Self {
+            storage,
+            ranges,
+            files,
+            reader: None,
+            first: None,
+            sent: None,
+            _memory: memory,
+            _pinned: pinned,
+        };
         download.first = download.read().await?;
         Ok(download)
     }
 
     /// An error aborts the connection, so that the client detects the incomplete response.
-    pub(crate) fn into_body(self) -> Body {
+    pub(crate) fn into_body(mut self) -> Body {
+        if let Some(all) =
+            self.first.take_if(|first| self.ranges.is_empty() && first.len() <= SENT_AT_ONCE_BYTES)
+        {
+            self.storage.metrics.sent(all.len() as u64);
+            // A copy, because a short range is a part of a whole chunk.
+            return Bytes::copy_from_slice(&all).into();
+        }
         Body::from_stream(stream::try_unfold(self, |mut download| async {
             if let Some(sent) = download.sent.take().filter(|_| !download.ranges.is_empty()) {
                 let _ = sent.await;
@@ -101,8 +135,11 @@ impl Download {
         let mut reader = if let Some(reader) = self.reader.take() {
             reader
         } else {
-            let file = names.file(key).await?.ok_or(Unreadable::Deleted)?;
-            Reader::new(&self.storage, &file, range.start / chunk_bytes)
+            let file = match self.files.pop_front() {
+                Some(file) => file,
+                None => names.file(key).await?.ok_or(Unreadable::Deleted)?,
+            };
+            Reader::for_client(&self.storage, &file, &range)
         };
         let chunk = match reader.next().await.and_then(|chunk| chunk.ok_or("the file is incomplete".into())) {
             Ok(chunk) => chunk,

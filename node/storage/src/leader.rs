@@ -8,7 +8,7 @@ use quartet_raft::MemberId;
 use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
-use crate::naming::message::{LEVEL, LEVEL_VERSION, command};
+use crate::naming::message::{LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, command};
 use crate::storage::Storage;
 use crate::{backup, s3};
 
@@ -31,7 +31,8 @@ pub(crate) async fn keep_leading(storage: &Storage) {
             limit_voters(storage).await;
             let _ = upkeep.run(storage).await;
             let _ = rebalance(storage, &mut emptied_since).await;
-        } else {
+        }
+        if !storage.view.layout().has_rules() {
             let _ = raise_level(storage).await;
         }
     }
@@ -40,10 +41,14 @@ pub(crate) async fn keep_leading(storage: &Storage) {
 /// A member of an older version would skip the commands of the level, and its state would diverge.
 async fn raise_level(storage: &Storage) -> Result<(), NamingError> {
     let (report, versions) = (storage.shell.report().await, storage.shell.versions());
-    let is_supported =
-        |id: &MemberId| *id == report.id || versions.get(id).is_some_and(|it| *it >= LEVEL_VERSION);
-    if report.groups.first().is_some_and(|group| group.configuration.members().iter().all(is_supported)) {
-        storage.names.execute(command::Kind::Level(LEVEL)).await?;
+    let Some(members) = report.groups.first().map(|group| group.configuration.members()) else {
+        return Ok(());
+    };
+    let has = |id: &MemberId, version| *id == report.id || versions.get(id).is_some_and(|it| *it >= version);
+    for (level, version) in [(RULES_LEVEL, RULES_LEVEL_VERSION), (LEVEL, LEVEL_VERSION)] {
+        if level > storage.view.layout().level && members.iter().all(|id| has(id, version)) {
+            return storage.names.execute(command::Kind::Level(level)).await.map(drop);
+        }
     }
     Ok(())
 }

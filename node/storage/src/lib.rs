@@ -7,6 +7,7 @@
 //! | `exchange` | HTTP between members: blocks and health checks |
 //! | `upload`, `read`, `download` | write a block to all its owners at once; read it from any of them, with checksums |
 //! | `repair`, `sweep`, `scrub` | fetch missing copies; delete unused blocks; find missing and damaged copies |
+//! | `pins` | the blocks that downloads still need |
 //! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
 //! | `backup` | sends blocks to a bucket, and fetches them from there |
 //! | `mysql` | the copy of the metadata in MySQL |
@@ -26,6 +27,7 @@ mod metrics;
 mod mysql;
 mod names;
 pub mod naming;
+mod pins;
 mod placement;
 mod read;
 mod refusals;
@@ -38,5 +40,5 @@ mod storage;
 mod sweep;
 mod upload;
 
-pub use run::{COPIES_MAX, RunError, S3, Settings, start, start_with_hosts};
+pub use run::{COPIES_MAX, RunError, S3, Settings, start, start_with_hosts, start_with_public};
 pub use s3::{check_s3_domains, check_s3_settings};

@@ -23,6 +23,10 @@ const SCALED_BYTES: (u64, u64) = (32 << 20, 2 << 30);
 const CHUNK: u64 = CHUNK_BYTES as u64;
 /// Measured peak of a large upload at full speed, with the copies that the member receives for the uploads of others.
 const UPLOAD_BYTES: u64 = 7 << 20;
+/// The buffers of a connection to another member.
+const RELAY_BYTES: u64 = 3 * CHUNK;
+/// The record, range and pin of each block of a download.
+const BLOCK_BYTES: u64 = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub(crate) struct Memory {
     large_downloads: Share,
     small_uploads: Share,
     large_uploads: Share,
+    /// For the connections over which downloads read the copies of other members.
+    relays: Share,
 }
 
 impl Memory {
@@ -47,6 +53,7 @@ impl Memory {
             large_downloads: Share::new("large downloads", scaled / 8),
             small_uploads: Share::new("small uploads", scaled / 16),
             large_uploads: Share::new("large uploads", scaled / 16 * 3),
+            relays: Share::new("reads from other members", (scaled / 32).max(4 * RELAY_BYTES)),
         }
     }
 
@@ -68,14 +75,21 @@ impl Memory {
         self.records_bytes
     }
 
-    /// Reserves memory until the permit is dropped. A copy from another member also needs buffers for that connection.
+    /// Reserves memory until the permit is dropped.
     pub(crate) async fn download(
         &self,
         size_bytes: u64,
-        local: bool,
+        blocks: usize,
     ) -> Result<OwnedSemaphorePermit, Refusal> {
         let share = if size_bytes <= CHUNK { &self.small_downloads } else { &self.large_downloads };
-        share.take(if local { CHUNK } else { 4 * CHUNK }).await
+        share.take(CHUNK * (1 + blocks as u64 * BLOCK_BYTES / CHUNK)).await
+    }
+
+    /// Reserves a connection to another member. Also returns whether it may be kept while the client reads: half of them
+    /// serve one chunk at a time, so that slow clients cannot use up all.
+    pub(crate) async fn relay(&self) -> Result<(OwnedSemaphorePermit, bool), Refusal> {
+        let permit = self.relays.take(RELAY_BYTES).await?;
+        Ok((permit, self.relays.free_bytes.available_permits() as u64 >= self.relays.bytes / 2))
     }
 
     /// Reserves memory until the permit is dropped. `size_bytes`: None if unknown.
@@ -140,10 +154,10 @@ mod tests {
             std::iter::from_fn(take).map(Result::unwrap).collect::<Vec<_>>()
         };
         let held = [
-            all(&|| tokio::task::unconstrained(memory.download(1 << 30, true)).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.download(1 << 30, 1)).now_or_never()),
             all(&|| tokio::task::unconstrained(memory.upload(None, &counts)).now_or_never()),
             all(&|| tokio::task::unconstrained(memory.upload(Some(CHUNK), &counts)).now_or_never()),
-            all(&|| tokio::task::unconstrained(memory.download(1, true)).now_or_never()),
+            all(&|| tokio::task::unconstrained(memory.download(1, 1)).now_or_never()),
         ];
         assert_eq!(held.each_ref().map(Vec::len), [256, 50, 128, 64]);
         drop(held);

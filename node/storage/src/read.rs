@@ -1,9 +1,12 @@
 //! Reads a file from any copy and checks each chunk. The next copy replaces one that fails. Damage is reported.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
 use uuid::Uuid;
 
 use crate::blocks::{Block, BlockError, CHUNK_BYTES, Digests};
@@ -11,6 +14,9 @@ use crate::exchange::{PeerError, RemoteBlock};
 use crate::naming::{File, KnownNode, NodeSet};
 use crate::scrub::report_damage;
 use crate::storage::Storage;
+
+/// A connection that fails sooner was closed before, and its member has not stalled.
+const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Reader {
     storage: Arc<Storage>,
@@ -27,12 +33,18 @@ pub(crate) struct Reader {
     open: Option<(u16, Source)>,
     next: u64,
     errors: Vec<String>,
+    /// For a client: the chunk after the last one that it wants.
+    client_end: Option<u64>,
 }
 
 enum Source {
     /// With the last chunk, whose buffer is used again.
     Local(Arc<Block>, Bytes),
-    Remote(RemoteBlock),
+    Remote {
+        block: RemoteBlock,
+        chunks_left: u64,
+        _memory: Option<OwnedSemaphorePermit>,
+    },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +89,14 @@ impl Reader {
             open: None,
             next: first,
             errors: Vec::new(),
+            client_end: None,
         }
+    }
+
+    /// For a client, which may be slow and is one of many.
+    pub(crate) fn for_client(storage: &Arc<Storage>, file: &File, bytes: &Range<u64>) -> Self {
+        let chunk = CHUNK_BYTES as u64;
+        Self { client_end: Some(bytes.end.div_ceil(chunk)), ..Self::new(storage, file, bytes.start / chunk) }
     }
 
     /// The member that the last chunk came from.
@@ -93,19 +112,32 @@ impl Reader {
         }
         let length = usize::try_from(self.size_bytes - from).unwrap_or(usize::MAX).min(CHUNK_BYTES);
         loop {
+            let has_waited = matches!(self.open, Some((_, Source::Remote { .. })));
+            let began = Instant::now();
             let (node, mut source) = match self.open.take() {
                 Some(open) => open,
                 None => self.open_next().await?,
             };
             match source.chunk(self.next, length).await {
-                Ok(chunk) => {
+                Ok(mut chunk) => {
                     self.next += 1;
-                    self.open = Some((node, source));
+                    if let Source::Remote { block, chunks_left: 0, .. } = source {
+                        block.close().await;
+                        // The chunk would keep the larger buffer of the connection.
+                        chunk = Bytes::copy_from_slice(&chunk);
+                        self.copies.push_front(node);
+                    } else {
+                        self.open = Some((node, source));
+                    }
                     // A copy that is damaged here may be the only good one for a later chunk.
                     self.copies.extend(std::mem::take(&mut self.failed).iter());
                     self.is_refreshed = false;
                     self.errors.clear();
                     return Ok(Some(chunk));
+                }
+                // The other member closes a connection that a slow client has held up for long.
+                Err(ReadError::Unavailable(_)) if has_waited && began.elapsed() < CLOSED_WITHIN => {
+                    self.copies.push_front(node)
                 }
                 Err(error) => self.failed(node, &error),
             }
@@ -140,7 +172,17 @@ impl Reader {
             let nodes = self.storage.view.nodes();
             let known: Option<&KnownNode> = nodes.iter().find(|known| known.ordinal == node);
             let known = known.ok_or_else(|| ReadError::Unavailable("unknown address".into()))?;
-            Source::Remote(self.storage.peers.read(known, self.key, self.next, self.size_bytes).await?)
+            let (mut memory, mut chunks_left) = (None, u64::MAX);
+            if let Some(end) = self.client_end {
+                let relay = self.storage.memory.relay().await;
+                let (permit, is_kept) =
+                    relay.map_err(|busy| ReadError::Unavailable(busy.detail().message.clone()))?;
+                (memory, chunks_left) =
+                    (Some(permit), if is_kept { end.saturating_sub(self.next).max(1) } else { 1 });
+            }
+            let block =
+                self.storage.peers.read(known, self.key, self.next, chunks_left, self.size_bytes).await?;
+            Source::Remote { block, chunks_left, _memory: memory }
         };
         if source.digests().digest() != self.digest {
             return Err(ReadError::Damaged("checksum mismatch with the file's record".into()));
@@ -188,7 +230,7 @@ impl Source {
     fn digests(&self) -> &Digests {
         match self {
             Self::Local(block, _) => block.digests(),
-            Self::Remote(block) => block.digests(),
+            Self::Remote { block, .. } => block.digests(),
         }
     }
 
@@ -200,7 +242,10 @@ impl Source {
                 *last = block.chunk_into(used, number).await?.into();
                 last.clone()
             }
-            Self::Remote(block) => block.chunk(length).await?,
+            Self::Remote { block, chunks_left, .. } => {
+                *chunks_left -= 1;
+                block.chunk(length).await?
+            }
         };
         if chunk.len() == length && self.digests().matches(number, &chunk) {
             Ok(chunk)

@@ -13,13 +13,13 @@ use tokio::sync::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::blocks::{Incoming, blocking};
-use crate::exchange::Transfer;
+use crate::exchange::{DiskSpace, Transfer};
 use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
 use crate::naming::File;
 use crate::naming::message::{Copy, Failed, Progress, Work, WorkList, answer, command, query};
 use crate::read::Reader;
+use crate::scrub;
 use crate::storage::Storage;
-use crate::{backup, scrub};
 
 /// Copies fetched at the same time.
 const PARALLEL_COPIES: usize = 8;
@@ -27,8 +27,10 @@ const PARALLEL_COPIES: usize = 8;
 const BATCH_SIZE: u32 = 128;
 /// Waits so long for more work, to do it in one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// How often to ask whether deleted blocks are still needed for a backup.
-const AFTER_BACKUP_MS: u64 = 1000;
+/// How often to ask whether deleted blocks are still needed for a backup or a download.
+const STILL_NEEDED_MS: u64 = 1000;
+/// With this much room, a volume of any size is not almost full.
+const ENOUGH_FREE_BYTES: u64 = 4 << 30;
 const RETRY_WITHOUT_LEADER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -85,22 +87,37 @@ impl Repair {
         let node = storage.view.node;
         let by = Copy { node: node.into(), incarnation: own.incarnation.as_bytes().to_vec() };
         let (mut failures, mut next_due, mut after) = (0, None, Vec::new());
+        let mut removed_after = Vec::new();
         loop {
-            let work =
-                Work { node: node.into(), now_ms: now_ms(), all, after: after.clone(), limit: BATCH_SIZE };
+            let work = Work {
+                node: node.into(),
+                now_ms: now_ms(),
+                all,
+                after: after.clone(),
+                limit: BATCH_SIZE,
+                removed_after: removed_after.clone(),
+            };
             let answer::Kind::Work(mut list) = storage.names.query(query::Kind::Work(work)).await? else {
                 return Err(unexpected_answer());
             };
             if list.next_due_ms > 0 {
                 next_due = Some(next_due.unwrap_or(u64::MAX).min(list.next_due_ms));
             }
-            if !list.remove.is_empty() && backup::keeps_deleted(storage).await {
-                list.remove.clear();
-                next_due = Some(next_due.unwrap_or(u64::MAX).min(now_ms() + AFTER_BACKUP_MS));
+            // An earlier version begins at the first block again.
+            let last = list.remove.last().filter(|last| **last > removed_after).cloned();
+            let listed = list.remove.len();
+            let waits_for_backup = keep_needed(storage, &mut list.remove).await;
+            if list.remove.len() < listed {
+                next_due = Some(next_due.unwrap_or(u64::MAX).min(now_ms() + STILL_NEEDED_MS));
             }
+            let has_advanced = last.is_some() && !waits_for_backup;
+            removed_after = last.unwrap_or(removed_after);
             after = list.copy.last().map_or(after, |file| file.key.clone());
             let more = list.more;
             if list.copy.is_empty() && list.remove.is_empty() {
+                if more && has_advanced {
+                    continue;
+                }
                 return Ok((failures, next_due));
             }
             let progress = self.execute(storage, list, by.clone()).await;
@@ -188,6 +205,23 @@ impl Repair {
         incoming.finish().await.map_err(|error| error.to_string())?;
         Ok(reader.source())
     }
+}
+
+/// Takes the blocks off the list that a backup or a download still needs, unless the volume is almost full. Returns true
+/// if that is a backup, which needs all. A backup that starts later does not need them.
+async fn keep_needed(storage: &Storage, remove: &mut Vec<Vec<u8>>) -> bool {
+    let is_short = |space: DiskSpace| space.free_bytes <= (space.total_bytes / 20).min(ENOUGH_FREE_BYTES);
+    if remove.is_empty() || storage.disk_space().await.is_ok_and(is_short) {
+        return false;
+    }
+    if storage.backup.is_running() || storage.peers.may_back_up().await {
+        remove.clear();
+        return true;
+    }
+    let keys: Vec<Uuid> = remove.iter().filter_map(|key| Uuid::from_slice(key).ok()).collect();
+    let pinned = [storage.pins.among(&keys), storage.peers.pinned(&keys).await].concat();
+    remove.retain(|key| pinned.iter().all(|pinned| pinned.as_bytes() != key.as_slice()));
+    false
 }
 
 fn failure(storage: &Storage, key: &[u8], error: &str) -> Failed {

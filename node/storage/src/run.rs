@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quartet_client::storage::s3::{S3Hosts, S3Settings};
+use quartet_client::storage::s3::{S3Hosts, S3Public, S3Settings};
 use quartet_member::{Running, StartError};
 use quartet_replica::GroupId;
 use quartet_replica::engine::EngineSettings;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::blocks::{BlockStore, Journal};
 use crate::exchange::Peers;
 use crate::naming::{self, Naming, View};
+use crate::s3::Exposure;
 use crate::storage::{Opened, Storage};
 
 pub const COPIES_MAX: u32 = 7;
@@ -114,13 +115,22 @@ pub async fn start_with_hosts(
     settings: Settings,
     hosts: watch::Receiver<S3Hosts>,
 ) -> Result<Running, RunError> {
+    start_with_public(settings, hosts, watch::channel(S3Public::default()).1).await
+}
+
+/// The same, with what may be read without a key.
+pub async fn start_with_public(
+    settings: Settings,
+    hosts: watch::Receiver<S3Hosts>,
+    public: watch::Receiver<S3Public>,
+) -> Result<Running, RunError> {
     let security = &settings.member.security;
     let members_port =
         Bounded::bind(settings.blocks, MEMBERS_CONNECTIONS_MAX).await?.with_tls(security, Port::Members);
     let s3_port = match &settings.s3 {
         Some(s3) => {
             let port = Bounded::bind(s3.listen, S3_CONNECTIONS_MAX).await?;
-            Some((port.with_tls(security, Port::Clients), hosts))
+            Some((port.with_tls(security, Port::Clients), Exposure { hosts, public }))
         }
         None => None,
     };

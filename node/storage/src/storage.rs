@@ -12,7 +12,6 @@ use quartet_client::storage::admin::VOTERS_MAX;
 use quartet_client::storage::{NodeRole, NodeState, NodeStatus, node_name};
 use quartet_member::{Role, Shell, Snapshots};
 use quartet_replica::engine::Report;
-use quartet_serve::access::{Audience, guard};
 use quartet_serve::server::{Bounded, Server};
 use tokio::sync::watch;
 
@@ -24,10 +23,14 @@ use crate::metrics::Metrics;
 use crate::names::{NamingClient, NamingError, now_ms, timestamp};
 use crate::naming::View;
 use crate::naming::message::NodeSummary;
+use crate::pins::Pins;
 use crate::repair::Repair;
 use crate::{Settings, backup, leader, mysql, s3, scrub, service, sweep};
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The member that receives an upload ends it if its client is too slow. The slowest client that it accepts needs
+/// 70 minutes for the largest signed chunk, and the other members get nothing meanwhile.
+const CHUNK_PAUSE_MAX: Duration = Duration::from_mins(90);
 
 pub(crate) struct Storage {
     pub(crate) settings: Settings,
@@ -38,6 +41,7 @@ pub(crate) struct Storage {
     pub(crate) store: BlockStore,
     pub(crate) peers: Peers,
     pub(crate) identity: watch::Sender<Option<Identity>>,
+    pub(crate) pins: Pins,
     pub(crate) repair: Repair,
     pub(crate) backup: backup::State,
     pub(crate) metrics: Metrics,
@@ -47,7 +51,7 @@ pub(crate) struct Storage {
     pub(crate) created_buckets: s3::CreatedBuckets,
     /// Taken when they are served.
     members_port: Mutex<Option<Bounded>>,
-    s3_port: Mutex<Option<(Bounded, s3::Hosts)>>,
+    s3_port: Mutex<Option<(Bounded, s3::Exposure)>>,
 }
 
 /// What is opened before the replica starts.
@@ -57,7 +61,7 @@ pub(crate) struct Opened {
     pub(crate) journal: Journal,
     pub(crate) peers: Peers,
     pub(crate) members_port: Bounded,
-    pub(crate) s3_port: Option<(Bounded, s3::Hosts)>,
+    pub(crate) s3_port: Option<(Bounded, s3::Exposure)>,
 }
 
 impl Storage {
@@ -74,6 +78,7 @@ impl Storage {
             store,
             peers,
             identity: watch::Sender::new(None),
+            pins: Pins::default(),
             repair: Repair::default(),
             metrics: Metrics::default(),
             journal,
@@ -167,10 +172,7 @@ impl Role for Storage {
     fn other_ports(self: Arc<Self>) -> Vec<(Bounded, Router)> {
         let port = self.s3_port.lock().unwrap_or_else(PoisonError::into_inner).take();
         let settings = self.settings.s3.clone();
-        let security = self.settings.member.security.clone();
-        let serve = |((port, hosts), settings)| {
-            (port, guard(s3::router(self, settings, hosts), &security, Audience::S3))
-        };
+        let serve = |((port, exposure), settings)| (port, s3::router(self, settings, exposure));
         port.zip(settings).map(serve).into_iter().collect()
     }
 
@@ -226,7 +228,8 @@ impl Role for Storage {
     async fn work(self: Arc<Self>) {
         let port = self.members_port.lock().unwrap_or_else(PoisonError::into_inner).take();
         // Dropped together with this future when the member stops.
-        let _server = port.map(|port| Server::start(port, exchange::router(Arc::clone(&self))));
+        let _server = port
+            .map(|port| Server::start_relayed(port, exchange::router(Arc::clone(&self)), CHUNK_PAUSE_MAX));
         tokio::join!(
             keep_registered(Arc::clone(&self)),
             self.keep_checking_members(),
@@ -234,6 +237,7 @@ impl Role for Storage {
             sweep::keep_sweeping(&self),
             scrub::keep_scrubbing(&self),
             leader::keep_leading(&self),
+            s3::keep_expiring(&self),
             mysql::keep_copying(&self),
             backup::clear_error_at_end(&self),
         );

@@ -61,6 +61,35 @@ async fn equal(cluster: &Cluster, url: &str) {
     .await;
 }
 
+/// Another writer commits after the leader has read the position. It also takes the tables, so the leader cannot retry.
+async fn an_overtaken_writer_changes_nothing(cluster: &Cluster, url: &str) {
+    let mut other = Conn::new(Opts::from_url(url).unwrap()).await.unwrap();
+    for statement in [
+        "BEGIN",
+        "UPDATE quartet_position SET step = step + 1, cluster = 'other'",
+        "UPDATE nodes SET zone = 'newer'",
+    ] {
+        other.query_drop(statement).await.unwrap();
+    }
+    let waiting = "SELECT info FROM information_schema.processlist WHERE info RLIKE '^(UPDATE|INSERT).*quartet_position'";
+    // Any command moves the position.
+    cluster.client(0).delete(uuid::Uuid::new_v4()).await.ok();
+    until_true("the leader waits for the position", async || {
+        rows(url, waiting).await.is_some_and(|it| !it.is_empty())
+    })
+    .await;
+    other.query_drop("COMMIT").await.unwrap();
+    cluster
+        .leader("the leader has given up", |it| {
+            it.mysql
+                .as_ref()
+                .and_then(|it| it.error.as_ref())
+                .is_some_and(|it| it.contains("belong to cluster other"))
+        })
+        .await;
+    assert_eq!(rows(url, "SELECT IFNULL(zone, '') FROM nodes").await.unwrap(), ["newer".to_owned()].into());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tables_follow_the_cluster_and_catch_up_after_faults() {
     let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
@@ -106,6 +135,8 @@ async fn the_tables_follow_the_cluster_and_catch_up_after_faults() {
     rows(&url, "UPDATE files SET original_filename = 'lost' LIMIT 1").await.unwrap();
     cluster.recover(0).await;
     equal(&cluster, &url).await;
+
+    an_overtaken_writer_changes_nothing(&cluster, &url).await;
 
     // Somebody else's table is never touched.
     rows(&url, "CREATE DATABASE taken; CREATE TABLE taken.files AS SELECT 'theirs' AS name").await.unwrap();

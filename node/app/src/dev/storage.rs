@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use futures::FutureExt;
 use quartet_client::storage::node_name;
-use quartet_client::storage::s3::{REGION, S3Hosts, S3Key, S3Settings};
+use quartet_client::storage::s3::{REGION, S3Hosts, S3Key, S3Public, S3Settings};
 use quartet_console::fleet::{Detail, S3Login};
 use quartet_storage::{RunError, S3};
 use tokio::sync::watch;
@@ -45,6 +45,7 @@ impl Storage {
         let (_, keys) = watch::channel(S3Settings { buckets: Vec::new(), keys: vec![key] });
         let domains = vec!["localhost".to_owned(), "s3.localhost".to_owned()];
         let (_, hosts) = watch::channel(S3Hosts { domains, namespace: None });
+        let (_, public) = watch::channel(S3Public { buckets: Vec::new(), publishers: vec![S3_KEY.into()] });
         for ordinal in 0..MEMBERS {
             let port = self.storage_base.checked_add(ordinal);
             let port = port.context("--storage-base leaves no room for all members")?;
@@ -55,7 +56,7 @@ impl Storage {
                 s3: s3.get(usize::from(ordinal)).map(|listen| S3::new(*listen, keys.clone())),
                 ..quartet_storage::Settings::new(member, (Ipv4Addr::LOCALHOST, 0).into())
             };
-            let member = quartet_storage::start_with_hosts(settings, hosts.clone()).await;
+            let member = quartet_storage::start_with_public(settings, hosts.clone(), public.clone()).await;
             let member = member.map_err(|error| match error {
                 RunError::Listen(_) => anyhow::Error::new(error).context("--storage-base"),
                 other => other.into(),

@@ -2,16 +2,13 @@
 
 import json
 import sys
-import time
 from urllib.request import urlopen
 
 import boto3
+from clients import until
 
 s3 = boto3.client("s3")
 upload = s3.create_multipart_upload(Bucket="declared", Key="left")["UploadId"]
 s3.upload_part(Bucket="declared", Key="left", UploadId=upload, PartNumber=1, Body=b"part")
-deadline = time.monotonic() + 60
-while "Uploads" in s3.list_multipart_uploads(Bucket="declared"):
-    assert time.monotonic() < deadline, "the upload has not expired"
-    time.sleep(0.1)
+until("the upload has expired", lambda: "Uploads" not in s3.list_multipart_uploads(Bucket="declared"))
 assert [node["copies"] for node in json.load(urlopen(f"{sys.argv[1]}/nodes"))["nodes"]] == [0, 0, 0]

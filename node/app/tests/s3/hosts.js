@@ -106,6 +106,13 @@ async function dev(site) {
   deepEqual([await upload({ filename }, "one"), await upload({ filename }, "two"), await read("app", filename)], [201, 409, "one"]);
   deepEqual([await upload({ filename, replace: true }, ""), await read("app", filename)], [201, ""]);
   equal(await upload({ filename: "../images/cat.png", replace: true }, "wrong"), 400);
+  const object = (method, key) => send(`${site}${target}?${new URLSearchParams({ key })}`, { method });
+  await upload({ filename: "images/deep/er" }, "four");
+  const { s3 } = JSON.parse((await send(`${site}/api/storage/default/files?bucket=app&folder=images/`)).text);
+  deepEqual([s3.folders, s3.objects.at(-1).key, s3.usage.objects], [["images/deep/"], filename, (await keys("app")).length]);
+  equal((await object("GET", "images/deep/er")).text, "four");
+  for (const key of ["../images/cat.png", "..", "images/x/../deep/er", filename]) equal((await object("DELETE", key)).status, 204);
+  deepEqual([(await object("DELETE", "")).status, (await object("GET", filename)).status, await read("app", "images/deep/er")], [400, 404, "four"]);
   deepEqual(JSON.parse((await send(`${site}/api/storage/default/files`)).text).files.files, []);
   const all = (await send(`${site}/api`)).text;
   equal(JSON.stringify(JSON.parse(all)), all, "a key is repeated");

@@ -6,7 +6,7 @@ pub(crate) mod tools;
 use std::process::Command;
 
 use quartet_test_support::installed::{python, run, tests_folder};
-use quartet_test_support::{Cluster, until};
+use quartet_test_support::{Cluster, random, sized, until};
 use serde_json::json;
 
 const SECRET: &str = "a/secret+of-the-test";
@@ -57,6 +57,10 @@ async fn script(name: &str, cluster: &Cluster) {
     let folder = tests_folder("s3");
     let mut command = client(python(&folder), cluster.s3[0]);
     command
+        .current_dir(cluster.folder())
+        .env("SETTINGS", cluster.s3_settings())
+        .env("SEED", random().u32(..).to_string())
+        .env("LONG", sized("", "1"))
         .arg(folder.join(name))
         .arg(cluster.url(0))
         .args(cluster.s3.iter().map(|port| format!("http://127.0.0.1:{port}")));
@@ -76,4 +80,17 @@ async fn generated_requests_get_the_answers_of_another_implementation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_is_not_completed_expires() {
     script("expiry.py", &start(&["storage", "--s3-upload-expiry", "5 s"]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_and_forms_may_do_what_a_model_allows() {
+    script("access.py", &start(&["storage"]).await).await;
+}
+
+/// With one copy, most parts are read from other members.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_clients_are_served_up_to_the_limits() {
+    let memory = sized("32Mi", "512Mi");
+    let role = ["storage", "--copies", "1", "--health-timeout", "1m", "--memory-limit", memory];
+    script("slow.py", &configured(Cluster::start(&role).await).await).await;
 }

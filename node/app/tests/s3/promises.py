@@ -1,4 +1,4 @@
-"""What docs/s3.md promises beyond the generated requests. Arguments: the URL of /files, then those of S3."""
+"""What docs/s3.md promises beyond the generated requests."""
 
 import base64
 import hashlib
@@ -9,53 +9,16 @@ import sys
 import unittest
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+from xml.etree import ElementTree
 
-import boto3
 import urllib3
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSRequest
-from botocore.config import Config
-from botocore.credentials import Credentials
-from botocore.exceptions import ClientError
 from botocore.session import get_session
-
-FILES, *MEMBERS = sys.argv[1:]
-B, SECRET = "declared", os.environ["AWS_SECRET_ACCESS_KEY"]
-http = urllib3.PoolManager(retries=False)
-
-
-def client(key="app", member=0, secret=SECRET, **config):
-    config = Config(retries={"max_attempts": 0}, **config)
-    return boto3.client("s3", endpoint_url=MEMBERS[member], aws_access_key_id=key, aws_secret_access_key=secret, config=config)
-
-
-s3, v4 = client(), client(signature_version="s3v4")
-
-
-def code(call, **arguments):
-    try:
-        call(**arguments)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return "ok"
-
-
-def read(key):
-    return s3.get_object(Bucket=B, Key=key)["Body"].read()
+from clients import B, FILES, MEMBERS, client, code, http, read, s3, signed, until, v4
 
 
 def crc32(content):
     return base64.b64encode(zlib.crc32(content).to_bytes(4, "big")).decode()
-
-
-def signed(method, path, body=b"", payload=None, unsigned={}, **headers):
-    """`payload` replaces the SHA-256 of the body. `unsigned` headers are added after signing."""
-    request = AWSRequest(method, MEMBERS[0] + path, {name.replace("_", "-"): value for name, value in headers.items()}, body)
-    signer = S3SigV4Auth(Credentials("app", SECRET), "s3", "us-east-1")
-    if payload:
-        signer.payload = lambda _: payload
-    signer.add_auth(request)
-    return http.request(method, request.url, body=body, headers={**request.headers, **unsigned})
 
 
 class Promises(unittest.TestCase):
@@ -90,9 +53,13 @@ class Promises(unittest.TestCase):
             "upload_part": {**of_upload, "PartNumber": 1}, "upload_part_copy": {**of_upload, "PartNumber": 1, "CopySource": "other/a"},
             "complete_multipart_upload": of_upload, "abort_multipart_upload": of_upload,
             "create_bucket": {}, "delete_bucket": {}, "delete_bucket_cors": {},
+            "delete_bucket_policy": {}, "delete_bucket_lifecycle": {}, "delete_bucket_tagging": {}, "delete_object_tagging": {"Key": "a"},
+            "put_bucket_policy": {"Policy": "{}"}, "put_bucket_lifecycle_configuration": {}, "put_bucket_acl": {"ACL": "private"},
+            "put_bucket_tagging": {"Tagging": {"TagSet": []}}, "put_object_tagging": {"Key": "a", "Tagging": {"TagSet": []}},
             "put_bucket_cors": {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}},
         }
         reads = {"get_object": {"Key": "a"}, "list_objects": {}, "list_objects_v2": {}, "list_parts": of_upload, "list_multipart_uploads": {}}
+        reads |= {"get_bucket_acl": {}, "get_object_acl": {"Key": "a"}, "get_object_tagging": {"Key": "a"}, "get_bucket_policy_status": {}}
         for name, arguments in {**writes, **reads}.items():
             self.assertEqual(code(getattr(limited, name), Bucket="other", **arguments), "AccessDenied", name)
             self.assertEqual(code(getattr(reader, name), Bucket="other", **arguments), "ok" if name in reads else "AccessDenied", name)
@@ -104,23 +71,21 @@ class Promises(unittest.TestCase):
 
     def test_every_other_operation_and_option_is_not_implemented(self):
         s3.put_object(Bucket=B, Key="kept", Body=b"kept")
-        options = {"ACL": "public-read", "ServerSideEncryption": "AES256", "StorageClass": "GLACIER", "Tagging": "a=b", "WriteOffsetBytes": 4,
+        options = {"ACL": "public-read", "ServerSideEncryption": "AES256", "StorageClass": "GLACIER", "WriteOffsetBytes": 4,
                    "ObjectLockLegalHoldStatus": "ON", "WebsiteRedirectLocation": "/", "GrantRead": "id=a", "ExpectedBucketOwner": "1"}
         for name, value in options.items():
             self.assertEqual(code(s3.put_object, Bucket=B, Key="kept", Body=b"", **{name: value}), "NotImplemented", name)
         self.assertEqual(code(s3.put_bucket_versioning, Bucket=B, VersioningConfiguration={"Status": "Enabled"}), "NotImplemented")
         self.assertEqual(code(s3.delete_object, Bucket=B, Key="kept", VersionId="1"), "NotImplemented")
         # Every request of the SDK's own list that differs from a supported one only by a parameter.
-        supported = {"cors", "delete", "uploads", "location", "versions", "list-type=2"}
+        supported = {"cors", "delete", "uploads", "location", "versions", "list-type=2", "acl", "policy", "policyStatus", "lifecycle", "tagging"}
         model = get_session().get_service_model("s3")
         for operation in map(model.operation_model, model.operation_names):
             method, (path, _, query) = operation.http["method"], operation.http["requestUri"].partition("?")
-            if query and query not in supported and operation.name not in ("GetBucketVersioning", "GetObjectTagging"):
+            if query and query not in supported and operation.name != "GetBucketVersioning":
                 path = path.replace("{Bucket}", B).replace("{Key+}", "kept")
                 answer = signed(method, f"{path}?{query}")
                 self.assertEqual(answer.status, 501, (operation.name, answer.data))
-        form = s3.generate_presigned_post(B, "kept")
-        self.assertEqual(http.request("POST", form["url"], fields={**form["fields"], "file": ("a", b"")}).status, 501)
         self.assertEqual(read("kept"), b"kept")
 
     def test_if_none_match_has_one_winner_and_readers_see_whole_objects(self):
@@ -174,6 +139,7 @@ class Promises(unittest.TestCase):
         for _ in range(2):
             answer = s3.complete_multipart_upload(**where, MultipartUpload=listed, ChecksumCRC32=crc32(b"".join(parts)), IfNoneMatch="*")
             self.assertEqual(answer["ETag"], f'"{etag}-2"')
+            self.assertEqual(answer["Location"], f"{MEMBERS[0]}/{B}/joined")
         self.assertTrue(read("joined") == b"".join(parts))
         self.assertEqual(s3.get_object(Bucket=B, Key="joined", Range="bytes=-5")["Body"].read(), parts[0][-2:] + b"end")
         self.assertEqual(s3.get_object(Bucket=B, Key="joined", PartNumber=2)["Body"].read(), b"end")
@@ -196,8 +162,94 @@ class Promises(unittest.TestCase):
         self.assertEqual(preflight(page), (403, None))
 
     def test_a_client_that_waits_to_send_its_body_must_reconnect_after_a_refusal(self):
-        answer = signed("PUT", f"/{B}/a", b"a", unsigned={"expect": "100-continue"}, x_amz_tagging="a=b")
+        answer = signed("PUT", f"/{B}/a", b"a", unsigned={"expect": "100-continue"}, x_amz_storage_class="GLACIER")
         self.assertEqual((answer.status, answer.headers["connection"]), (501, "close"))
+
+    def test_headers_are_returned_as_they_were_sent(self):
+        names = ["content-disposition", "expires", "cache-control", "content-type", "content-language", "x-amz-meta-a"]
+        values = ['attachment; filename="é.pdf"', "0", "-1", "2030-01-01T00:00:00Z", "=?x?Q?=?="]
+        for value, encoding in [(value, "utf-8") for value in values] + [("é", "latin-1")]:
+            sent = dict.fromkeys(names, value.encode(encoding))
+            self.assertEqual(signed("PUT", f"/{B}/odd", b"odd", unsigned=sent, **dict.fromkeys(names, value)).status, 200, value)
+            answer = signed("GET", f"/{B}/odd", range="bytes=0-0,2-2", if_modified_since="0", if_none_match='"a", W/"b"')
+            self.assertEqual((answer.data, {name: answer.headers[name].encode("latin-1") for name in names}), (b"odd", sent))
+        self.assertEqual(signed("GET", f"/{B}/odd?response-expires=0").headers["expires"], "0")
+        # Such requests are checked like all others.
+        odd = {"Bucket": B, "Key": "odd", "ContentDisposition": "é"}
+        self.assertEqual(signed("PUT", f"/{B}/odd", unsigned={"expires": "1"}, expires="0").status, 403)
+        self.assertEqual(signed("PUT", f"/{B}/odd", b"a", hashlib.sha256(b"b").hexdigest(), expires="0").status, 400)
+        self.assertEqual(signed("PUT", f"/{B}/odd", if_match='"a", "b"').status, 412)
+        self.assertEqual(code(client("reader").put_object, **odd), "AccessDenied")
+        self.assertEqual(code(s3.copy_object, **odd, CopySource=f"{B}/odd", MetadataDirective="REPLACE"), "ok")
+        self.assertEqual(code(s3.create_multipart_upload, **odd), "ok")
+        for presigner in s3, v4:
+            url = presigner.generate_presigned_url("put_object", {"Bucket": B, "Key": "odd"})
+            self.assertEqual(http.request("PUT", url, body=b"a", headers={"expires": "0"}).status, 200)
+            twice = urllib3.HTTPHeaderDict([("content-type", "text/html")] * 2)
+            self.assertEqual(http.request("PUT", url, body=b"a", headers=twice).status, 400)
+
+    def test_xml_keeps_line_breaks_and_errors_have_the_id_of_their_request(self):
+        keys = sorted(f"Icon{end}" for end in ["\r", "\n", "\r\n", "\t", "\x85", "\u2028", "&#13;"])
+        for key in keys:
+            signed("PUT", f"/{B}/{quote(key)}", b"<\r")
+        for query in "", "&list-type=2", "&versions":
+            listing = ElementTree.fromstring(signed("GET", f"/{B}?prefix=Icon{query}").data)
+            self.assertEqual([key.text for key in listing.findall(".//{*}Key")], keys)
+        self.assertEqual(read(keys[0]), b"<\r")
+        for answer in signed("GET", f"/{B}/missing"), signed("GET", f"/{B}?website"), http.request("PUT", MEMBERS[0]):
+            self.assertEqual(ElementTree.fromstring(answer.data).findtext("RequestId"), answer.headers["x-amz-request-id"])
+
+    def test_tags_follow_their_object(self):
+        def tags(key):
+            return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=B, Key=key)["TagSet"]}
+
+        s3.put_object(Bucket=B, Key="tagged", Tagging="a+b=%C3%A9%26&c")
+        s3.copy_object(Bucket=B, Key="same", CopySource=f"{B}/tagged")
+        s3.copy_object(Bucket=B, Key="changed", CopySource=f"{B}/tagged", Tagging="d=e", TaggingDirective="REPLACE")
+        self.assertEqual([tags("same"), tags("changed")], [{"a b": "é&", "c": ""}, {"d": "e"}])
+        where = {"Bucket": B, "Key": "tagged"}
+        upload = {**where, "UploadId": s3.create_multipart_upload(**where, Tagging="f=g")["UploadId"]}
+        part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"a")["ETag"]}
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+        for wrong in "a=1&a=2", "=a", "a" * 129, "&".join("abcdefghijk"):
+            self.assertEqual(code(s3.put_object, **where, Tagging=wrong), "InvalidTag")
+        self.assertEqual((tags("tagged"), s3.get_object(**where)["TagCount"]), ({"f": "g"}, 1))
+        s3.delete_object_tagging(**where)
+        self.assertEqual((tags("tagged"), read("tagged")), ({}, b"a"))
+        self.assertEqual(code(s3.get_bucket_tagging, Bucket=B), "NoSuchTagSet")
+        s3.put_bucket_tagging(Bucket=B, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+        self.assertEqual(s3.get_bucket_tagging(Bucket=B)["TagSet"], [{"Key": "a", "Value": "b"}])
+
+    def test_lifecycle_rules_delete_only_what_they_name(self):
+        def listed():
+            return [it["Key"] for it in s3.list_objects_v2(Bucket="aging")["Contents"]]
+
+        s3.create_bucket(Bucket="aging")
+        kept = [("and/large", 3, "a=b"), ("and/other", 2, "a=c"), ("and/small", 1, "a=b"), ("days/a", 0, ""), ("off/a", 0, ""), ("tmp", 2, "a=b")]
+        for key, size, tags in kept + [("and/due", 2, "a=b&c=d"), ("tag", 0, "e="), ("tmp/a", 0, "")]:
+            s3.put_object(Bucket="aging", Key=key, Body=b"a" * size, Tagging=tags)
+        past = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>"
+        filters = ["tmp/", "<prefix>tmp/</prefix>", "<Prefix><![CDATA[tmp/]]></Prefix>", "<Tag/>", "<And><Tags><Key>a</Key></Tags></And>"]
+        ends = ["<Days>0</Days>", "<Days>-1</Days>", "<Days>1y</Days>", "<Days>1,000</Days>", "<Date>2020-01-01T01:00:00Z</Date>", "<Date>0001-01-01T00:00:00Z</Date>", ""]
+        for wrong in [f"<Filter>{it}</Filter>{past}" for it in filters] + [f"<Expiration>{it}</Expiration>" for it in ends]:
+            xml = f"<LifecycleConfiguration><Rule><Status>Enabled</Status>{wrong}</Rule></LifecycleConfiguration>"
+            self.assertEqual(signed("PUT", "/aging?lifecycle", xml.encode()).status, 400, wrong)
+        rules = [
+            {"Filter": {"Prefix": "days/"}, "Expiration": {"Days": 1}},
+            {"Filter": {"Prefix": "off/"}, "Status": "Disabled"},
+            {"Filter": {"And": {"Prefix": "and/", "Tags": [{"Key": "a", "Value": "b"}], "ObjectSizeGreaterThan": 1, "ObjectSizeLessThan": 3}}},
+            {"Filter": {"Tag": {"Key": "e", "Value": ""}}},
+            {"Filter": {}, "Expiration": {"ExpiredObjectDeleteMarker": True}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}},
+            {"Prefix": "tmp/"},
+        ]
+        rules = [{"ID": str(id), "Status": "Enabled", "Expiration": {"Date": "2020-01-01T00:00:00Z"}, **rule} for id, rule in enumerate(rules)]
+        s3.put_bucket_lifecycle_configuration(Bucket="aging", LifecycleConfiguration={"Rules": rules})
+        self.assertEqual(s3.get_bucket_lifecycle_configuration(Bucket="aging")["Rules"][0], rules[0])
+        until("the last object has expired", lambda: "tmp/a" not in listed())
+        self.assertEqual(listed(), [key for key, *_ in kept])
+        self.assertRegex(s3.head_object(Bucket="aging", Key="days/a")["Expiration"], '00:00:00 GMT", rule-id="0"$')
+        s3.delete_bucket_lifecycle(Bucket="aging")
+        self.assertEqual(code(s3.get_bucket_lifecycle_configuration, Bucket="aging"), "NoSuchLifecycleConfiguration")
 
     def test_objects_are_not_files(self):
         s3.put_object(Bucket=B, Key="object", Body=b"object")

@@ -1,27 +1,22 @@
-//! The part of the page with buckets, and with the objects of one of them.
+//! The list of buckets, and the page of one of them.
 
-use axum::body::Body;
-use axum::extract::{Path, Query, State};
-use axum::http::header::CONTENT_LENGTH;
-use axum::http::{HeaderMap, StatusCode};
-use futures::StreamExt;
 use maud::{Markup, html};
 use quartet_input::text::in_url;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::s3::{self, Bucket, Object};
-use crate::api::{Failure, Shared, detail};
+use super::s3::{self, Bucket, Entries, Object, Usage};
+use crate::api::{Api, Failure, detail};
 use crate::fleet::{Resource, S3Login};
 use crate::live::Search;
-use crate::page::{self, TableRow, bytes, table};
+use crate::page::{self, TableRow, bytes, number, table};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Listing {
     buckets: Vec<Bucket>,
     /// Of the bucket in the request.
-    objects: Vec<Object>,
-    /// `after` of the next page.
-    next: Option<String>,
+    #[serde(flatten)]
+    entries: Entries,
+    usage: Option<Usage>,
     /// Why the lists are incomplete. The rest of the page does not need S3.
     problem: Option<String>,
 }
@@ -48,53 +43,25 @@ impl Listing {
         let Some(name) = &search.bucket else { return Ok(()) };
         let bucket = find(&self.buckets, name)?;
         let after = search.after.as_deref().unwrap_or_default();
-        (self.objects, self.next) = s3::objects(http, login, bucket, &search.q, after).await?;
+        let prefix = format!("{}{}", search.folder.as_deref().unwrap_or_default(), search.q);
+        let delimiter = if search.folder.is_some() { "/" } else { "" };
+        self.entries = s3::objects(http, login, bucket, &prefix, delimiter, after).await?;
+        self.usage = s3::usage(http, login, bucket).await;
         Ok(())
     }
 }
 
-fn find<'a>(buckets: &'a [Bucket], name: &str) -> Result<&'a Bucket, Failure> {
+pub(super) fn find<'a>(buckets: &'a [Bucket], name: &str) -> Result<&'a Bucket, Failure> {
     let bucket = buckets.iter().find(|bucket| bucket.name == name);
     bucket.ok_or_else(|| Failure::NotFound(format!("Bucket {name} not found.")))
 }
 
-#[derive(Deserialize)]
-pub(super) struct Upload {
-    filename: String,
-    #[serde(default)]
-    replace: bool,
-}
-
-pub(super) async fn upload(
-    State(api): Shared,
-    resource: Resource,
-    Path((_, _, bucket)): Path<(String, String, String)>,
-    Query(Upload { filename: key, replace }): Query<Upload>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<StatusCode, Failure> {
-    // A URL cannot have dots as a segment: the object would get another key or bucket.
-    if key.split('/').any(|part| matches!(part, "" | "." | "..")) {
-        return Err(Failure::Invalid("filename: no part of it may be empty, . or ..".into()));
-    }
-    let length = headers.get(CONTENT_LENGTH);
-    let length = length.ok_or_else(|| Failure::Invalid("The header content-length is missing.".into()))?;
+pub(super) fn connect(api: &Api, resource: Resource) -> Result<(reqwest::Client, S3Login), Failure> {
     let login = resource.s3.ok_or_else(|| Failure::Unavailable("The console has no key for S3.".into()))?;
-    let http = api.http_of(&detail!(resource, StorageCluster))?;
-    let buckets = s3::buckets(&http, &login).await?;
-    let (bucket, mut body) = (find(&buckets, &bucket)?, body.into_data_stream());
-    if !replace && s3::objects(&http, &login, bucket, &key, "").await?.0.iter().any(|it| it.key == key) {
-        // Browsers read the answer only when they have sent everything.
-        while let Some(Ok(_)) = body.next().await {}
-    } else if s3::put(&http, &login, bucket, &key, (length, reqwest::Body::wrap_stream(body)), replace)
-        .await?
-    {
-        return Ok(StatusCode::CREATED);
-    }
-    Err(Failure::Conflict(format!("{key} already exists in the bucket {}.", bucket.name)))
+    Ok((api.http_of(&detail!(resource, StorageCluster))?, login))
 }
 
-pub(super) fn content(listing: &Listing, page: &str, search: &Search) -> Markup {
+pub(super) fn list(listing: &Listing, page: &str) -> Markup {
     let link = |bucket: &str| format!("{page}?bucket={}", in_url(bucket));
     let row = |bucket: &Bucket| {
         let cells = html! {
@@ -110,42 +77,80 @@ pub(super) fn content(listing: &Listing, page: &str, search: &Search) -> Markup 
             @if let Some(problem) = &listing.problem { p.notice.warn { (problem) } }
             @if listing.problem.is_none() || !rows.is_empty() { (table(&["Bucket", "Age"], &rows, "There are no buckets.")) }
         }
-        @if let Some(bucket) = search.bucket.as_ref().filter(|_| listing.problem.is_none()) {
-            @let first = format!("{}&q={}", link(bucket), in_url(&search.q));
-            section #objects {
-                h2 { "Objects in " (bucket) }
-                (objects(&listing.objects))
-                p.pages {
-                    a href=(page) { "Back to files" }
-                    @if search.after.is_some() { a href=(first) { "First page" } }
-                    @if let Some(next) = &listing.next { a href={ (first) "&after=" (in_url(next)) } { "Next page" } }
+    }
+}
+
+/// The page of a bucket.
+pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
+    let search = Search { folder: Some(search.folder.clone().unwrap_or_default()), ..search.clone() };
+    let (page, (http, login)) = (resource.path(), connect(api, resource)?);
+    Ok(bucket(&load(&http, Some(&login), &search).await.unwrap_or_default(), &page, &search, api.write))
+}
+
+fn bucket(listing: &Listing, page: &str, search: &Search, write: bool) -> Markup {
+    let Some(bucket) = search.bucket.as_ref().filter(|_| listing.problem.is_none()) else {
+        return list(listing, page);
+    };
+    let (folder, Entries { folders, objects, next }) =
+        (search.folder.as_deref().unwrap_or_default(), &listing.entries);
+    let link = |folder: &str| format!("{page}?bucket={}&folder={}", in_url(bucket), in_url(folder));
+    let of_folder = |key: &String| {
+        let cells = html! { td { a href=(link(key)) { b { (label(key, folder)) } } } td {} td {} td {} @if write { td {} } };
+        TableRow::new(in_url(key), cells)
+    };
+    let of_object = |Object { key, size_bytes, etag, modified_at }: &Object| {
+        let url = format!("/api{page}/buckets/{}/objects?key={}", in_url(bucket), in_url(key));
+        let cells = html! {
+            td { a href=(url) download=(label(key, folder)) { (label(key, folder)) } }
+            td.number { (bytes(*size_bytes)) }
+            td { code { (etag) } }
+            td.number { (page::age(Some(*modified_at)).unwrap_or_default()) }
+            @if write {
+                td { button.plain data-method="DELETE" data-call=(url) data-confirm={ "Delete " (label(key, "")) "?" } { "Delete" } }
+            }
+        };
+        TableRow::new(in_url(key), cells)
+    };
+    let rows: Vec<_> = folders.iter().map(of_folder).chain(objects.iter().map(of_object)).collect();
+    let heads = &["Name", "Size", "ETag", "Age", ""][..4 + usize::from(write)];
+    let first = format!("{}&q={}", link(folder), in_url(&search.q));
+    html! {
+        p.summary #usage {
+            a href=(page) { "All buckets" }
+            @if let Some(usage) = &listing.usage {
+                span { "objects " b { (number(usage.objects)) } }
+                span { "size " b { (bytes(usage.size_bytes)) } }
+            }
+        }
+        section #objects {
+            h2 {
+                a href=(link("")) { (bucket) }
+                @for (end, _) in folder.match_indices('/') {
+                    " / " a href=(link(&folder[..=end])) { (label(folder[..end].rsplit('/').next().unwrap_or_default(), "")) }
                 }
+            }
+            (table(heads, &rows, "There are no objects."))
+            p.pages {
+                @if search.after.is_some() { a href=(first) { "First page" } }
+                @if let Some(next) = next { a href={ (first) "&after=" (in_url(next)) } { "Next page" } }
             }
         }
     }
 }
 
-fn objects(objects: &[Object]) -> Markup {
-    let row = |object: &Object| {
-        let cells = html! {
-            td { (object.key) }
-            td.number { (bytes(object.size_bytes)) }
-            td { code { (object.etag) } }
-            td.number { (page::age(Some(object.modified_at)).unwrap_or_default()) }
-        };
-        TableRow::new(&object.key, cells)
-    };
-    table(
-        &["Key", "Size", "ETag", "Age"],
-        &objects.iter().map(row).collect::<Vec<_>>(),
-        "There are no objects.",
-    )
+/// The name of a key in its folder.
+fn label(key: &str, folder: &str) -> String {
+    key.strip_prefix(folder)
+        .filter(|name| !name.is_empty())
+        .unwrap_or(key)
+        .replace(char::is_control, "\u{fffd}")
 }
 
 #[cfg(test)]
 mod tests {
     use axum::Router;
     use axum::extract::RawQuery;
+    use axum::http::StatusCode;
     use axum::routing::get;
 
     use super::*;
@@ -179,18 +184,21 @@ mod tests {
             access_key_id: "id".into(),
             secret_access_key: "secret".into(),
         };
-        let search = Search { q: "<b> ".into(), after: None, bucket: Some(bucket.into()) };
+        let search = Search { q: "<b> ".into(), after: None, bucket: Some(bucket.into()), folder: None };
         let http = quartet_client::http().build().unwrap();
         let listing = load(&http, Some(&login), &search).await.unwrap();
         server.abort();
-        content(&listing, "/page", &search).into_string()
+        super::bucket(&listing, "/page", &search, true).into_string()
     }
 
     #[tokio::test]
     async fn keys_stay_text_in_cells_and_links() {
         let page = shown("backups").await;
-        assert!(page.contains("<td>&lt;b&gt; &amp;+</td>") && page.contains("<code>abc</code>"), "{page}");
-        assert!(page.contains("/page?bucket=backups&amp;q=%3Cb%3E%20&amp;after=%3Cb%3E%20%26%2B"), "{page}");
+        assert!(page.contains(">&lt;b&gt; &amp;+</a>") && page.contains("<code>abc</code>"), "{page}");
+        assert!(
+            page.contains("/page?bucket=backups&amp;folder=&amp;q=%3Cb%3E%20&amp;after=%3Cb%3E%20%26%2B"),
+            "{page}"
+        );
     }
 
     #[tokio::test]
@@ -200,7 +208,7 @@ mod tests {
         {
             let page = shown(bucket).await;
             assert!(
-                page.contains(why) && page.contains(">backups</a>") && !page.contains("Objects in"),
+                page.contains(why) && page.contains(">backups</a>") && !page.contains("All buckets"),
                 "{page}"
             );
         }

@@ -1,4 +1,4 @@
-//! Lists and uploads through S3. The console has a key, and no token for the operator's port.
+//! Requests to S3. The console has a key, and no token for the operator's port.
 
 use std::time::Duration;
 
@@ -57,7 +57,29 @@ struct Buckets {
 #[serde(rename_all = "PascalCase", default)]
 struct Page {
     contents: Vec<Object>,
+    common_prefixes: Vec<CommonPrefix>,
     is_truncated: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CommonPrefix {
+    prefix: String,
+}
+
+/// One page of a listing.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Entries {
+    pub(super) folders: Vec<String>,
+    pub(super) objects: Vec<Object>,
+    /// `after` of the next page.
+    pub(super) next: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Usage {
+    pub(super) objects: u64,
+    pub(super) size_bytes: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -71,16 +93,25 @@ pub(super) async fn buckets(http: &reqwest::Client, login: &S3Login) -> Result<V
     Ok(get::<AllBuckets>(http, login, "/", "").await?.buckets.bucket)
 }
 
-/// One page, and `after` of the next one.
+/// None if it is unknown. Earlier versions do not report it.
+pub(super) async fn usage(http: &reqwest::Client, login: &S3Login, bucket: &Bucket) -> Option<Usage> {
+    let request = signed(http, login, Method::HEAD, &format!("/{}", in_url(&bucket.name)), EMPTY);
+    let answer = request.timeout(TIMEOUT).send().await.ok()?;
+    let number = |name| answer.headers().get(name)?.to_str().ok()?.parse().ok();
+    Some(Usage { objects: number("x-quartet-objects")?, size_bytes: number("x-quartet-bytes")? })
+}
+
 pub(super) async fn objects(
     http: &reqwest::Client,
     login: &S3Login,
     bucket: &Bucket,
     prefix: &str,
+    delimiter: &str,
     after: &str,
-) -> Result<(Vec<Object>, Option<String>), Failure> {
+) -> Result<Entries, Failure> {
     // Sorted by name, as the signature needs it. Keys are encoded, because XML cannot contain all characters.
     let query = [
+        ("delimiter", delimiter),
         ("encoding-type", "url"),
         ("list-type", "2"),
         ("max-keys", OBJECTS),
@@ -89,14 +120,42 @@ pub(super) async fn objects(
     ];
     let query = query.iter().filter(|(_, value)| !value.is_empty());
     let query: Vec<_> = query.map(|(name, value)| format!("{name}={}", in_url(value))).collect();
-    let Page { mut contents, is_truncated } =
+    let Page { mut contents, common_prefixes, is_truncated } =
         get(http, login, &format!("/{}", in_url(&bucket.name)), &query.join("&")).await?;
+    let decoded = |key: &str| percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
     for object in &mut contents {
-        object.key = percent_decode_str(&object.key.replace('+', " ")).decode_utf8_lossy().into_owned();
+        object.key = decoded(&object.key);
         object.etag.retain(|c| c != '"');
     }
-    let next = contents.last().filter(|_| is_truncated).map(|last| last.key.clone());
-    Ok((contents, next))
+    let folders: Vec<_> = common_prefixes.iter().map(|it| decoded(&it.prefix)).collect();
+    let next = contents.last().map(|last| &last.key).max(folders.last()).filter(|_| is_truncated).cloned();
+    Ok(Entries { folders, objects: contents, next })
+}
+
+/// A request without a body.
+pub(super) async fn object(
+    http: &reqwest::Client,
+    login: &S3Login,
+    method: Method,
+    bucket: &Bucket,
+    key: &str,
+) -> Result<Response, Failure> {
+    // The request would be for the bucket.
+    if key.is_empty() {
+        return Err(Failure::Invalid("key: must not be empty".into()));
+    }
+    let answer =
+        tokio::time::timeout(4 * TIMEOUT, signed(http, login, method, &path(bucket, key), EMPTY).send())
+            .await;
+    let answer = answer.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+    if answer.status() == StatusCode::NOT_FOUND {
+        return Err(Failure::NotFound("The object was deleted.".into()));
+    }
+    succeeded(answer).await
+}
+
+fn path(bucket: &Bucket, key: &str) -> String {
+    format!("/{}/{}", in_url(&bucket.name), in_url(key).replace("%2F", "/"))
 }
 
 /// False if the object exists and may not be replaced.
@@ -108,7 +167,7 @@ pub(super) async fn put(
     (length, body): (&HeaderValue, reqwest::Body),
     replace: bool,
 ) -> Result<bool, Failure> {
-    let target = format!("/{}/{}", in_url(&bucket.name), in_url(key).replace("%2F", "/"));
+    let target = path(bucket, key);
     let request =
         signed(http, login, Method::PUT, &target, "UNSIGNED-PAYLOAD").header(CONTENT_LENGTH, length);
     let request = if replace { request } else { request.header(IF_NONE_MATCH, "*") };
@@ -116,7 +175,7 @@ pub(super) async fn put(
     if answer.status() == StatusCode::PRECONDITION_FAILED {
         return Ok(false);
     }
-    text(answer).await.map(|_| true)
+    succeeded(answer).await.map(|_| true)
 }
 
 async fn get<T: DeserializeOwned>(
@@ -128,7 +187,8 @@ async fn get<T: DeserializeOwned>(
     let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let request = signed(http, login, Method::GET, &target, EMPTY).timeout(TIMEOUT);
     let answer = request.send().await.map_err(|error| failed(&error))?;
-    quick_xml::de::from_str(&text(answer).await?).map_err(|error| failed(&error))
+    let text = succeeded(answer).await?.text().await.map_err(|error| failed(&error))?;
+    quick_xml::de::from_str(&text).map_err(|error| failed(&error))
 }
 
 fn signed(
@@ -142,17 +202,20 @@ fn signed(
     let key = S3Key { access_key_id, secret_access_key, buckets: None, read_only: false };
     let headers = key.sign(method.as_str(), &login.address, target, payload, Timestamp::now());
     let scheme = if login.is_https { "https" } else { "http" };
-    let request = http.request(method, format!("{scheme}://{}{target}", login.address));
+    // A URL would resolve `..` in a key, and so name another object. Members decode the path before they read it.
+    let target = target.trim_start_matches('/').replace('/', "%2F");
+    let request = http.request(method, format!("{scheme}://{}/{target}", login.address));
     headers.into_iter().fold(request, |request, (name, value)| request.header(name, value))
 }
 
-async fn text(answer: Response) -> Result<String, Failure> {
-    let (status, text) = (answer.status(), answer.text().await.map_err(|error| failed(&error))?);
+async fn succeeded(answer: Response) -> Result<Response, Failure> {
+    let status = answer.status();
     if !status.is_success() {
+        let text = answer.text().await.map_err(|error| failed(&error))?;
         let Error { code, message } = quick_xml::de::from_str(&text).unwrap_or_default();
         return Err(Failure::Unavailable(format!("S3 answered {} {code}: {message}", status.as_u16())));
     }
-    Ok(text)
+    Ok(answer)
 }
 
 fn failed(error: &dyn std::error::Error) -> Failure {

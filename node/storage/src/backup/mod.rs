@@ -35,8 +35,6 @@ const FILES_AT_ONCE: usize = 16;
 /// deleted in spite of the backup, and each has less to send than the one before.
 const PASSES_MAX: usize = 8;
 const DELETED_AT_ONCE: usize = 1000;
-/// With this much room, a volume of any size is not almost full.
-const ENOUGH_FREE_BYTES: u64 = 4 << 30;
 
 /// A member's part in backups and restores.
 pub(crate) struct State {
@@ -73,17 +71,6 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         self.0.running.store(false, Ordering::SeqCst);
     }
-}
-
-/// Whether blocks that the naming service has already listed for deletion must stay for now. A backup that starts later
-/// does not need them. Clients come first when the volume is almost full.
-pub(crate) async fn keeps_deleted(storage: &Storage) -> bool {
-    (storage.backup.is_running() || storage.peers.may_back_up().await)
-        && storage
-            .disk_space()
-            .await
-            .ok()
-            .is_none_or(|space| space.free_bytes > (space.total_bytes / 20).min(ENOUGH_FREE_BYTES))
 }
 
 pub(crate) struct Backup {

@@ -8,12 +8,18 @@ use super::CHUNK_BYTES;
 #[derive(Debug, Default)]
 pub struct Chunks {
     gathered: BytesMut,
+    /// A chunk was full before, so the next one is allocated whole instead of growing.
+    is_long: bool,
 }
 
 impl Chunks {
     /// Takes bytes from `piece` until a chunk is full. The rest stays in `piece`.
     pub fn add(&mut self, piece: &mut Bytes) -> Option<Bytes> {
         let missing = CHUNK_BYTES - self.gathered.len();
+        if self.is_long {
+            self.gathered.reserve(missing);
+        }
+        self.is_long |= piece.len() >= missing;
         self.gathered.extend_from_slice(&piece.split_to(missing.min(piece.len())));
         (self.gathered.len() == CHUNK_BYTES).then(|| self.gathered.split().freeze())
     }

@@ -12,7 +12,7 @@ pub struct Incoming {
     key: Uuid,
     replace: bool,
     writer: Option<Writer>,
-    /// Written together with the next chunk or the end, so that a small file needs only one blocking task.
+    /// Written together with the next chunk or the end, which halves the number of blocking tasks.
     last: Option<Bytes>,
 }
 
@@ -23,12 +23,16 @@ impl Incoming {
 
     /// Writes a chunk as returned by [`super::Chunks`].
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), BlockError> {
-        let Some(before) = self.last.replace(chunk) else { return Ok(()) };
+        let Some(before) = self.last.take() else {
+            self.last = Some(chunk);
+            return Ok(());
+        };
         let writer = self.writer.take();
         let (store, key, replace) = (self.store.clone(), self.key, self.replace);
         let written = blocking(move || {
             let mut writer = writer.map_or_else(|| store.create(key, replace), Ok)?;
             writer.write(&before)?;
+            writer.write(&chunk)?;
             Ok(writer)
         });
         self.writer = Some(written.await?);

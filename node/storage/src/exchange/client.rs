@@ -106,16 +106,19 @@ impl Peers {
         self.batches.write(&self.http, node, block).await
     }
 
-    /// Reads a block, starting with chunk `first`.
+    /// Reads at least so many chunks of a block, starting with `first`.
     pub(crate) async fn read(
         &self,
         node: &KnownNode,
         key: Uuid,
         first: u64,
+        chunks: u64,
         size_bytes: u64,
     ) -> Result<RemoteBlock, PeerError> {
         let request = self.request(Method::GET, node, &format!("blocks/{key}"));
-        let answer = timeout(STALL_TIMEOUT, send_request(request.query(&[("first", first)]))).await;
+        let answer =
+            timeout(STALL_TIMEOUT, send_request(request.query(&[("first", first), ("chunks", chunks)])))
+                .await;
         let answer = answer.map_err(|_| stall_error())??;
         let mut block = RemoteBlock { answer, gathered: BytesMut::new(), digests: Digests::default() };
         let table = usize::try_from(Digests::table_bytes(size_bytes)).unwrap_or(usize::MAX);
@@ -163,6 +166,29 @@ impl Peers {
             .await
             .iter()
             .any(|pong| !pong.as_ref().is_ok_and(|it| !it.backs_up))
+    }
+
+    /// Those of these blocks that other members are sending to clients. All, if one that is not down does not answer.
+    pub(crate) async fn pinned(&self, keys: &[Uuid]) -> Vec<Uuid> {
+        let nodes = self.view.nodes();
+        let up = nodes.iter().filter(|it| it.ordinal != self.view.node && !self.health.is_down(it.ordinal));
+        let each = up.map(|node| async {
+            let request = self.request(Method::POST, node, "pinned").timeout(self.health_timeout);
+            match send_request(request.json(keys)).await {
+                Ok(answer) => json(answer).await.unwrap_or_else(|_| keys.to_vec()),
+                // Earlier versions have no pins.
+                Err(error) if error.is_not_found() => Vec::new(),
+                Err(_) => keys.to_vec(),
+            }
+        });
+        join_all(each).await.concat()
+    }
+
+    /// The time in ms of each other member that answers.
+    pub(crate) async fn clocks(&self) -> Vec<u64> {
+        let nodes = self.view.nodes();
+        let up = nodes.iter().filter(|it| it.ordinal != self.view.node && !self.health.is_down(it.ordinal));
+        join_all(up.map(|node| self.ping(node))).await.into_iter().flatten().map(|pong| pong.now_ms).collect()
     }
 
     async fn ping(&self, node: &KnownNode) -> Result<Pong, PeerError> {
@@ -216,6 +242,11 @@ impl RemoteBlock {
     pub(crate) async fn chunk(&mut self, length: usize) -> Result<Bytes, PeerError> {
         debug_assert!(length <= CHUNK_BYTES);
         self.read_exact(length).await
+    }
+
+    /// Reads the end of the answer, so that its connection is used again.
+    pub(crate) async fn close(mut self) {
+        let _ = timeout(CONNECT_TIMEOUT, self.answer.chunk()).await;
     }
 
     async fn read_exact(&mut self, length: usize) -> Result<Bytes, PeerError> {

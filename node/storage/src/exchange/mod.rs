@@ -4,10 +4,11 @@
 //! |---|---|
 //! | `PUT /blocks/KEY` | writes a block; responds when it is durable |
 //! | `POST /blocks` | the same for a batch of small blocks (level 1) |
-//! | `GET /blocks/KEY?first=N` | the block's checksums, then its content from chunk N |
+//! | `GET /blocks/KEY?first=N&chunks=M` | the block's checksums, then M chunks from chunk N; without M, all |
+//! | `POST /pinned` | returns those of a list of blocks that downloads still need |
 //! | `GET /blocks/KEY/checksum` | reads the whole block and returns its SHA-256 |
 //! | `DELETE /blocks/KEY` | deletes the block of a canceled upload |
-//! | `GET /ping?from=N` | returns the free space, the copies in progress and whether a backup runs; N is the requesting member |
+//! | `GET /ping?from=N` | returns the time, the free space, the copies in progress and whether a backup runs; N is the requesting member |
 //! | `POST /recover` | checks that the copies of this member exist, and fetches all missing ones |
 //!
 //! Without TLS, everybody who can reach the port is trusted, as on the Raft port. Each request names the incarnation that it
@@ -56,6 +57,8 @@ struct Pong {
     transfers: Vec<Transfer>,
     #[serde(default)]
     backs_up: bool,
+    #[serde(default)]
+    now_ms: u64,
 }
 
 /// A copy that a member is making for itself.

@@ -30,6 +30,7 @@ pub(crate) fn router(storage: Arc<Storage>) -> Router {
         .route("/blocks", post(write_batch).layer(DefaultBodyLimit::max(BATCH_BYTES_MAX)))
         .route("/blocks/{key}", put(write).get(read).delete(remove))
         .route("/blocks/{key}/checksum", get(checksum))
+        .route("/pinned", post(pinned))
         .route("/ping", get(ping))
         .route("/recover", post(recover))
         .route_layer(middleware::from_fn_with_state(Arc::clone(&storage), check_incarnation))
@@ -94,18 +95,18 @@ pub(crate) async fn receive(storage: &Storage, key: Uuid, body: Body) -> Result<
 struct ReadFrom {
     #[serde(default)]
     first: u64,
+    chunks: Option<u64>,
 }
 
 async fn read(
     State(storage): State<Arc<Storage>>,
     Path(key): Path<Uuid>,
-    Query(ReadFrom { first }): Query<ReadFrom>,
+    Query(ReadFrom { first, chunks }): Query<ReadFrom>,
 ) -> Result<Body, Refusal> {
-    let store = storage.store.clone();
-    let block = Arc::new(blocking(move || store.read(key)).await?);
+    let block = Arc::new(storage.store.read_async(key).await?);
+    let end = block.chunks().end.min(first.saturating_add(chunks.unwrap_or(u64::MAX)));
     let table = Bytes::copy_from_slice(block.digests().as_bytes());
-    let chunks =
-        stream::iter(first..block.chunks().end).then(move |number| chunk(Arc::clone(&block), number));
+    let chunks = stream::iter(first..end).then(move |number| chunk(Arc::clone(&block), number));
     Ok(Body::from_stream(stream::once(async { Ok(table) }).chain(chunks)))
 }
 
@@ -156,7 +157,12 @@ async fn ping(
         space: storage.disk_space().await?,
         transfers: storage.repair.transfers(),
         backs_up: storage.backup.is_running(),
+        now_ms: now_ms(),
     }))
+}
+
+async fn pinned(State(storage): State<Arc<Storage>>, Json(keys): Json<Vec<Uuid>>) -> Json<Vec<Uuid>> {
+    Json(storage.pins.among(&keys))
 }
 
 async fn recover(State(storage): State<Arc<Storage>>) -> Result<Json<Recovered>, Refusal> {

@@ -2,7 +2,10 @@
 
 use std::ops::Bound;
 
-use super::message::{Bucket, Listing, Multipart, Object, ObjectRead, Objects, PartListing, Refused};
+use super::key_of;
+use super::message::{
+    Bucket, File, Listing, Multipart, Object, ObjectRead, Objects, PartListing, Pattern, Policy, Refused,
+};
 use super::state::Naming;
 use super::table::{Record, Table};
 
@@ -13,25 +16,37 @@ impl Naming {
     pub(super) fn read_objects(&self, read: ObjectRead) -> Result<Objects, Refused> {
         let (buckets, mut found) = (&self.buckets, Objects::default());
         match read {
-            ObjectRead::Buckets(()) => {
-                let brief = |it: &Bucket| Bucket { name: it.name.clone(), cors: Vec::new(), ..*it };
-                found.buckets = buckets.all.values().map(brief).collect();
+            ObjectRead::Buckets(()) => found.buckets = buckets.all.values().map(without_settings).collect(),
+            ObjectRead::Bucket(name) => {
+                let bucket = buckets.bucket(&name)?;
+                let policy = bucket.policy.clone().map(|it| Policy { json: String::new(), ..it });
+                found.buckets.push(Bucket { cors: bucket.cors.clone(), policy, ..without_settings(bucket) });
             }
-            ObjectRead::Bucket(name) => found.buckets.push(buckets.bucket(&name)?.clone()),
+            ObjectRead::Settings(name) => found.buckets.push(buckets.bucket(&name)?.clone()),
+            ObjectRead::Due(search) => found = buckets.due(search),
+            ObjectRead::Blocks(blocks) => {
+                let records = blocks.keys.iter().filter_map(|key| self.files.records.get(key));
+                found.blocks = records.map(|it| File { name: String::new(), ..it }).collect();
+            }
             ObjectRead::Object(name) => {
-                buckets.bucket(&name)?;
+                let policy = buckets.bucket(&name)?.policy.as_ref();
+                found.is_public = policy.is_some_and(|it| Pattern::any_matches(&it.objects, key_of(&name)));
                 found.objects.extend(buckets.objects.get(name.as_bytes()));
+                found.expiry = found.objects.first().and_then(|object| buckets.expiry(object));
                 let first = found.objects.first().and_then(|object| object.extents.first());
                 found.blocks.extend(first.and_then(|extent| self.files.records.get(&extent.block)));
             }
             ObjectRead::Objects(listing) => {
-                buckets.bucket(&listing.prefix)?;
-                let brief = |it: Object| Object { headers: Vec::new(), extents: Vec::new(), ..it };
+                let policy = buckets.bucket(&listing.prefix)?.policy.as_ref();
+                found.is_public =
+                    policy.is_some_and(|it| Pattern::any_matches(&it.listings, key_of(&listing.prefix)));
+                let brief =
+                    |it: Object| Object { headers: Vec::new(), extents: Vec::new(), tags: Vec::new(), ..it };
                 found.objects = list(&buckets.objects, &listing, &mut found).into_iter().map(brief).collect();
             }
             ObjectRead::Uploads(listing) => {
                 buckets.bucket(&listing.prefix)?;
-                let brief = |it: Multipart| Multipart { headers: Vec::new(), ..it };
+                let brief = |it: Multipart| Multipart { headers: Vec::new(), tags: Vec::new(), ..it };
                 found.uploads = list(&buckets.uploads, &listing, &mut found).into_iter().map(brief).collect();
             }
             ObjectRead::Parts(PartListing { upload, after, limit }) => {
@@ -46,6 +61,10 @@ impl Naming {
         }
         Ok(found)
     }
+}
+
+fn without_settings(it: &Bucket) -> Bucket {
+    Bucket { name: it.name.clone(), cors: Vec::new(), policy: None, lifecycle: None, tags: Vec::new(), ..*it }
 }
 
 /// One page as S3 lists it. Sets the common prefixes and `next` of `found`.

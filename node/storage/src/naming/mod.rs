@@ -5,6 +5,7 @@
 //! copies. A deletion is remembered for each owner until that owner has deleted its block.
 
 mod cursor;
+mod expiry;
 mod file;
 mod files;
 mod listing;
@@ -26,10 +27,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 pub(crate) use cursor::cursor;
+pub(crate) use expiry::DAY_MS;
 pub use file::object_block_key;
 pub(crate) use file::{File, is_object_block};
 use message::{Answer, Command, Query, Reason, answer, command};
 pub use node_set::NodeSet;
+pub(crate) use objects::{bucket_of, key_of};
 use prost::Message;
 use quartet_raft::LogTime;
 use quartet_replica::{At, CorruptSnapshot, Pieces, Settled, StateMachine};

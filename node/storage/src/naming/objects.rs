@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use prost::Message;
 use uuid::Uuid;
 
 use super::message::{
@@ -47,12 +48,22 @@ pub(super) struct Buckets {
     pub(super) objects: Table<Object>,
     pub(super) uploads: Table<Multipart>,
     pub(super) parts: Table<Part>,
+    pub(super) settings_bytes: usize,
+}
+
+impl Bucket {
+    /// About the memory of its settings.
+    pub(super) fn settings_bytes(&self) -> usize {
+        let policy = self.policy.as_ref().map_or(0, Message::encoded_len);
+        let lifecycle = self.lifecycle.as_ref().map_or(0, Message::encoded_len);
+        self.cors.len() + 2 * (policy + lifecycle + self.tags.iter().map(Message::encoded_len).sum::<usize>())
+    }
 }
 
 impl Buckets {
     /// The memory that it uses.
     pub(super) fn bytes(&self) -> usize {
-        self.objects.bytes() + self.uploads.bytes() + self.parts.bytes()
+        self.objects.bytes() + self.uploads.bytes() + self.parts.bytes() + self.settings_bytes
     }
 
     /// `name`: that of a bucket, an object or an upload.
@@ -75,6 +86,15 @@ impl Buckets {
         let parts = self.parts.from(Bound::Excluded(&after));
         let parts = parts.take_while(|entry| entry.key.starts_with(upload.as_bytes()));
         parts.take(limit).map(|entry| entry.decode()).collect()
+    }
+
+    fn configure(&mut self, name: &str, change: impl FnOnce(&mut Bucket)) -> Result<(), Refused> {
+        let mut bucket = self.bucket(name)?.clone();
+        self.settings_bytes -= bucket.settings_bytes();
+        change(&mut bucket);
+        self.settings_bytes += bucket.settings_bytes();
+        self.all.insert(bucket.name.clone(), bucket);
+        Ok(())
     }
 
     fn check(&self, name: &str, condition: Option<&Condition>) -> Result<(), Refused> {
@@ -100,9 +120,15 @@ impl Condition {
 }
 
 impl ObjectCommand {
-    pub(super) fn may_grow(&self) -> bool {
-        use ObjectChange::{Abort, Delete, DeleteBucket};
-        !matches!(self.change, Some(DeleteBucket(_) | Delete(_) | Abort(())))
+    pub(crate) fn may_grow(&self) -> bool {
+        use ObjectChange::{Abort, Delete, DeleteBucket, Expire, SetLifecycle, SetPolicy, SetTags};
+        match &self.change {
+            Some(DeleteBucket(_) | Delete(_) | Abort(()) | Expire(_)) => false,
+            // A full cluster can still be made private, and kept from deleting.
+            Some(SetPolicy(it) | SetLifecycle(it)) => it.settings_bytes() > 0,
+            Some(SetTags(it)) => !it.tags.is_empty(),
+            _ => true,
+        }
     }
 }
 
@@ -117,17 +143,20 @@ impl Naming {
                     let message = format!("the cluster has {BUCKETS_MAX} buckets, which is the limit");
                     return Err(refused(Reason::TooManyBuckets, &message));
                 }
-                self.buckets.all.entry(bucket.name.clone()).or_insert(bucket);
+                self.buckets.all.entry(bucket.name.clone()).or_insert_with(|| {
+                    self.buckets.settings_bytes += bucket.settings_bytes();
+                    bucket
+                });
             }
             ObjectChange::DeleteBucket(name) => self.delete_bucket(&name)?,
-            ObjectChange::SetCors(Bucket { name, cors, .. }) => {
-                let bucket = Bucket { cors, ..self.buckets.bucket(&name)?.clone() };
-                self.buckets.all.insert(name, bucket);
-            }
+            ObjectChange::SetCors(new) => self.buckets.configure(&new.name, |it| it.cors = new.cors)?,
             ObjectChange::Put(object) => {
                 self.buckets.check(&object.name, condition.as_ref())?;
                 self.register_block(block)?;
                 self.put_object(&object);
+                if let expiry @ Some(_) = self.buckets.expiry(&object) {
+                    return Ok(answer::Kind::Objects(Objects { expiry, ..Objects::default() }));
+                }
             }
             ObjectChange::Delete(deletions) => return self.delete_objects(deletions),
             ObjectChange::Begin(upload) => {
@@ -147,6 +176,22 @@ impl Naming {
                 self.buckets.upload(&upload)?;
                 self.end_upload(&upload, &BTreeSet::new());
             }
+            _ if !self.layout.has_rules() => {
+                return Err(refused(Reason::Unsupported, "this version does not support the command"));
+            }
+            ObjectChange::SetPolicy(new) => self.buckets.configure(&new.name, |it| it.policy = new.policy)?,
+            ObjectChange::SetLifecycle(new) => {
+                self.buckets.configure(&new.name, |it| it.lifecycle = new.lifecycle)?
+            }
+            ObjectChange::SetBucketTags(new) => self.buckets.configure(&new.name, |it| it.tags = new.tags)?,
+            ObjectChange::SetTags(Object { name, tags, .. }) => {
+                self.buckets.bucket(&name)?;
+                let object = self.buckets.objects.get(name.as_bytes());
+                let object =
+                    object.ok_or_else(|| refused(Reason::NoSuchObject, "the object does not exist"))?;
+                self.buckets.objects.insert(&Object { tags, ..object });
+            }
+            ObjectChange::Expire(expire) => return Ok(answer::Kind::Objects(self.expire(expire))),
         }
         DONE
     }
@@ -162,7 +207,7 @@ impl Naming {
         for id in uploads.map(|entry| entry.decode().id).collect::<Vec<_>>() {
             self.end_upload(&id, &BTreeSet::new());
         }
-        self.buckets.all.remove(name);
+        self.buckets.settings_bytes -= self.buckets.all.remove(name).map_or(0, |it| it.settings_bytes());
         Ok(())
     }
 
@@ -192,7 +237,7 @@ impl Naming {
         Ok(())
     }
 
-    fn end_upload(&mut self, id: &str, kept_blocks: &BTreeSet<&[u8]>) {
+    pub(super) fn end_upload(&mut self, id: &str, kept_blocks: &BTreeSet<&[u8]>) {
         for part in self.buckets.parts_of(id, 0, usize::MAX) {
             self.buckets.parts.remove(&part.id);
             if !kept_blocks.contains(part.extent.block.as_slice()) {
@@ -211,7 +256,7 @@ impl Naming {
         self.buckets.objects.insert(object);
     }
 
-    fn remove_object(&mut self, name: &str) {
+    pub(super) fn remove_object(&mut self, name: &str) {
         let Some(object) = self.buckets.objects.remove(name.as_bytes()) else { return };
         if let Some(bucket) = self.buckets.all.get_mut(bucket_of(name)) {
             bucket.objects -= 1;
@@ -231,6 +276,10 @@ impl Naming {
     }
 }
 
-fn bucket_of(name: &str) -> &str {
+pub(crate) fn key_of(name: &str) -> &str {
+    name.split_once('/').map_or("", |(_, key)| key)
+}
+
+pub(crate) fn bucket_of(name: &str) -> &str {
     name.split_once('/').map_or(name, |(bucket, _)| bucket)
 }

@@ -8,12 +8,17 @@ use std::cmp::Reverse;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::message::{LEVEL, Layout};
+use super::message::{LEVEL, Layout, RULES_LEVEL};
 use super::node_set::NodeSet;
 
 impl Layout {
     pub fn is_upgraded(&self) -> bool {
         self.level >= LEVEL
+    }
+
+    /// Whether all members support level 2.
+    pub fn has_rules(&self) -> bool {
+        self.level >= RULES_LEVEL
     }
 
     pub fn is_leaving(&self, node: u16) -> bool {

@@ -101,7 +101,9 @@ impl Naming {
                 list.copy.extend(self.files.records.get(key.as_bytes()));
             }
         }
-        let mut deleted = self.deleted.range((node, Uuid::nil())..=(node, Uuid::max()));
+        let from = Uuid::from_slice(&work.removed_after)
+            .map_or(Bound::Included((node, Uuid::nil())), |key| Bound::Excluded((node, key)));
+        let mut deleted = self.deleted.range((from, Bound::Included((node, Uuid::max()))));
         list.remove = deleted.by_ref().take(limit).map(|(_, key)| key.as_bytes().to_vec()).collect();
         list.more |= deleted.next().is_some();
         list

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::file::File;
-use super::message::{Arrange, LEVEL, Reason};
+use super::message::{Arrange, RULES_LEVEL, Reason};
 use super::node_set::{NodeSet, ORDINALS_MAX};
 use super::state::{DONE, Naming, Outcome, invalid, refused};
 
@@ -17,12 +17,14 @@ const STEP_FILES: usize = 1024;
 
 impl Naming {
     pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
-        if level > LEVEL {
+        if level > RULES_LEVEL {
             return Err(refused(Reason::Unsupported, "this version does not support the level"));
         }
         if level > self.layout.level {
+            let was_upgraded = self.layout.is_upgraded();
             self.layout.level = level;
-            self.layout_changed();
+            // Only level 1 changes where copies belong.
+            if was_upgraded { self.publish_members() } else { self.layout_changed() }
         }
         DONE
     }

@@ -14,7 +14,7 @@ use super::state::Naming;
 use super::view::KnownNode;
 
 /// By level.
-const VERSIONS: [u32; 2] = [1, 2];
+const VERSIONS: [u32; 3] = [1, 2, 3];
 /// Records in one piece of a snapshot.
 const PIECE_RECORDS: usize = 1024;
 
@@ -68,7 +68,7 @@ pub(crate) fn files_in(snapshot: Pieces) -> impl Iterator<Item = Result<File, Co
 impl Naming {
     pub(super) fn encode(&self) -> Pieces {
         let layout = self.layout.is_upgraded().then(|| self.layout.clone());
-        let version = VERSIONS[usize::from(layout.is_some())];
+        let version = VERSIONS[usize::from(layout.is_some()) + usize::from(self.layout.has_rules())];
         let mut pieces = Pieces::encoded(&Snapshot { version, layout, ..Snapshot::default() });
         append(&mut pieces, self.nodes.values().map(KnownNode::message), |part| &mut part.nodes);
         self.files.records.pages().for_each(|page| pieces.push(page));
@@ -101,15 +101,17 @@ impl Naming {
 
     /// Takes the names from the snapshot of another cluster, without its members and their copies.
     pub(super) fn load_backup(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
+        let mut level = LEVEL;
         for part in parts(snapshot) {
-            let Snapshot { mut files, buckets, objects, uploads, parts, .. } = part?;
+            let Snapshot { mut files, buckets, objects, uploads, parts, layout, .. } = part?;
+            level = level.max(layout.map_or(0, |layout| layout.level));
             for file in &mut files {
                 (file.held, file.owners) = (0, 0);
             }
             self.add(Snapshot { files, buckets, objects, uploads, parts, ..Snapshot::default() })?;
         }
         self.layout =
-            Layout { level: LEVEL, unbalanced_after: Some(Vec::new()), restoring: true, ..Layout::default() };
+            Layout { level, unbalanced_after: Some(Vec::new()), restoring: true, ..Layout::default() };
         Ok(())
     }
 
@@ -137,7 +139,10 @@ impl Naming {
             self.layout = layout;
         }
         let buckets = &mut self.buckets;
-        buckets.all.extend(part.buckets.into_iter().map(|bucket| (bucket.name.clone(), bucket)));
+        for bucket in part.buckets {
+            buckets.settings_bytes += bucket.settings_bytes();
+            buckets.all.insert(bucket.name.clone(), bucket);
+        }
         part.objects.iter().for_each(|object| buckets.objects.insert(object));
         part.uploads.iter().for_each(|upload| buckets.uploads.insert(upload));
         part.parts.iter().for_each(|part| buckets.parts.insert(part));

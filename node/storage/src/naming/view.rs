@@ -90,10 +90,15 @@ impl View {
         Arc::clone(&self.layout.borrow())
     }
 
-    /// Returns when all members support the commands of this version.
+    /// Returns when all members support level 1.
     pub async fn upgraded(&self) {
         // The sender is a field of `self`.
         let _ = self.layout.subscribe().wait_for(|layout| layout.is_upgraded()).await;
+    }
+
+    /// The same for [`Layout::has_rules`].
+    pub async fn with_rules(&self) {
+        let _ = self.layout.subscribe().wait_for(|layout| layout.has_rules()).await;
     }
 
     /// Returns when [`Layout::restoring`] has this value.

@@ -6,9 +6,11 @@ use async_trait::async_trait;
 use quartet_client::storage::s3::{S3Key, S3Settings};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{Credentials, S3Auth, SecretKey};
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::gate::Parameters;
+use super::lenient::Verified;
+use super::public::not_public;
 use super::sums::algorithm_of_header;
 use super::{Api, Host, Operation};
 
@@ -47,12 +49,24 @@ fn rule(operation: &str) -> Option<(Effect, &'static str, &'static str)> {
              response-content-language response-content-type response-expires",
             "",
         ),
-        "GetObjectTagging" => (Reads, "tagging versionId", ""),
-        "PutObject" => (Writes, "", "meta-"),
-        "CopyObject" => (Writes, "", "meta- metadata-directive tagging-directive copy-source"),
+        "GetObjectTagging" | "GetBucketTagging" => (Reads, "tagging versionId", ""),
+        "PutObjectTagging" | "DeleteObjectTagging" | "PutBucketTagging" | "DeleteBucketTagging" => {
+            (Writes, "tagging versionId", "")
+        }
+        "GetObjectAcl" | "GetBucketAcl" => (Reads, "acl versionId", ""),
+        "PutObjectAcl" | "PutBucketAcl" => (Writes, "acl versionId", ""),
+        "GetBucketPolicy" => (Reads, "policy", ""),
+        "GetBucketPolicyStatus" => (Reads, "policyStatus", ""),
+        "PutBucketPolicy" | "DeleteBucketPolicy" => (Writes, "policy", "confirm-remove-self-bucket-access"),
+        "GetBucketLifecycleConfiguration" => (Reads, "lifecycle withUpdatedAt", ""),
+        "PutBucketLifecycleConfiguration" | "DeleteBucketLifecycle" => {
+            (Writes, "lifecycle", "transition-default-minimum-object-size")
+        }
+        "PutObject" => (Writes, "x-amz-tagging", "meta- tagging"),
+        "CopyObject" => (Writes, "", "meta- metadata-directive tagging copy-source"),
         "DeleteObject" => (Writes, "versionId", ""),
         "DeleteObjects" => (Writes, "delete", ""),
-        "CreateMultipartUpload" => (Writes, "uploads", "meta-"),
+        "CreateMultipartUpload" => (Writes, "uploads x-amz-tagging", "meta- tagging"),
         "UploadPart" => (Writes, "uploadId partNumber", ""),
         "UploadPartCopy" => (Writes, "uploadId partNumber", "copy-source"),
         "CompleteMultipartUpload" => (Writes, "uploadId", "mp-object-size"),
@@ -66,7 +80,7 @@ fn rule(operation: &str) -> Option<(Effect, &'static str, &'static str)> {
 }
 
 /// Whether a header means nothing here but what every object has, or is handled for all operations.
-fn is_common_header(name: &str, value: &str) -> bool {
+pub(super) fn is_common_header(name: &str, value: &str) -> bool {
     match name.strip_prefix("x-amz-").unwrap_or(name) {
         "date"
         | "content-sha256"
@@ -81,7 +95,7 @@ fn is_common_header(name: &str, value: &str) -> bool {
         | "te"
         | "request-payer"
         | "bypass-governance-retention" => true,
-        "acl" => ["private", "bucket-owner-full-control", ""].contains(&value),
+        "acl" => ["private", "public-read", "bucket-owner-full-control", ""].contains(&value),
         "storage-class" => value == "STANDARD",
         "object-ownership" => value == "BucketOwnerEnforced",
         "bucket-object-lock-enabled" => value.eq_ignore_ascii_case("false"),
@@ -131,18 +145,42 @@ impl Api {
     }
 
     /// Refuses a request that may mean another bucket than the one it was parsed with.
-    async fn check_style(&self, request: &mut S3AccessContext<'_>, key: &S3Key) -> S3Result {
-        let host = request.extensions_mut().remove::<Host>().ok_or_else(|| s3_error!(InternalError))?;
-        let operation = request.s3_op().name().to_owned();
+    pub(super) async fn check_rivals(&self, host: &Host, key: &S3Key, created: Option<&str>) -> S3Result {
         // A new bucket of such a name would shut out every client of this host name.
-        let created = request.s3_path().get_bucket_name().filter(|_| operation == "CreateBucket");
         let is_expected = |rival: &&String| {
             created == Some(rival.as_str()) || key.buckets.iter().flatten().any(|bucket| bucket == *rival)
         };
         if let Some(rival) = host.rivals.iter().find(is_expected) {
             return Err(host.ambiguous(rival));
         }
-        self.check_host(&host).await?;
+        self.check_host(host).await
+    }
+
+    pub(super) async fn check_started(&self) -> S3Result {
+        if !self.storage.view.layout().is_upgraded() {
+            let upgraded = tokio::time::timeout(UPGRADE_TIMEOUT, self.storage.view.upgraded()).await;
+            upgraded
+                .map_err(|_| s3_error!(ServiceUnavailable, "S3 starts when all members run this version"))?;
+        }
+        // If this fails, the request itself reports why.
+        let _ = self.storage.created_buckets.create_declared(&self.storage).await;
+        Ok(())
+    }
+
+    /// An earlier member would drop what it does not know.
+    pub(super) async fn check_rules_supported(&self) -> S3Result {
+        tokio::time::timeout(UPGRADE_TIMEOUT, self.storage.view.with_rules()).await.map_err(|_| {
+            s3_error!(
+                ServiceUnavailable,
+                "policies, lifecycle rules and tags need all members to run this version"
+            )
+        })
+    }
+
+    async fn check_style(&self, request: &mut S3AccessContext<'_>, host: &Host, key: &S3Key) -> S3Result {
+        let operation = request.s3_op().name().to_owned();
+        let created = request.s3_path().get_bucket_name().filter(|_| operation == "CreateBucket");
+        self.check_rivals(host, key, created).await?;
         // In the wrong style, DeleteObject would be DeleteBucket. Some SDKs state what they mean.
         let is_object = request.s3_path().get_object_key().is_some();
         let parameters = request.extensions_mut().get::<Parameters>().map(|it| &it.0);
@@ -155,7 +193,7 @@ impl Api {
         Ok(())
     }
 
-    fn key_with_id(&self, id: &str) -> S3Result<S3Key> {
+    pub(super) fn key_with_id(&self, id: &str) -> S3Result<S3Key> {
         let settings = self.settings.borrow();
         let key =
             settings.keys.iter().find(|key| key.access_key_id == id && !key.secret_access_key.is_empty());
@@ -180,15 +218,20 @@ impl S3Auth for Api {
 #[async_trait]
 impl S3Access for Api {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result {
-        let (key, operation) = (self.key(request.credentials())?, request.s3_op().name().to_owned());
-        if !self.storage.view.layout().is_upgraded() {
-            let upgraded = tokio::time::timeout(UPGRADE_TIMEOUT, self.storage.view.upgraded()).await;
-            upgraded
-                .map_err(|_| s3_error!(ServiceUnavailable, "S3 starts when all members run this version"))?;
+        let host = request.extensions_mut().remove::<Host>().ok_or_else(|| s3_error!(InternalError))?;
+        if self.is_anonymous {
+            // The error would tell a stranger which buckets exist.
+            let hide = |error: S3Error| {
+                if *error.code() == S3ErrorCode::InvalidRequest { not_public() } else { error }
+            };
+            self.check_host(&host).await.map_err(hide)?;
+            return self.check_anonymous(request).await;
         }
-        // If this fails, the request itself reports why.
-        let _ = self.storage.created_buckets.create_declared(&self.storage).await;
-        self.check_style(request, &key).await?;
+        let verified = request.extensions_mut().get::<Verified>().and_then(|it| it.credentials.clone());
+        let key = self.key(request.credentials().or(verified.as_ref()))?;
+        let operation = request.s3_op().name().to_owned();
+        self.check_started().await?;
+        self.check_style(request, &host, &key).await?;
         request.s3_path().get_bucket_name().map_or(Ok(()), |bucket| check_bucket(&key, bucket))?;
         let (effect, parameters, headers) =
             rule(&operation).ok_or_else(|| s3_error!(NotImplemented, "{operation} is not supported"))?;
@@ -214,6 +257,15 @@ impl S3Access for Api {
                     "{operation} does not support the header {name}, or its value"
                 ));
             }
+        }
+        let is_asked = |(name, value): (&String, &String)| {
+            name.eq_ignore_ascii_case("x-amz-acl") && value == "public-read"
+        };
+        if request.extensions_mut().get::<Parameters>().is_some_and(|it| it.0.iter().any(is_asked))
+            || request.headers().get_all("x-amz-acl").iter().any(|acl| acl == "public-read")
+        {
+            let path = request.s3_path();
+            self.check_acl(true, path.get_bucket_name().unwrap_or_default(), path.get_object_key()).await?;
         }
         Ok(())
     }

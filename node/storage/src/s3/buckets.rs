@@ -1,13 +1,16 @@
 //! Buckets, and deleting the objects in them.
 
 use quartet_client::storage::s3::REGION;
-use s3s::{S3ErrorCode, S3Request, S3Result, dto, s3_error};
+use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, dto, s3_error};
 
 use super::access::check_bucket;
+use super::errors::refused;
 use super::headers::{self, time};
 use super::{Api, name, sums};
 use crate::names::{now_ms, unexpected_answer};
-use crate::naming::message::{Bucket, Condition, Deletion, Deletions, ObjectChange, ObjectRead, answer};
+use crate::naming::message::{
+    Bucket, Condition, Deletion, Deletions, ObjectChange, ObjectCommand, ObjectRead, Reason, answer,
+};
 
 const DELETIONS_MAX: usize = 1000;
 
@@ -18,12 +21,27 @@ pub(super) fn owner() -> dto::Owner {
 
 impl Api {
     pub(super) async fn bucket(&self, name: &str) -> S3Result<Bucket> {
-        Ok(self
-            .read(ObjectRead::Bucket(name.to_owned()))
-            .await?
-            .buckets
-            .pop()
-            .ok_or_else(unexpected_answer)?)
+        let mut found = self.storage.names.objects(ObjectRead::Bucket(name.to_owned())).await?;
+        Ok(found.buckets.pop().ok_or_else(unexpected_answer)?)
+    }
+
+    /// The bucket with its policy, lifecycle rules and tags.
+    pub(super) async fn bucket_settings(&self, name: &str) -> S3Result<Bucket> {
+        match self.storage.names.objects(ObjectRead::Settings(name.to_owned())).await {
+            // While an earlier version answers, no bucket has any.
+            Err(error) if error.reason() == Some(Reason::Unsupported) => self.bucket(name).await,
+            found => Ok(found?.buckets.pop().ok_or_else(unexpected_answer)?),
+        }
+    }
+
+    /// Executes a change of level 2.
+    pub(super) async fn configure(&self, change: ObjectChange) -> S3Result {
+        self.check_rules_supported().await?;
+        let command = ObjectCommand::from(change);
+        if command.may_grow() {
+            self.storage.memory.admit_file(&self.storage.view.counts).map_err(refused)?;
+        }
+        self.execute(command).await.map(drop)
     }
 
     pub(super) async fn buckets(
@@ -81,9 +99,15 @@ impl Api {
     pub(super) async fn find_bucket(
         &self,
         request: S3Request<dto::HeadBucketInput>,
-    ) -> S3Result<dto::HeadBucketOutput> {
-        self.bucket(&request.input.bucket).await?;
-        Ok(dto::HeadBucketOutput { bucket_region: Some(REGION.into()), ..Default::default() })
+    ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
+        let bucket = self.bucket(&request.input.bucket).await?;
+        let mut response = S3Response::new(dto::HeadBucketOutput {
+            bucket_region: Some(REGION.into()),
+            ..Default::default()
+        });
+        response.headers.insert("x-quartet-objects", bucket.objects.into());
+        response.headers.insert("x-quartet-bytes", bucket.size_bytes.into());
+        Ok(response)
     }
 
     pub(super) async fn remove_bucket(

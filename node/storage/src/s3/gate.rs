@@ -1,9 +1,9 @@
 //! Checks before `s3s` sees a request. They close what its version 0.14 leaves open:
 //!
 //! - It obeys `x-amz-*` headers that the signature does not cover. A presigned upload could become a copy.
-//! - It reads a whole form upload into memory before it checks access, and a whole chunk of a streamed one.
+//! - It reads a whole form upload into memory before it checks access (see `form`), and a whole chunk of a streamed one.
 //! - Its signatures of version 2 leave out repeated parameters, and in a header they never expire.
-//! - It does not compare XML bodies with their checksums.
+//! - It does not compare XML bodies with their checksums, and skips their CDATA sections.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,6 +16,10 @@ use s3s::{HttpRequest, S3Result, s3_error};
 
 use super::chunks;
 
+/// The parameters with the signature of a presigned URL.
+pub(super) const SIGNATURES: [&str; 2] = ["X-Amz-Signature", "Signature"];
+/// The parameters of requests whose body is a document.
+const DOCUMENTS: [&str; 5] = ["delete", "cors", "lifecycle", "policy", "tagging"];
 const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
 /// Extension of a request: its decoded query.
@@ -26,29 +30,27 @@ pub(super) struct Parameters(pub(super) BTreeMap<String, String>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Xml(pub(super) Arc<Mutex<Vec<u8>>>);
 
-pub(super) fn admit(request: Request) -> S3Result<HttpRequest> {
+/// Also returns whether the request has a signature.
+pub(super) fn admit(request: Request) -> S3Result<(HttpRequest, bool)> {
     let (mut head, mut body) = request.into_parts();
     let Query(pairs) =
         Query::<Vec<(String, String)>>::try_from_uri(&head.uri).map_err(|_| s3_error!(InvalidURI))?;
+    let is_signed = head.headers.contains_key(header::AUTHORIZATION)
+        || pairs.iter().any(|(name, _)| SIGNATURES.contains(&name.as_str()));
     let mut parameters = BTreeMap::new();
     for (name, value) in pairs {
-        if parameters.insert(name.clone(), value).is_some() {
+        if parameters.insert(name.clone(), value).is_some() && is_signed {
             return Err(s3_error!(InvalidArgument, "the parameter {name:?} is repeated"));
         }
     }
-    let is_form = |kind: &[u8]| kind.to_ascii_lowercase().trim_ascii().starts_with(b"multipart/form-data");
-    if head.method == Method::POST
-        && head.headers.get_all(header::CONTENT_TYPE).iter().any(|it| is_form(it.as_bytes()))
-    {
-        return Err(s3_error!(NotImplemented, "uploads from a form are not supported; use a presigned PUT"));
+    if is_signed || !matches!(head.method, Method::GET | Method::HEAD) {
+        check_signed(&head.headers, &parameters)?;
     }
-    check_signed(&head.headers, &parameters)?;
     let payload = head.headers.get("x-amz-content-sha256").map_or(&[][..], |it| it.as_bytes());
     if payload.starts_with(b"STREAMING-") {
         body = chunks::limited(body);
-    } else if [(Method::POST, "delete"), (Method::PUT, "cors")]
-        .iter()
-        .any(|it| it.0 == head.method && parameters.contains_key(it.1))
+    } else if matches!(head.method, Method::PUT | Method::POST)
+        && DOCUMENTS.iter().any(|name| parameters.contains_key(*name))
     {
         let xml = Xml::default();
         head.extensions.insert(xml.clone());
@@ -58,7 +60,7 @@ pub(super) fn admit(request: Request) -> S3Result<HttpRequest> {
         body = Body::from_stream(body.into_data_stream().inspect_ok(keep));
     }
     head.extensions.insert(Parameters(parameters));
-    Ok(HttpRequest::from_parts(head, s3s::Body::http_body_unsync(body)))
+    Ok((HttpRequest::from_parts(head, s3s::Body::http_body_unsync(body)), is_signed))
 }
 
 /// Does not check the signature, only that it would cover all headers that matter.

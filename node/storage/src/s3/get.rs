@@ -14,10 +14,16 @@ use super::{Api, name, signed};
 use crate::download::{Download, Unreadable};
 use crate::names;
 use crate::naming::File;
-use crate::naming::message::{Checksum, Object, ObjectRead};
+use crate::naming::message::{Checksum, Expiry, Object, ObjectRead};
 
 /// An object that is replaced between finding and opening it is looked up again.
-const ATTEMPTS: usize = 5;
+const ATTEMPTS: usize = 20;
+
+pub(super) struct Found {
+    pub(super) object: Object,
+    first_block: Option<File>,
+    expiry: Option<Expiry>,
+}
 
 /// What a request wants of an object.
 pub(super) struct Wanted {
@@ -33,8 +39,9 @@ impl Wanted {
 
 /// The fields that the outputs of `GetObject` and `HeadObject` share.
 macro_rules! described {
-    ($output:ident, $request:expr, $object:expr, $wanted:expr) => {{
-        let (input, object, Wanted { bytes, is_part }) = (&$request.input, $object, $wanted);
+    ($output:ident, $request:expr, $found:expr, $wanted:expr) => {{
+        let (input, Found { object, expiry, .. }, Wanted { bytes, is_part }) =
+            (&$request.input, $found, $wanted);
         let is_asked = input.checksum_mode.is_some() && !is_part;
         let checksum = object.checksum.as_ref().filter(|_| is_asked);
         let output = dto::$output {
@@ -43,6 +50,7 @@ macro_rules! described {
             content_range: is_part
                 .then(|| format!("bytes {}-{}/{}", bytes.start, bytes.end - 1, object.size_bytes)),
             e_tag: Some(dto::ETag::Strong(object.etag())),
+            expiration: expiry.as_ref().map(Expiry::header),
             last_modified: Some(headers::modified(object)),
             parts_count: input.part_number.and(object.parts.try_into().ok()).filter(|parts| *parts > 0),
             checksum_type: checksum.map(Checksum::kind),
@@ -62,9 +70,9 @@ impl Api {
     ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
         let input = &request.input;
         headers::check_version(input.version_id.as_deref())?;
-        let (object, _) = self.object(&name(&input.bucket, &input.key)?).await?;
-        let wanted = wanted(&request.headers, &object, input.range, input.part_number)?;
-        Ok(described!(HeadObjectOutput, &request, &object, wanted))
+        let found = self.object(&name(&input.bucket, &input.key)?).await?;
+        let wanted = wanted(&request.headers, &found.object, input.range, input.part_number)?;
+        Ok(described!(HeadObjectOutput, &request, &found, wanted))
     }
 
     pub(super) async fn get(
@@ -74,40 +82,39 @@ impl Api {
         let input = &request.input;
         headers::check_version(input.version_id.as_deref())?;
         let choose = |object: &Object| wanted(&request.headers, object, input.range, input.part_number);
-        let (object, wanted, download) = self.open(&name(&input.bucket, &input.key)?, choose).await?;
-        let mut response = described!(GetObjectOutput, &request, &object, wanted);
+        let (found, wanted, download) = self.open(&name(&input.bucket, &input.key)?, choose).await?;
+        let mut response = described!(GetObjectOutput, &request, &found, wanted);
         response.output.body = Some(s3s::Body::http_body_unsync(download.into_body()).into());
         Ok(response)
     }
 
-    /// Objects have no tags. The AWS CLI asks for them before it copies an object.
-    pub(super) async fn tags(
-        &self,
-        request: S3Request<dto::GetObjectTaggingInput>,
-    ) -> S3Result<dto::GetObjectTaggingOutput> {
-        headers::check_version(request.input.version_id.as_deref())?;
-        self.object(&name(&request.input.bucket, &request.input.key)?).await?;
-        Ok(dto::GetObjectTaggingOutput::default())
-    }
-
-    /// Also returns the record of its first block.
-    pub(super) async fn object(&self, name: &str) -> S3Result<(Object, Option<File>)> {
+    pub(super) async fn object(&self, name: &str) -> S3Result<Found> {
         let mut found = self.read(ObjectRead::Object(name.to_owned())).await?;
         let object = found.objects.pop().ok_or_else(|| s3_error!(NoSuchKey, "the object does not exist"))?;
-        Ok((object, found.blocks.pop().map(names::file).transpose()?))
+        Ok(Found {
+            object,
+            first_block: found.blocks.pop().map(names::file).transpose()?,
+            expiry: found.expiry,
+        })
     }
 
     pub(super) async fn open(
         &self,
         name: &str,
         choose: impl Fn(&Object) -> S3Result<Wanted>,
-    ) -> S3Result<(Object, Wanted, Download)> {
+    ) -> S3Result<(Found, Wanted, Download)> {
         for _ in 0..ATTEMPTS {
-            let (object, first) = self.object(name).await?;
-            let wanted = choose(&object)?;
-            match Download::open(&self.storage, ranges(&object, &wanted.bytes), first.as_ref()).await {
+            let found = self.object(name).await?;
+            let wanted = choose(&found.object)?;
+            match Download::open(
+                &self.storage,
+                ranges(&found.object, &wanted.bytes),
+                found.first_block.as_ref(),
+            )
+            .await
+            {
                 Err(Unreadable::Deleted) => {}
-                opened => return Ok((object, wanted, opened?)),
+                opened => return Ok((found, wanted, opened?)),
             }
         }
         Err(Unreadable::Deleted.into())
@@ -182,6 +189,9 @@ fn ranges(object: &Object, bytes: &Range<u64>) -> VecDeque<(Uuid, Range<u64>)> {
 /// The stored headers, or those that parameters such as `response-content-type` ask for.
 fn response_headers<T>(request: &S3Request<T>, object: &Object) -> HeaderMap {
     let mut headers = headers::stored(object);
+    if !object.tags.is_empty() && request.credentials.is_some() {
+        headers.insert("x-amz-tagging-count", object.tags.len().into());
+    }
     let parameters = request.extensions.get::<Parameters>().into_iter().flat_map(|it| &it.0);
     for (name, value) in parameters.filter_map(|(name, value)| Some((name.strip_prefix("response-")?, value)))
     {

@@ -32,7 +32,10 @@ pub(super) fn all<T>(request: &mut S3Request<T>) -> S3Result<HeaderMap> {
     for (name, value) in moved.into_iter().flat_map(|it| &it.0) {
         let name = name.to_ascii_lowercase();
         // The SDK for JavaScript adds the CRC of an empty body, although it does not know the body.
-        if name.starts_with(METADATA) || (algorithm_of_header(&name).is_some() && value != "AAAAAA==") {
+        if name.starts_with(METADATA)
+            || name == "x-amz-tagging"
+            || (algorithm_of_header(&name).is_some() && value != "AAAAAA==")
+        {
             let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
             headers.extend([
                 header.ok_or_else(|| s3_error!(InvalidArgument, "{name:?} is not a valid header"))?
@@ -42,13 +45,14 @@ pub(super) fn all<T>(request: &mut S3Request<T>) -> S3Result<HeaderMap> {
     Ok(headers)
 }
 
+pub(super) fn is_stored(name: &str) -> bool {
+    STORED.contains(&name) || name.starts_with(METADATA)
+}
+
 /// [`Object::headers`] of a new object.
 pub(super) fn to_store(headers: &HeaderMap) -> S3Result<Vec<u8>> {
     let mut lines = Vec::new();
-    for (name, value) in headers
-        .iter()
-        .filter(|(name, _)| STORED.contains(&name.as_str()) || name.as_str().starts_with(METADATA))
-    {
+    for (name, value) in headers.iter().filter(|(name, _)| is_stored(name.as_str())) {
         let mut value = value.as_bytes().to_vec();
         if name == "content-encoding" {
             // It describes the request, not the object.
@@ -137,6 +141,6 @@ pub(super) fn time(unix_ms: u64) -> Timestamp {
     (SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms)).into()
 }
 
-fn date(value: &HeaderValue) -> Option<Timestamp> {
+pub(super) fn date(value: &HeaderValue) -> Option<Timestamp> {
     Timestamp::parse(TimestampFormat::HttpDate, value.to_str().ok()?).ok()
 }

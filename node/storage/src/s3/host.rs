@@ -155,7 +155,7 @@ impl Api {
         };
         let host =
             host.ok_or_else(|| s3_error!(InvalidRequest, "a request needs one header host, in ASCII"))?;
-        Host::parse(host, &self.storage.settings.member.cluster, &self.hosts.borrow())
+        Host::parse(host, &self.storage.settings.member.cluster, &self.exposure.hosts.borrow())
     }
 
     /// Succeeds only if the naming service confirms that no rival exists.

@@ -11,7 +11,8 @@ use super::{Api, key_of, signed};
 use crate::naming::message::{Checksum, Listing, Multipart, ObjectRead, Objects};
 
 const LIMIT_MAX: u32 = 1000;
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+pub(super) const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 pub(super) fn limit(limit: Option<i32>, name: &str) -> S3Result<u32> {
     let limit = limit.map_or(Ok(LIMIT_MAX), u32::try_from);

@@ -1,22 +1,31 @@
 //! S3, on a port of its own. The crate `s3s` parses requests and checks signatures.
 //!
 //! A request passes `host` and `gate` (before `s3s`), `access` (after the signature), and then its operation. Whatever these do
-//! not list is `NotImplemented`.
+//! not list is `NotImplemented`. A `form` has its signature in its body, and does not pass `s3s`.
 
 mod access;
+mod acl;
+mod answer;
 mod buckets;
 mod chunks;
 mod cors;
 mod errors;
+mod expiry;
+mod form;
 mod gate;
 mod get;
 mod headers;
 mod host;
+mod lenient;
+mod lifecycle;
 mod list;
 mod multipart;
 mod operations;
+mod policy;
+mod public;
 mod put;
 mod sums;
+mod tags;
 mod upkeep;
 
 use std::sync::{Arc, OnceLock};
@@ -28,17 +37,20 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+pub(crate) use expiry::keep_expiring;
 use host::Host;
 pub use host::check_s3_domains;
-use quartet_client::storage::s3::{S3Hosts, S3Settings};
+use quartet_client::storage::s3::{S3Hosts, S3Public, S3Settings};
+use quartet_serve::access::{Audience, guard};
 use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::service::S3ServiceBuilder;
 use s3s::{HttpResponse, S3Error, S3Result, s3_error};
 use tokio::sync::watch;
 pub(crate) use upkeep::{CreatedBuckets, Upkeep};
 
 use crate::backup;
-use crate::naming::message::{ObjectChange, ObjectCommand, ObjectRead, Objects, answer, command};
+use crate::naming::key_of;
+use crate::naming::message::{ObjectChange, ObjectCommand, ObjectRead, Objects, answer::Kind, command};
 use crate::run::S3;
 use crate::storage::Storage;
 
@@ -46,23 +58,32 @@ pub(crate) const ROUTES: [&str; 2] = ["/", "/{*path}"];
 /// Enough for 10,000 parts, or for 1,000 long keys.
 const XML_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) type Hosts = watch::Receiver<S3Hosts>;
+/// Under which names the buckets are reached, and by whom without a key.
+pub(crate) struct Exposure {
+    pub(crate) hosts: watch::Receiver<S3Hosts>,
+    pub(crate) public: watch::Receiver<S3Public>,
+}
 
 #[derive(Clone)]
 struct Api {
     storage: Arc<Storage>,
-    settings: watch::Receiver<S3Settings>,
-    hosts: Hosts,
+    settings: Arc<watch::Receiver<S3Settings>>,
+    exposure: Arc<Exposure>,
+    /// This copy serves a request without a signature.
+    is_anonymous: bool,
 }
 
 /// Extension of a request: its operation, once that and its bucket are known.
 #[derive(Clone, Default)]
 struct Operation(Arc<OnceLock<String>>);
 
-pub(crate) fn router(storage: Arc<Storage>, S3 { settings, .. }: S3, hosts: Hosts) -> Router {
-    let api = Api { storage, settings, hosts };
+pub(crate) fn router(storage: Arc<Storage>, S3 { settings, .. }: S3, exposure: Exposure) -> Router {
+    let security = storage.settings.member.security.clone();
+    let api =
+        Api { storage, settings: Arc::new(settings), exposure: Arc::new(exposure), is_anonymous: false };
     let routes = ROUTES.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve)));
-    routes.with_state(Arc::new(api))
+    guard(routes.with_state(Arc::new(api)), &security, Audience::S3)
+        .layer(axum::middleware::map_response(answer::identified))
 }
 
 async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
@@ -80,8 +101,8 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     if let Some(hint) = hint.filter(|_| operation.0.get().is_none()) {
         errors::explain(&mut response, hint);
     }
-    if let Ok(id) = HeaderValue::try_from(uuid::Uuid::new_v4().to_string()) {
-        response.headers_mut().insert("x-amz-request-id", id);
+    if operation.0.get().is_none_or(|operation| operation != "GetObject") {
+        answer::escape_controls(&mut response);
     }
     // A refused client does not send its body, and its next request would be read as that.
     if waits_to_send && !response.status().is_success() {
@@ -118,13 +139,23 @@ impl Api {
     }
 
     async fn call(&self, host: Host, mut request: Request) -> S3Result<HttpResponse> {
+        if form::is_form(&request) {
+            return Box::pin(self.post(host, request)).await;
+        }
         request.extensions_mut().insert(host.clone());
-        let answer = self.service(host).call(gate::admit(request)?).await;
+        let has_odd_headers = lenient::prepare(&mut request);
+        let (request, is_signed) = gate::admit(request)?;
+        let api = Self { is_anonymous: !is_signed, ..self.clone() };
+        let mut service = api.service(host);
+        if has_odd_headers {
+            service.set_route(api);
+        }
+        let answer = service.build().call(request).await;
         answer.map_err(|error| s3_error!(InternalError, "{error:?}"))
     }
 
     /// One for each request, so that all its steps see the same bucket while the domains change.
-    fn service(&self, host: Host) -> S3Service {
+    fn service(&self, host: Host) -> S3ServiceBuilder {
         let mut config = S3Config::default();
         config.xml_max_body_size = XML_BYTES_MAX;
         let mut service = S3ServiceBuilder::new(self.clone());
@@ -132,14 +163,17 @@ impl Api {
         service.set_auth(self.clone());
         service.set_access(self.clone());
         service.set_host(host);
-        service.build()
+        service
     }
 
     async fn read(&self, read: ObjectRead) -> S3Result<Objects> {
+        if self.is_anonymous {
+            return self.read_public(read).await;
+        }
         Ok(self.storage.names.objects(read).await?)
     }
 
-    async fn execute(&self, command: ObjectCommand) -> S3Result<answer::Kind> {
+    async fn execute(&self, command: ObjectCommand) -> S3Result<Kind> {
         Ok(self.storage.names.commit(command.into()).await?)
     }
 }
@@ -162,10 +196,6 @@ fn name(bucket: &str, key: &str) -> S3Result<String> {
         return Err(s3_error!(InvalidArgument, "a key must not contain NUL"));
     }
     Ok(format!("{bucket}/{key}"))
-}
-
-fn key_of(name: &str) -> &str {
-    name.split_once('/').map_or("", |(_, key)| key)
 }
 
 fn signed(number: u64) -> i64 {

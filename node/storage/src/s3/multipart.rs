@@ -6,10 +6,11 @@ use uuid::Uuid;
 
 use super::buckets::owner;
 use super::errors::refused;
+use super::get::Found;
 use super::headers::{self, time};
 use super::put::{Content, Source, length};
 use super::sums::{Claimed, Sums, with_checksum};
-use super::{Api, list, name, signed};
+use super::{Api, answer, list, name, signed};
 use crate::names::{now_ms, unexpected_answer};
 use crate::naming::message::{
     Algorithm, Checksum, Multipart, Object, ObjectChange, ObjectCommand, ObjectRead, Part, PartListing,
@@ -69,6 +70,7 @@ impl Api {
             id: Multipart::id(&name(&bucket, &key)?, upload_id),
             created_ms: now_ms(),
             headers: headers::to_store(&headers)?,
+            tags: self.header_tags(&headers).await?,
             checksum: checksum.map(|(it, composite)| Checksum {
                 algorithm: it.into(),
                 value: Vec::new(),
@@ -182,7 +184,7 @@ impl Api {
             // The client may repeat the request because it did not get the answer.
             Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => {
                 match self.object(Multipart::name(&id)).await {
-                    Ok((object, _)) if object.upload == Multipart::upload(&id).as_bytes() => object,
+                    Ok(Found { object, .. }) if object.upload == Multipart::upload(&id).as_bytes() => object,
                     Err(other) if *other.code() != S3ErrorCode::NoSuchKey => return Err(other),
                     _ => return Err(error),
                 }
@@ -192,7 +194,7 @@ impl Api {
         let output = dto::CompleteMultipartUploadOutput {
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
-            location: Some(request.uri.path().to_owned()),
+            location: Some(answer::url(&request.headers, &request.extensions, request.uri.path())),
             e_tag: Some(dto::ETag::Strong(object.etag())),
             checksum_type: object.checksum.as_ref().map(Checksum::kind),
             ..Default::default()
@@ -229,6 +231,7 @@ impl Api {
             md5: md5s.finish().0,
             parts: parts.len().try_into().unwrap_or(u32::MAX),
             headers: upload.headers,
+            tags: upload.tags,
             checksum: upload.checksum.map(|kind| kind.of_parts(&parts)),
             extents: parts.iter().map(|part| part.extent.clone()).collect(),
             upload: Multipart::upload(id).into(),

@@ -3,14 +3,14 @@
 use async_trait::async_trait;
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
-use super::Api;
+use super::{Api, lenient};
 
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $ours:ident;)*) => {
         #[async_trait]
         impl S3 for Api {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                self.$ours(request).await.map(Reply::reply)
+                self.$ours(lenient::restored(request)).await.map(Reply::reply)
             })*
         }
     };
@@ -49,6 +49,22 @@ operations! {
     list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = list_uploads;
     get_object(GetObjectInput) -> GetObjectOutput = get;
     head_object(HeadObjectInput) -> HeadObjectOutput = head;
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = bucket_acl;
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = set_bucket_acl;
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = object_acl;
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = set_object_acl;
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = policy;
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = policy_status;
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = set_policy;
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = remove_policy;
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput = lifecycle;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput = set_lifecycle;
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = remove_lifecycle;
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = bucket_tags;
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = set_bucket_tags;
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = remove_bucket_tags;
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = set_tags;
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = remove_tags;
     get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags;
     put_object(PutObjectInput) -> PutObjectOutput = put;
     copy_object(CopyObjectInput) -> CopyObjectOutput = copy;

@@ -10,7 +10,8 @@ use uuid::Uuid;
 
 use super::access::check_bucket;
 use super::errors::{custom, refused};
-use super::get::Wanted;
+use super::form::FormFile;
+use super::get::{Found, Wanted};
 use super::headers::{self, Verdict};
 use super::sums::{Claimed, Sums, with_checksum};
 use super::{Api, name};
@@ -18,12 +19,13 @@ use crate::blocks::CHUNK_BYTES;
 use crate::download::Download;
 use crate::names::now_ms;
 use crate::naming::message::{
-    Algorithm, Checksum, Condition, Extent, Object, ObjectChange, ObjectCommand, ObjectRead,
+    Algorithm, Checksum, Condition, Expiry, Extent, Object, ObjectChange, ObjectCommand, ObjectRead, answer,
 };
 use crate::naming::{File, object_block_key};
 use crate::upload::{Received, Upload};
 
-pub(super) enum Source {
+pub(super) enum Source<'a> {
+    Form(Box<FormFile<'a>>),
     Body(Option<dto::StreamingBlob>),
     Object(Box<Download>),
 }
@@ -51,6 +53,7 @@ impl Api {
         let headers = headers::all(&mut request)?;
         let name = name(&request.input.bucket, &request.input.key)?;
         let (stored, condition) = (headers::to_store(&headers)?, headers::condition(&headers, ""));
+        let tags = self.header_tags(&headers).await?;
         let (claimed, size_bytes) = (Claimed::of(&headers, request.trailing_headers)?, length(&headers));
         // The command checks the same. For a small object, that is early enough.
         if size_bytes.is_none_or(|size| size > CHUNK_BYTES as u64) {
@@ -58,8 +61,10 @@ impl Api {
         }
         let content = self.receive(Source::Body(request.input.body), size_bytes, claimed.algorithm).await?;
         claimed.check(&content.md5, content.checksum.as_ref())?;
-        let object = self.store_object(name, stored, condition, content).await?;
+        let about = Object { name, headers: stored, tags, ..Object::default() };
+        let (object, expiration) = self.store_object(about, condition, content).await?;
         let output = dto::PutObjectOutput {
+            expiration,
             e_tag: Some(dto::ETag::Strong(object.etag())),
             checksum_type: object.checksum.as_ref().map(Checksum::kind),
             ..Default::default()
@@ -82,16 +87,25 @@ impl Api {
                 return Err(s3_error!(InvalidArgument, "x-amz-metadata-directive must be COPY or REPLACE"));
             }
         };
+        let tags = match input.tagging_directive.as_ref().map(dto::TaggingDirective::as_str) {
+            None | Some("COPY") => None,
+            Some("REPLACE") => Some(self.header_tags(&headers).await?),
+            Some(_) => {
+                return Err(s3_error!(InvalidArgument, "x-amz-tagging-directive must be COPY or REPLACE"));
+            }
+        };
         let algorithm = Claimed::of(&headers, None)?.algorithm;
         self.check_target(&name, condition.as_ref()).await?;
         let (source, size_bytes, download) =
             self.source(request.credentials.as_ref(), &input.copy_source, &headers, None).await?;
-        if source.name == name && replaced.is_none() && algorithm.is_none() {
+        if source.name == name && replaced.is_none() && tags.is_none() && algorithm.is_none() {
             return Err(s3_error!(InvalidRequest, "a copy of an object to itself must replace its metadata"));
         }
         let algorithm = algorithm.or(source.checksum.as_ref().map(Checksum::algorithm));
         let content = self.receive(download, Some(size_bytes), algorithm).await?;
-        let object = self.store_object(name, replaced.unwrap_or(source.headers), condition, content).await?;
+        let (headers, tags) = (replaced.unwrap_or(source.headers), tags.unwrap_or(source.tags));
+        let about = Object { name, headers, tags, ..Object::default() };
+        let (object, expiration) = self.store_object(about, condition, content).await?;
         let result = dto::CopyObjectResult {
             e_tag: Some(dto::ETag::Strong(object.etag())),
             last_modified: Some(headers::time(object.modified_ms)),
@@ -99,7 +113,7 @@ impl Api {
             ..Default::default()
         };
         let result = with_checksum!(result, object.checksum.as_ref(), 0);
-        Ok(dto::CopyObjectOutput { copy_object_result: Some(result), ..Default::default() })
+        Ok(dto::CopyObjectOutput { copy_object_result: Some(result), expiration, ..Default::default() })
     }
 
     /// Opens the source of a copy, and returns the number of bytes to copy. `range`: `bytes=FIRST-LAST`.
@@ -109,7 +123,7 @@ impl Api {
         source: &dto::CopySource,
         headers: &HeaderMap,
         range: Option<&str>,
-    ) -> S3Result<(Object, u64, Source)> {
+    ) -> S3Result<(Object, u64, Source<'static>)> {
         let dto::CopySource::Bucket { bucket, key, version_id } = source else {
             return Err(s3_error!(NotImplemented, "x-amz-copy-source must be BUCKET/KEY"));
         };
@@ -133,19 +147,21 @@ impl Api {
                 }
             }
         };
-        let (object, Wanted { bytes, .. }, download) = self.open(&name(bucket, key)?, choose).await?;
+        let (Found { object, .. }, Wanted { bytes, .. }, download) =
+            self.open(&name(bucket, key)?, choose).await?;
         Ok((object, bytes.end - bytes.start, Source::Object(Box::new(download))))
     }
 
     /// Sends the content to its owners. `size_bytes`: None if unknown.
     pub(super) async fn receive(
         &self,
-        mut source: Source,
+        mut source: Source<'_>,
         size_bytes: Option<u64>,
         algorithm: Option<Algorithm>,
     ) -> S3Result<Content> {
         let (storage, key) = (&self.storage, object_block_key(Uuid::new_v4()));
-        let memory = storage.memory.upload(size_bytes, &storage.view.counts).await.map_err(refused)?;
+        let at_most = if let Source::Form(file) = &source { file.request_bytes } else { size_bytes };
+        let memory = storage.memory.upload(at_most, &storage.view.counts).await.map_err(refused)?;
         let upload = Upload::begin(storage, key, size_bytes.unwrap_or(0), Sums::new(algorithm));
         let mut upload = upload.await.map_err(refused)?;
         let (mut left, wrong_length) =
@@ -164,48 +180,53 @@ impl Api {
     }
 
     /// Makes the content durable, and executes the command that gives it an owner.
-    pub(super) async fn store(&self, name: String, content: Content, command: ObjectCommand) -> S3Result {
-        if content.received.size_bytes() == 0 {
-            return self.execute(command).await.map(drop);
-        }
-        let with_block = |block| ObjectCommand { block: Some(block), ..command }.into();
-        content.received.commit(File { name, ..File::default() }, with_block).await.map_err(refused)??;
-        Ok(())
-    }
-
-    async fn store_object(
+    pub(super) async fn store(
         &self,
         name: String,
-        headers: Vec<u8>,
+        content: Content,
+        command: ObjectCommand,
+    ) -> S3Result<answer::Kind> {
+        if content.received.size_bytes() == 0 {
+            return self.execute(command).await;
+        }
+        let with_block = |block| ObjectCommand { block: Some(block), ..command }.into();
+        Ok(content.received.commit(File { name, ..File::default() }, with_block).await.map_err(refused)??)
+    }
+
+    /// `about`: its name, headers and tags. Also returns the value of `x-amz-expiration`.
+    pub(super) async fn store_object(
+        &self,
+        about: Object,
         condition: Option<Condition>,
         content: Content,
-    ) -> S3Result<Object> {
+    ) -> S3Result<(Object, Option<String>)> {
         let object = Object {
-            name: name.clone(),
             size_bytes: content.received.size_bytes(),
             modified_ms: now_ms(),
             md5: content.md5.clone(),
-            headers,
             checksum: content.checksum.clone(),
             extents: vec![content.extent()],
-            ..Object::default()
+            ..about
         };
-        self.store(name, content, ObjectCommand { condition, ..ObjectChange::Put(object.clone()).into() })
-            .await?;
-        Ok(object)
+        let command = ObjectCommand { condition, ..ObjectChange::Put(object.clone()).into() };
+        match self.store(object.name.clone(), content, command).await? {
+            answer::Kind::Objects(stored) => Ok((object, stored.expiry.as_ref().map(Expiry::header))),
+            _ => Ok((object, None)),
+        }
     }
 
     /// Refuses before a large body is read.
-    async fn check_target(&self, name: &str, condition: Option<&Condition>) -> S3Result {
+    pub(super) async fn check_target(&self, name: &str, condition: Option<&Condition>) -> S3Result {
         let found = self.read(ObjectRead::Object(name.to_owned())).await?;
         let checked = condition.map_or(Ok(()), |condition| condition.check(found.objects.first()));
         Ok(checked.map_err(crate::names::NamingError::Refused)?)
     }
 }
 
-impl Source {
+impl Source<'_> {
     async fn next(&mut self) -> S3Result<Option<Bytes>> {
         match self {
+            Self::Form(file) => file.next().await,
             Self::Body(None) => Ok(None),
             Self::Body(Some(body)) => body.next().await.transpose().map_err(|error| body_error(&error)),
             Self::Object(download) => Ok(download.next().await?),

@@ -209,12 +209,22 @@ impl Claimed {
     }
 }
 
+/// `s3s` would leave the section out, and so read another key or a shorter prefix.
+pub(super) fn check_no_cdata(xml: &[u8]) -> S3Result {
+    if xml.windows(3).any(|it| it == b"<![") {
+        return Err(s3_error!(MalformedXML, "CDATA sections are not supported; use entities such as &amp;"));
+    }
+    Ok(())
+}
+
 /// Compares the XML of a request with its checksums.
 pub(super) fn check_xml<T>(request: &S3Request<T>) -> S3Result {
     let Some(Xml(body)) = request.extensions.get() else { return Ok(()) };
     let claimed = Claimed::of(&request.headers, None)?;
     let mut sums = Sums::new(claimed.algorithm);
-    sums.add(&body.lock().unwrap_or_else(PoisonError::into_inner));
+    let body = body.lock().unwrap_or_else(PoisonError::into_inner);
+    check_no_cdata(&body)?;
+    sums.add(&body);
     let (md5, checksum) = sums.finish();
     claimed.check(&md5, checksum.as_ref())
 }

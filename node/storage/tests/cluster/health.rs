@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use quartet_client::storage::{QueueStatus, Recovered};
-use quartet_test_support::until_true;
+use quartet_test_support::{until, until_true};
+use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::common::{Cluster, content};
 
@@ -118,4 +120,30 @@ async fn the_queue_shows_a_copy_in_progress() {
         [QueueStatus::InProgress, QueueStatus::Pending, QueueStatus::Pending]
     );
     cluster.settled(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restart_the_scrub_reads_only_what_has_become_due() {
+    const INTERVAL: Duration = Duration::from_hours(400_000);
+    let mut cluster = Cluster::stopped(1);
+    cluster.change = Box::new(|_, settings| settings.scrub_interval = INTERVAL);
+    let mut cluster = cluster.started().await;
+    let (files, path) = (cluster.put_many(60).await, cluster.folder(0).join("blocks/scrub"));
+    let saved = || serde_json::from_slice::<Value>(&fs::read(&path).ok()?).ok();
+    let mut position = until("the position is saved", async || saved()).await;
+    cluster.stop_node(0).await;
+    // It had read a quarter of the keys. More than half of the round has passed since it began.
+    let (read, due) = (Uuid::from_u128(u128::MAX / 4), Uuid::from_u128(u128::MAX / 9 * 5));
+    position["after"] = json!(read);
+    position["round_began_ms"] =
+        json!(position["round_began_ms"].as_u64().unwrap() - INTERVAL.as_secs() * 500);
+    fs::write(&path, position.to_string()).unwrap();
+    cluster.start_node(0).await;
+    let reached = async || saved()?["after"].as_str()?.parse().ok().filter(|after: &Uuid| *after >= due);
+    let keys = read..=until("the scrub has caught up", reached).await;
+    let bytes: u64 = files.iter().filter(|it| keys.contains(&it.file_key)).map(|it| it.size_bytes).sum();
+    let metrics =
+        quartet_client::http().build().unwrap().get(cluster.url(0) + "/metrics").send().await.unwrap();
+    let metrics = metrics.text().await.unwrap();
+    assert!(metrics.contains(&format!("storage_scrub_read_bytes_total {bytes}\n")), "{bytes}: {metrics}");
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails if its setup does")]
 
 mod common;
+mod expiry;
 mod faults;
 mod health;
 mod http;

@@ -3,17 +3,22 @@
 
 mod objects;
 mod reads;
+mod rules;
 
 use std::collections::BTreeMap;
 
 pub use objects::*;
 use prost::{Enumeration, Message, Oneof};
 pub use reads::*;
+pub use rules::*;
 
 /// Members of version 0.1.0 know only level 0. Everything that is marked "level 1" is written to the log only after
 /// [`command::Kind::Level`], and that only when all members have this [`quartet_replica::wire::VERSION`].
 pub const LEVEL: u32 = 1;
 pub const LEVEL_VERSION: u16 = 3;
+/// The same for "level 2": policies, lifecycle rules and tags.
+pub const RULES_LEVEL: u32 = 2;
+pub const RULES_LEVEL_VERSION: u16 = 7;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {

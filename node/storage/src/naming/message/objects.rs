@@ -3,7 +3,7 @@
 use prost::{Enumeration, Message, Oneof};
 use uuid::Uuid;
 
-use super::{File, Register};
+use super::{Expire, Expiry, ExpirySearch, File, Keys, Lifecycle, Policy, Register, Tag};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Bucket {
@@ -18,6 +18,13 @@ pub struct Bucket {
     /// The CORS configuration as the XML of S3. Empty if there is none.
     #[prost(bytes = "vec", tag = "5")]
     pub cors: Vec<u8>,
+    /// Level 2, like the following fields.
+    #[prost(message, optional, tag = "6")]
+    pub policy: Option<Policy>,
+    #[prost(message, optional, tag = "7")]
+    pub lifecycle: Option<Lifecycle>,
+    #[prost(message, repeated, tag = "8")]
+    pub tags: Vec<Tag>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -45,6 +52,9 @@ pub struct Object {
     /// ID of the multipart upload, to recognize a repeated completion.
     #[prost(bytes = "vec", tag = "9")]
     pub upload: Vec<u8>,
+    /// Level 2.
+    #[prost(message, repeated, tag = "10")]
+    pub tags: Vec<Tag>,
 }
 
 impl Object {
@@ -98,6 +108,9 @@ pub struct Multipart {
     /// Without a value.
     #[prost(message, optional, tag = "4")]
     pub checksum: Option<Checksum>,
+    /// Level 2.
+    #[prost(message, repeated, tag = "5")]
+    pub tags: Vec<Tag>,
 }
 
 impl Multipart {
@@ -144,7 +157,7 @@ impl Part {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ObjectCommand {
-    #[prost(oneof = "ObjectChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "ObjectChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 16, 17, 18, 19, 20")]
     pub change: Option<ObjectChange>,
     /// The block of `Put` or `PutPart`. It is registered only if the change succeeds.
     #[prost(message, optional, tag = "14")]
@@ -180,6 +193,18 @@ pub enum ObjectChange {
     Complete(Object),
     #[prost(message, tag = "9")]
     Abort(()),
+    /// Level 2, like the following changes.
+    #[prost(message, tag = "16")]
+    SetPolicy(Bucket),
+    #[prost(message, tag = "17")]
+    SetLifecycle(Bucket),
+    #[prost(message, tag = "18")]
+    SetBucketTags(Bucket),
+    #[prost(message, tag = "19")]
+    SetTags(Object),
+    /// Answers with the names that it has deleted, in `Objects::prefixes`.
+    #[prost(message, tag = "20")]
+    Expire(Expire),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -210,21 +235,22 @@ pub struct Condition {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ObjectQuery {
-    #[prost(oneof = "ObjectRead", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "ObjectRead", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub read: Option<ObjectRead>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
 pub enum ObjectRead {
-    /// Without their CORS configurations.
+    /// Without their settings.
     #[prost(message, tag = "1")]
     Buckets(()),
+    /// Of its settings, only the CORS configuration and what the policy allows.
     #[prost(string, tag = "2")]
     Bucket(String),
     /// The object with this name if it exists, and the record of its first block.
     #[prost(string, tag = "3")]
     Object(String),
-    /// Objects without their headers and extents.
+    /// Objects without their headers, tags and extents.
     #[prost(message, tag = "4")]
     Objects(Listing),
     #[prost(message, tag = "5")]
@@ -234,6 +260,15 @@ pub enum ObjectRead {
     /// Some uploads that began before this time in ms.
     #[prost(uint64, tag = "7")]
     Expired(u64),
+    /// A bucket with all its settings. Level 2, like the following reads.
+    #[prost(string, tag = "8")]
+    Settings(String),
+    /// Answers with names for [`Expire`], in `Objects::prefixes`.
+    #[prost(message, tag = "9")]
+    Due(ExpirySearch),
+    /// The records of those blocks that exist, without their names.
+    #[prost(message, tag = "10")]
+    Blocks(Keys),
 }
 
 /// Both `prefix` and `after` begin with `BUCKET/`.
@@ -279,4 +314,10 @@ pub struct Objects {
     /// `after` of the next page, if there is one.
     #[prost(string, optional, tag = "7")]
     pub next: Option<String>,
+    /// The policy of the bucket allows this read of an object or a listing.
+    #[prost(bool, tag = "8")]
+    pub is_public: bool,
+    /// Of the object that was read or written.
+    #[prost(message, optional, tag = "9")]
+    pub expiry: Option<Expiry>,
 }

@@ -95,6 +95,9 @@ pub struct Work {
     pub after: Vec<u8>,
     #[prost(uint32, tag = "5")]
     pub limit: u32,
+    /// Only deleted blocks after this key. Earlier versions ignore it.
+    #[prost(bytes = "vec", tag = "6")]
+    pub removed_after: Vec<u8>,
 }
 
 /// Which of these blocks belong to no file on this member.
