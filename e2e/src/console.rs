@@ -4,9 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::try_join_all;
 use quartet_client::lock::{Acquire, Mode};
 use quartet_client::queue::Publish;
+use quartet_client::signature::{ALGORITHM, sign_text};
 use quartet_client::storage::s3::S3Key;
 use quartet_client::{StorageClient, SyncClient};
 use serde_json::{Value, json};
@@ -234,7 +236,49 @@ async fn bucket(window: &Window, file: &Path) -> Result<()> {
     window.choose_file("#upload input", file).await?;
     window.confirm().await?;
     // The MD5 of the new content.
-    window.shows("#objects", "900150983cd24fb0").await
+    window.shows("#objects", "900150983cd24fb0").await?;
+    presigned_form(window, file).await?;
+    window.open(&format!("{CONSOLE}/storage/default/files?bucket=reports")).await?;
+    window.shows("#usage", "6 B").await?;
+    window.screenshot("bucket").await?;
+    window.click("#objects td a[href$='folder=forms%2F']").await?;
+    window.shows("#objects h2", "forms").await?;
+    let download =
+        "return fetch(document.querySelector('#objects a[download]').href).then((it) => it.text())";
+    ensure!(window.run(download).await? == "abc");
+    window.click("#objects button").await?;
+    window.confirm().await?;
+    window.shows("#objects", "There are no objects").await?;
+    window.choose_file("#upload input", file).await?;
+    window.shows("#objects", "report.txt").await
+}
+
+/// The browser sends the file, of 3 bytes, straight to S3. It is stored in `forms/`.
+async fn presigned_form(window: &Window, file: &Path) -> Result<()> {
+    let (scope, back) = ("20260101/us-east-1/s3/aws4_request", format!("{CONSOLE}/"));
+    for (size_max, shown) in [(2, "EntityTooLarge"), (3, "Overview")] {
+        let mut fields = json!({"bucket": "reports", "success_action_redirect": back, "x-amz-algorithm": ALGORITHM,
+            "x-amz-credential": format!("quartet/{scope}")});
+        let conditions =
+            json!([fields, ["starts-with", "$key", "forms/"], ["content-length-range", 1, size_max]]);
+        let policy = json!({"expiration": "2999-01-01T00:00:00Z", "conditions": conditions});
+        let policy = BASE64_STANDARD.encode(policy.to_string());
+        fields["x-amz-signature"] = sign_text("quartet-dev", scope, &policy).into();
+        (fields["policy"], fields["key"]) = (policy.into(), "forms/${filename}".into());
+        // A page of another site. Those of the console may send forms only to itself.
+        window.open(&format!("{STORAGE}/healthz")).await?;
+        let page = format!(
+            "document.body.innerHTML = '<form method=post enctype=multipart/form-data action=http://{S3}/reports>\
+             <input type=file name=file><button name=go>Send</button></form>';
+             for (const [name, value] of Object.entries({fields}))
+                 document.forms[0].prepend(Object.assign(document.createElement('input'), {{ name, value }}));"
+        );
+        window.run(&page).await?;
+        window.choose_file("[name=file]", file).await?;
+        window.click("button").await?;
+        window.shows(":root", shown).await?;
+    }
+    Ok(())
 }
 
 /// A focused button keeps its file while other rows come and go, and no other button takes its place.

@@ -1,6 +1,7 @@
 //! Benchmarks of StorageCluster: S3 compared with other stores, and the cost of many files.
 
 mod many;
+mod network;
 pub(super) mod stores;
 
 use std::net::SocketAddr;
@@ -52,7 +53,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         }
     }
     Ok(json!({
-        "method": "three servers each, MinIO one with three drives; closed-loop clients with a connection each, spread over the servers, with signed \
+        "method": "three servers each, those of MinIO in network namespaces; closed-loop clients with a connection each, spread over the servers, with signed \
             payloads; servers and clients on this machine; medians of alternating rounds",
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "s3": tables,

@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::process::{Child, Command};
 
 use super::super::{processor, tls};
+use super::network::Network;
 use super::{Body, S3};
 use crate::wait::until;
 
@@ -36,6 +37,8 @@ pub struct Store {
     folder: PathBuf,
     /// With their arguments.
     processes: Vec<(String, Child)>,
+    /// None: the servers are on loopback.
+    network: Option<Network>,
 }
 
 impl Store {
@@ -66,13 +69,18 @@ impl Store {
         store.serving().await
     }
 
-    /// One server with three drives: in a container, servers refuse each other on loopback. An object is two data parts
-    /// and one of parity.
+    /// An object is two data parts and one of parity, each on its own server.
     pub(super) async fn minio(program: &Path, data: &Path) -> Result<Self> {
         let mut store = Self::new("MinIO", program, data)?;
-        let [s3] = ports()?;
-        store.start(&format!("server --quiet --address {} 0 1 2", s3[0]))?;
-        store.s3 = vec![s3[0]];
+        let servers = u8::try_from(SERVERS)?;
+        store.network = Some(Network::create(servers)?);
+        store.s3 = (0..servers).map(|id| (Network::address(id), 9000).into()).collect();
+        let drives =
+            store.s3.iter().enumerate().map(|(id, at)| format!("http://{at}{}/{id}", store.folder.display()));
+        let drives = drives.collect::<Vec<_>>().join(" ");
+        for address in store.s3.clone() {
+            store.start(&format!("server --quiet --address {address} {drives}"))?;
+        }
         store.serving().await
     }
 
@@ -167,7 +175,7 @@ impl Store {
     /// Kills the server and starts it again.
     pub(super) async fn restart(&mut self, server: usize) -> Result<()> {
         self.processes[server].1.kill().await?;
-        self.processes[server].1 = self.spawn(&self.processes[server].0)?;
+        self.processes[server].1 = self.spawn(server, &self.processes[server].0)?;
         Ok(())
     }
 
@@ -183,11 +191,16 @@ impl Store {
             program: program.to_owned(),
             folder,
             processes: Vec::new(),
+            network: None,
         })
     }
 
-    fn command(&self, words: &str) -> Command {
+    fn command(&self, server: usize, words: &str) -> Command {
         let (mut command, key) = (Command::new(&self.program), key());
+        if self.network.is_some() {
+            command = Command::new("ip");
+            command.args(["netns", "exec", &Network::namespace(server)]).arg(&self.program);
+        }
         command.args(words.split(' ')).current_dir(&self.folder).stdin(Stdio::null()).kill_on_drop(true);
         command
             .env("RUST_LOG", "warn")
@@ -198,9 +211,9 @@ impl Store {
         command
     }
 
-    fn spawn(&self, words: &str) -> Result<Child> {
+    fn spawn(&self, server: usize, words: &str) -> Result<Child> {
         let log = std::fs::File::options().create(true).append(true).open(self.folder.join("log"))?;
-        self.command(words)
+        self.command(server, words)
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
@@ -208,14 +221,14 @@ impl Store {
     }
 
     fn start(&mut self, words: &str) -> Result<()> {
-        self.processes.push((words.to_owned(), self.spawn(words)?));
+        self.processes.push((words.to_owned(), self.spawn(self.processes.len(), words)?));
         Ok(())
     }
 
     /// Repeats the command until it succeeds.
     async fn ask(&self, words: &str) -> Result<String> {
         until(&format!("{} {words}", self.name), START_DEADLINE, async || {
-            let done = self.command(words).output().await?;
+            let done = self.command(0, words).output().await?;
             ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
             Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned())
         })
