@@ -37,6 +37,9 @@ pub(in crate::service) async fn receive(
         failed => failed,
     };
     service.metrics.consumed(&answer);
+    if let Ok(reply::Kind::Delivered(delivered)) = &answer {
+        service.transit.queues.delivered(&asked.queue, delivered.messages.len());
+    }
     answer
 }
 

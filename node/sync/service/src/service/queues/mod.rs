@@ -5,6 +5,7 @@ pub(super) mod delivery;
 mod request;
 #[cfg(test)]
 mod tests;
+pub(super) mod traffic;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -55,6 +56,7 @@ pub(super) fn routes(transit: &Arc<Transit>) -> Router<Arc<Service>> {
         .route("/queue/peek", get(peek))
         .route("/queue", get(status).delete(delete))
         .route("/queues", get(list))
+        .route("/queues/traffic", get(traffic::counted))
 }
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -149,7 +151,7 @@ async fn publish(
     let group = service.replicated.group_of_queue(&queue)?;
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let publish = command::Kind::Publish(quartet_queue::Publish {
-        queue,
+        queue: queue.clone(),
         messages,
         published_at_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
         bytes_max: service.settings.queue.bytes_max,
@@ -157,6 +159,7 @@ async fn publish(
     match service.replicated.queue(group, publish, key, TIMEOUT).await? {
         reply::Kind::Published(published) => {
             service.metrics.published(published.ids.len());
+            service.transit.queues.published(&queue, published.ids.len());
             Ok(Json(answer::published(published, is_batch)))
         }
         other => Err(answer::refusal(other)),

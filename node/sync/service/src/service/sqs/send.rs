@@ -73,6 +73,7 @@ impl Call<'_> {
             other => return Err(other.into()),
         };
         self.service.metrics.published(ids.len());
+        self.service.transit.queues.published(queue, ids.len());
         for (answer, id) in outcomes.iter_mut().flatten().zip(ids) {
             answer["MessageId"] = content::message_id(queue, &settings, id).into();
             if is_fifo(queue) {

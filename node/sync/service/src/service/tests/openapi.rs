@@ -60,6 +60,8 @@ async fn answers_match_the_openapi_document() {
     let rest = &consumed["messages"][1];
     let delivery = json!({"queue": "q", "msg_id": rest["msg_id"], "receipt": rest["receipt"]});
     check("POST /queue/ack", "", delivery).await;
+    let traffic = check("GET /queues/traffic", "", none.clone()).await;
+    assert_eq!(traffic["queues"], json!({"q": {"published": 2, "delivered": 2}}));
     for operation in ["GET /queue", "GET /queues", "DELETE /queue"] {
         let query = if operation == "GET /queues" { "" } else { "?queue=q" };
         check(operation, query, none.clone()).await;

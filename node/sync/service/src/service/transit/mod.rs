@@ -18,6 +18,8 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
+use super::queues::traffic::QueueTraffic;
+
 /// An answer of this size needs no share.
 pub(super) const SMALL_BYTES: usize = 16 << 10;
 const FREE_BYTES: usize = 64 << 10;
@@ -34,6 +36,7 @@ pub(super) struct Transit {
     /// One permit.
     overdraft: Arc<Semaphore>,
     waiting: watch::Sender<i64>,
+    pub(super) queues: QueueTraffic,
 }
 
 /// The memory of one request, or of one connection of Redis.
@@ -54,7 +57,12 @@ impl Transit {
     pub(super) fn new(bytes_max: u64) -> Arc<Self> {
         let quarter = u32::try_from(bytes_max).unwrap_or(u32::MAX) as usize / 4;
         let [all, medium, overdraft] = [3 * quarter, quarter, 1].map(|count| Arc::new(Semaphore::new(count)));
-        Arc::new(Self { pools: [all, medium], overdraft, waiting: watch::Sender::new(0) })
+        Arc::new(Self {
+            pools: [all, medium],
+            overdraft,
+            waiting: watch::Sender::new(0),
+            queues: QueueTraffic::default(),
+        })
     }
 
     pub(super) fn share(self: &Arc<Self>) -> Share {
