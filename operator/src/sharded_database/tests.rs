@@ -359,7 +359,7 @@ fn the_cache_of_postgresql_follows_its_memory() {
         (json!({"limits": {"memory": "256Mi"}, "requests": {"memory": "128Mi"}}), "64MB"),
     ] {
         let valid = ShardedDatabases::restore(&store(&json!({"resources": resources})), &inputs(0)).unwrap();
-        let files = super::settings::config_map(&valid).data.unwrap();
+        let files = super::settings::config_map(&valid, None).data.unwrap();
         let settings: Value = serde_json::from_str(&files["settings.json"]).unwrap();
         assert_eq!(settings["parameters"]["shared_buffers"], cache);
     }
@@ -420,7 +420,7 @@ fn the_console_can_write_only_if_allowed_and_if_the_database_has_a_user() {
         inputs.settings.console_key = "key".parse().unwrap();
         inputs.settings.console_write = write;
         let valid = ShardedDatabases::restore(&store(spec), &inputs).unwrap();
-        let files = super::settings::config_map(&valid).data.unwrap();
+        let files = super::settings::config_map(&valid, None).data.unwrap();
         assert!(files["router.json"].contains("quartet-console"), "routers accept its user");
         let settings: quartet_client::database::Settings =
             serde_json::from_str(&files["settings.json"]).unwrap();
