@@ -313,6 +313,7 @@ fn group_report(group: usize, index: u64) -> GroupReport {
         },
         configuration_index: Index(1),
         configuration_committed: true,
+        previous_term: Term(0),
         progress: Vec::new(),
     }
 }

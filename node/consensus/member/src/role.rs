@@ -75,6 +75,11 @@ pub trait Role: Send + Sync + 'static {
         None
     }
 
+    /// Whether new leaders still fetch state that only this member has. A drain is not complete until then.
+    fn is_handing_over(&self) -> bool {
+        false
+    }
+
     /// Background work. Dropped when the member stops, after the last request was answered.
     async fn work(self: Arc<Self>) {}
 }

@@ -79,6 +79,7 @@ pub struct Running {
     drain_timeout: Duration,
     quiet: Duration,
     shell: Shell,
+    role: Arc<dyn Role>,
     replica: runtime::Running,
     clients: Vec<Server>,
     admin: Option<Server>,
@@ -135,6 +136,9 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let about = About { cluster: settings.cluster, ordinal: settings.ordinal, version };
     let shell = Shell::new(about, Arc::new(handle.clone()));
+    if let Some(backups) = &restoring {
+        shell.restores_from(backups.clone(), first);
+    }
     let role = role(shell.clone());
     if let Some(existing) = shell.groups().filter(|existing| *existing != settings.groups) {
         let (requested, word) = (settings.groups, role.group_word());
@@ -158,11 +162,17 @@ pub async fn start_tuned<S: StateMachine, R: Role>(
     let admin = admin.map(|port| {
         let backups = settings.backups.map(|backups| Arc::clone(&role).backup_routes(&backups, snapshots));
         let (token_file, backups) = (port.token_file.clone(), backups.unwrap_or_default());
-        let router = admin::router(token_file, settings.quiet, shell.clone(), role, backups);
+        let router = admin::router(
+            token_file,
+            settings.quiet,
+            shell.clone(),
+            Arc::clone(&role) as Arc<dyn Role>,
+            backups,
+        );
         port.serve(router)
     });
     let (drain_timeout, quiet) = (settings.drain_timeout, settings.quiet);
-    Ok(Running { drain_timeout, quiet, shell, replica, clients, admin, work })
+    Ok(Running { drain_timeout, quiet, shell, role, replica, clients, admin, work })
 }
 
 impl Running {
@@ -186,7 +196,7 @@ impl Running {
         tracing::info!("draining");
         self.shell.drain();
         let _: Result<(), _> = tokio::time::timeout_at(deadline.into(), self.hand_over()).await;
-        while !self.shell.is_quiet(self.quiet) && Instant::now() < deadline {
+        while (!self.shell.is_quiet(self.quiet) || self.role.is_handing_over()) && Instant::now() < deadline {
             tokio::time::sleep(POLL).await;
         }
         let rest = deadline.saturating_duration_since(Instant::now()).max(LAST_ANSWERS);

@@ -1,10 +1,11 @@
 //! A role's view of its member.
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quartet_backup::Backups;
 use quartet_raft::Role;
 use quartet_replica::GroupId;
 use quartet_replica::runtime::Handle;
@@ -33,6 +34,8 @@ struct Inner {
     traffic: Traffic,
     draining: Draining,
     awaits_share: AtomicBool,
+    /// With the ordinal of the member that reads the backup.
+    restore: OnceLock<(Backups, u16)>,
 }
 
 impl Deref for Shell {
@@ -52,11 +55,27 @@ impl Shell {
             traffic: Traffic::default(),
             draining: Draining::default(),
             awaits_share: AtomicBool::new(false),
+            restore: OnceLock::new(),
         }))
     }
 
     pub fn about(&self) -> &About {
         &self.0.about
+    }
+
+    /// What to tell clients while the cluster waits for its restore from a backup.
+    pub fn pending_restore(&self) -> Option<String> {
+        let (backups, reader) = self.0.restore.get().filter(|_| self.groups().is_none())?;
+        Some(match backups.restore_error() {
+            Some(error) => format!("the restore from a backup failed and is being retried: {error}"),
+            None => format!(
+                "the restore from a backup is not complete; the status of the resource and the log of member {reader} show its errors"
+            ),
+        })
+    }
+
+    pub(crate) fn restores_from(&self, backups: Backups, reader: u16) {
+        self.0.restore.get_or_init(|| (backups, reader));
     }
 
     /// True if this member is the last known leader of the group. Another one may have been elected since.
@@ -109,8 +128,8 @@ impl Shell {
         Err(self.report().await.damage.map_or(why, |damage| format!("the volume is damaged: {damage}")))
     }
 
-    /// The member is not ready until the future has ended. Leaderships do not move later, because a role may lose its cache with
-    /// them, and because the operator drains the next member when this one is ready.
+    /// The member is not ready until the future has ended. Leaderships do not move later, because requests wait
+    /// meanwhile, and because the operator drains the next member when this one is ready.
     pub(crate) fn take_share(&self, replica: Handle) -> impl Future<Output = ()> + use<> {
         self.0.awaits_share.store(true, Ordering::Relaxed);
         let (this, mut draining) = (self.clone(), self.draining());

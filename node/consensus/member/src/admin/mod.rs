@@ -64,7 +64,7 @@ async fn report(State(admin): State<Arc<Admin>>) -> Json<MemberReport> {
     let report = admin.shell.report().await;
     let mut report = MemberReport {
         draining: admin.shell.is_draining(),
-        quiet: admin.shell.is_quiet(admin.quiet),
+        quiet: admin.shell.is_quiet(admin.quiet) && !admin.role.is_handing_over(),
         hold: admin.role.hold(),
         ..report::member(&report, admin.shell.about(), room)
     };

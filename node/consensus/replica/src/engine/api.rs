@@ -248,6 +248,8 @@ pub struct GroupReport {
     pub configuration: Configuration,
     pub configuration_index: Index,
     pub configuration_committed: bool,
+    /// For a leader: no leader between this term and its own has committed an entry or answered a read.
+    pub previous_term: Term,
     /// The leader's view of the other members. Empty on followers.
     pub progress: Vec<(MemberId, Progress)>,
 }

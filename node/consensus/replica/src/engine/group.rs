@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_raft::{
-    Effects, Entry, Index, Input, LogTime, MemberId, Payload, Proposal, Raft, ReadId, Refusal, Role,
+    Effects, Entry, Index, Input, LogTime, MemberId, Payload, Proposal, Raft, ReadId, Refusal, Role, Term,
 };
 
 use super::EngineSettings;
@@ -58,6 +58,9 @@ pub(super) struct Group<S> {
     pub(super) log_bytes: u64,
     /// Size of the entries that are not applied yet. Includes replaced ones until the whole log is applied.
     pub(super) unapplied_bytes: u64,
+    /// The term of the last entry, and the value that this had before.
+    last_term: Term,
+    pub(super) previous_term: Term,
     /// The snapshot on disk.
     pub(super) saved: Saved,
     pub(super) packs: Packs,
@@ -113,10 +116,13 @@ impl<S: StateMachine> Group<S> {
         let raft_settings = settings.raft_of(id);
         let unapplied_bytes = entry_bytes(&opened.recovered.entries);
         let saved = Saved { snapshot_bytes, state_bytes: state.bytes() };
+        let raft = Raft::new(member, raft_settings, opened.recovered);
         Ok(Self {
             id,
             settings,
-            raft: Raft::new(member, raft_settings, opened.recovered),
+            last_term: raft.last().term,
+            previous_term: raft.last().term,
+            raft,
             machine: state.machine,
             once: state.once,
             clock: None,
@@ -161,6 +167,9 @@ impl<S: StateMachine> Group<S> {
     }
 
     pub(super) fn apply_effects(&mut self, now: Duration, effects: Effects, out: &mut Outbox) {
+        if self.raft.last().term != self.last_term {
+            self.previous_term = std::mem::replace(&mut self.last_term, self.raft.last().term);
+        }
         if let Some(state) = effects.hard_state {
             out.records.push(Record::HardState { group: self.id, state });
         }

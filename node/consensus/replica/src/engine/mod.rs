@@ -241,6 +241,7 @@ impl<S: StateMachine> Engine<S> {
                 configuration: raft.configuration().clone(),
                 configuration_index: raft.configuration_index(),
                 configuration_committed: raft.configuration_committed(),
+                previous_term: group.previous_term,
                 progress: raft.progress().into_iter().collect(),
             }
         });
