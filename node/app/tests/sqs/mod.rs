@@ -1,5 +1,8 @@
 //! SQS of a SyncCluster with real clients: boto3, the AWS CLI and Celery.
 
+#[cfg(feature = "long")]
+mod write_buffer;
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
