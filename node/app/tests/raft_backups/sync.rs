@@ -232,6 +232,11 @@ async fn a_restore_that_fails_says_why_and_creates_no_cluster() {
         until(&format!("an error with {words:?}"), async || restore_error(&admin, words).await).await;
         new.found().await;
         assert!(!new.found().await && new.ready_members().await == 0);
+        let tells_cause = async || {
+            let refusal = new.sync(0).acquire(&acquire("early", "a", 0)).await.unwrap_err().to_string();
+            words.iter().all(|word| refusal.contains(word)).then_some(())
+        };
+        until("clients learn the cause", tells_cause).await;
     };
     backup.delete(vec![piece.into()]).await.unwrap();
     fails(&mut new, &[piece, "is missing"]).await;

@@ -28,10 +28,10 @@ def client(login):
 full = client(":full")
 assert full.set("k", "1") and client("b:reads").get("k") == b"1"
 commands = [name.decode() for name in full.command_list()]
-assert len(commands) == 40
+assert len(commands) == 80
 for name in set(commands) - {"quit"}:
+    plain, nobody = Raw(tls=False), Raw()
     for arguments in ["", " k", " k 1", " k 1 2"]:
-        plain, nobody = Raw(tls=False), Raw()
         assert "requires TLS" in plain("auth full") and plain(name + arguments).startswith("-ERR")
         assert nobody(name + arguments).startswith("-"), name
         assert nobody("get k").startswith("-NOAUTH")
@@ -43,11 +43,16 @@ assert "unauthenticated" in Raw()("*1\r\n$100000")
 reader = Raw()
 assert reader("auth reads") == "+OK"
 writes = "set mset setex setnx getdel getex del unlink expire pexpire persist incr decr incrby decrby append"
+writes += " psetex getset setrange incrbyfloat expireat pexpireat rename renamenx msetnx flushall publish"
+writes += " hset hmset hsetnx hdel hincrby hincrbyfloat"
 for name in writes.split() + ["flushdb", "eval", "evalsha", "script"]:
     replies = {reader(name + arguments).split()[0] for arguments in ["", " k", " k 1", " k 1 2"]}
     assert replies - {"-ERR"} == {"-NOPERM"}, name
 assert [reader(line).split()[0] for line in ["multi", "del k", "exec"]] == ["+OK", "-NOPERM", "-EXECABORT"]
 assert (reader("get k"), reader("ttl k")) == ("1", ":-1")
+
+subscriber = Raw()
+assert (subscriber("auth reads"), subscriber("subscribe news")) == ("+OK", "*3")
 
 with open(os.environ["TOKENS"], "w") as tokens:
     json.dump({"tokens": [{"name": "a", "token": "full"}]}, tokens)
@@ -56,3 +61,5 @@ while (reply := reader("get k")) == "1":
     assert time.monotonic() < deadline, "the removed token still works"
     time.sleep(0.02)
 assert reply.startswith("-NOAUTH") and full.get("k") == b"1"
+full.publish("news", "secret")
+assert b"secret" not in subscriber.lines.read()

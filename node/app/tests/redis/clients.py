@@ -82,12 +82,25 @@ for member in members:
     assert member.set("large", large) and member.pipeline().append("large", "!").get("large").execute()[1] == large + b"!"
     assert member.eval("return ARGV[1]", 0, large) == large and member.getdel("large") == large + b"!"
 
+# Large hashes, and large replies among the small ones of a pipeline.
+fields = {b"%d" % number: b"v" * 100 for number in range(3000)}
+assert a.hset("hash", mapping=fields) == 3000 and a.set("large", large) and a.rename("hash", "renamed")
+for member in members:
+    pipeline = member.pipeline(transaction=False).set("n", 1).get("large").incr("n").hget("renamed", 7).hgetall("renamed")
+    assert pipeline.get("n").delete("n").get("n").execute() == [True, large, 2, fields[b"7"], fields, b"2", 1, None]
+assert a.hrandfield("renamed") in fields and len(a.hrandfield("renamed", -5)) == 5
+with refused(urllib.error.HTTPError, "400"):
+    http("/cache/get?key=renamed")
+
 # Limits.
 patient = redis.Redis("127.0.0.1", PORTS[0], socket_timeout=60)
 SLOW = "redis.call('set', KEYS[1], 1) local text = ('x'):rep(2^16) while true do text:upper() end"
 for message, request in [
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * (2**20 + 1))),
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * 2**20) and a.append("k", "x")),
+    ("at most 1048576 bytes", lambda: a.setrange("k", 2**40, "x")),
+    ("at most 1048576 bytes", lambda: a.hset("h", mapping=dict.fromkeys("abcd", large))),
+    ("at most 1048576 bytes", lambda: a.publish("c", b"x" * (2**20 + 1))),
     ("at most 8 MiB", lambda: a.mget(["k"] * 9)),
     ("at most 1024 bytes", lambda: a.get("k" * 1025)),
     ("at most one key", lambda: a.eval("return 1", 2, "a", "b")),

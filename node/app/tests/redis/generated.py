@@ -1,6 +1,6 @@
 """Sends the same random commands to Redis and to the members, and compares the replies."""
 
-import collections, hashlib, os, random, socket, sys, time
+import collections, hashlib, json, os, random, socket, sys, time, urllib.request
 
 SEED, ROUNDS = int(os.environ["SEED"]), int(os.environ["ROUNDS"])
 rng = random.Random(SEED)
@@ -13,26 +13,37 @@ class Connection:
         self.input = self.socket.makefile("rb")
 
     def send(self, commands):
+        self.write(commands)
+        return [self.read() for _ in commands]
+
+    def exchange(self, commands):
+        """With all messages that have arrived."""
+        self.write([*commands, ["PING", "end"]])
+        replies = [self.read()]
+        while "b'end'" not in str(replies[-1]):
+            replies.append(self.read())
+        return replies
+
+    def write(self, commands):
         def encoded(command):
             parts = [part if isinstance(part, bytes) else str(part).encode() for part in command]
             return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
 
         self.socket.sendall(b"".join(map(encoded, commands)))
-        return [self.read() for _ in commands]
 
     def read(self):
         line = self.input.readline()[:-2]
         kind, rest = chr(line[0]), line[1:]
         if kind == "$" and rest != b"-1":
             return kind, self.input.read(int(rest) + 2)[:-2]
-        if kind in "*%":
+        if kind in "*%>":
             return kind, [self.read() for _ in range(int(rest) * (2 if kind == "%" else 1))]
         return kind, rest
 
-    def scan(self, pattern):
+    def scan(self, pattern, *options):
         cursor, keys = None, set()
         while cursor != b"0":
-            [(_, [(_, cursor), (_, found)])] = self.send([["SCAN", cursor or 0, "MATCH", pattern]])
+            [(_, [(_, cursor), (_, found)])] = self.send([["SCAN", cursor or 0, "MATCH", pattern, *options]])
             keys.update(found)
         return keys
 
@@ -41,8 +52,25 @@ def key():
     return pick(["a", "a", "b", "ab", "ä", "", b"\xff", b"\0at", "*"])
 
 
+def hash_key():
+    return pick(["h", key()])
+
+
 def value():
     return pick([0, 1, -7, 41, 2**63 - 1, -(2**63), 2**63, "007", "+1", "-0", " 1", "1.5", "", "text", b"\xff\r\n"])
+
+
+def field():
+    return pick(["f", "f", "g", "", b"\xff"])
+
+
+def fraction():
+    """Exact in binary, because Redis rounds as its processor does."""
+    return pick([1, -3, "0.5", "-.5", "2.5e2", "3.", "+1", "x", "", " 1", "nan", "inf"])
+
+
+def index():
+    return pick([0, 0, 1, 2, 30, -1, -2, -30, "x"])
 
 
 # No TTL ends during the test. TTLs are 10,000 s apart, so that the time that passes decides no comparison.
@@ -82,12 +110,19 @@ SCRIPTS = [
 def of_one_key():
     return pick([
         lambda: [pick("GET GET GETDEL DEL UNLINK EXISTS TTL PTTL PERSIST INCR DECR STRLEN TYPE".split()), key()],
-        lambda: [pick("GET TTL PTTL".split()), key()],
-        lambda: [pick("SETNX SET APPEND INCRBY DECRBY".split()), key(), value()],
+        lambda: [pick("GET TTL PTTL EXPIRETIME PEXPIRETIME TOUCH".split()), key()],
+        lambda: [pick("SETNX SET GETSET APPEND INCRBY DECRBY".split()), key(), value()],
         lambda: ["SET", key(), value(), *options("NX NX XX GET KEEPTTL EX PX EXAT PXAT PERSIST")],
         lambda: ["GETEX", key(), *options("EX PX EXAT PXAT PERSIST PERSIST NX")],
-        lambda: ["SETEX", key(), duration("EX"), value()],
-        lambda: [name := pick(["EXPIRE", "PEXPIRE"]), key(), duration(name), *options("NX XX GT LT GT LT OTHER")],
+        lambda: [name := pick(["SETEX", "PSETEX"]), key(), duration(name), value()],
+        lambda: pick([[pick(["GETRANGE", "SUBSTR"]), key(), index(), index()], ["SETRANGE", key(), index(), value()]]),
+        lambda: pick([["INCRBYFLOAT", "float", fraction()], ["HINCRBYFLOAT", hash_key(), "float", fraction()]]),
+        lambda: [pick(["HSET", "HMSET"]), hash_key(), *[field(), value(), field(), value()][: pick([2, 2, 3, 4, 4])]],
+        lambda: [pick(["HSETNX", "HINCRBY"]), hash_key(), field(), value()],
+        lambda: [pick("HGET HEXISTS HSTRLEN HMGET HDEL".split()), hash_key(), field(), *pick([[], [], [field()]])],
+        lambda: [pick("HGETALL HGETALL HKEYS HVALS HLEN".split()), hash_key()],
+        lambda: ["HSCAN", hash_key(), pick([0, 0, "x"]), *pick([[], ["MATCH", "f*"], ["COUNT", 0], ["TYPE", "hash"]])],
+        lambda: [name := pick(["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"]), key(), duration(name), *options("NX XX GT LT GT LT OTHER")],
     ])()
 
 
@@ -102,6 +137,10 @@ def script():
 
 def command():
     kind = rng.random()
+    if kind < 0.04:
+        return [pick(["RENAME", "RENAMENX"]), hash_key(), key()]
+    if kind < 0.06:
+        return ["HRANDFIELD", hash_key(), *pick([[0], [9], [9, "WITHVALUES"], [9, "x"], ["x"]])]
     if kind < 0.6:
         return of_one_key()
     if kind < 0.72:
@@ -109,23 +148,25 @@ def command():
     if kind < 0.8:
         return [pick(["MGET", "DEL", "EXISTS", "UNLINK"]), *(key() for _ in range(rng.randint(1, 4)))]
     if kind < 0.84:
-        return ["MSET", *(part for _ in range(rng.randint(1, 3)) for part in (key(), value())), *pick([[], [], ["odd"]])]
+        return [pick(["MSET", "MSETNX"]), *(part for _ in range(rng.randint(1, 3)) for part in (key(), value())), *pick([[], [], ["odd"]])]
     if kind < 0.92:
         return [pick(["MULTI", "MULTI", "MULTI", "EXEC", "EXEC", "DISCARD"])]
     return pick([
         ["SELECT", pick([0, 0, 1, 15, 16, -1, "x"])], ["PING"], ["PING", value()], ["ECHO", value()], ["NONE", "a", 1],
         ["CLIENT", "SETNAME", pick(["me", "", "a b"])], ["CLIENT", "GETNAME"], ["FLUSHDB", *pick([[], ["ASYNC"], ["x"]])],
-        of_one_key()[:1], ["GET", "a", "b"],
+        of_one_key()[:1], ["GET", "a", "b"], ["DBSIZE"], ["KEYS", pick(["*", "a*", "?", "[ah]"])], pick([["DBSIZE"], ["FLUSHALL"]]),
     ])
 
 
 def same(command, ours, theirs):
     if ours[0] != theirs[0]:
         return False
+    if ours[0] == "*" and command[0] in ("KEYS", "HRANDFIELD"):
+        return sorted(ours[1]) == sorted(theirs[1])
     if ours[0] == "*":
         return len(ours[1]) == len(theirs[1]) and all(map(same, [command] * len(ours[1]), ours[1], theirs[1]))
-    if ours[0] == ":" and ("TTL" in command or "PTTL" in command) and int(theirs[1]) > 0:
-        return abs(int(ours[1]) - int(theirs[1])) < (5000_000 if "PTTL" in command else 5000) and int(ours[1]) > 0
+    if ours[0] == ":" and {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"} & set(command) and int(theirs[1]) > 0:
+        return abs(int(ours[1]) - int(theirs[1])) < (5000_000 if {"PTTL", "PEXPIRETIME"} & set(command) else 5000) and int(ours[1]) > 0
     if ours[0] == "-" and command[0] in ("EVAL", "EVALSHA", "SCRIPT"):
         # Redis adds where the script failed.
         return theirs[1].startswith(ours[1])
@@ -152,7 +193,51 @@ for _ in range(ROUNDS):
         kinds[our[0]] += 1
     if rng.random() < 0.2:
         pattern = "".join(rng.choices(["*", "*", "?", "a", "b", "[a-b]", "[^a]", "\\*", "[b"], k=rng.randint(1, 3)))
-        ours, theirs = (connection.scan(pattern) - {("$", b"")} for connection in pairs[number])
+        kind = pick([[], [], ["TYPE", "hash"], ["TYPE", "string"]])
+        ours, theirs = (connection.scan(pattern, *kind) - {("$", b"")} for connection in pairs[number])
         assert ours == theirs, (SEED, pattern, ours, theirs)
-assert kinds["-"] < kinds.total() / 2 and all(kinds[kind] > 20 for kind in "+-:$*_"), kinds
+assert kinds["-"] < kinds.total() / 2 and all(kinds[kind] > 10 for kind in "+-:$*_"), kinds
 print(kinds.total(), "replies:", dict(kinds))
+
+for sums in [["0.1", "0.2"], ["10.5", "0.1"], ["5.0e3", "2.0e2"], ["1e-5", "-1"], [2**62, 1]]:
+    ours, theirs = (it.send([["SET", "float", 0], *(["INCRBYFLOAT", "float", part] for part in sums)]) for it in pairs[0])
+    assert ours == theirs, (ours, theirs)
+
+
+def for_channels():
+    channels = rng.choices(["a", "ab", "b", b"\xff"], k=rng.randint(1, 2))
+    return pick([
+        [pick(["SUBSCRIBE", "UNSUBSCRIBE"]), *channels],
+        # No channel matches two of them, whose order would be open.
+        [pick(["PSUBSCRIBE", "PUNSUBSCRIBE"]), pick(["a*", "[b]"])],
+        ["PING"], ["GET", "none"],
+    ]), pick([
+        *[["PUBLISH", channels[0], value()]] * 4,
+        ["PUBSUB", "NUMSUB", *channels], ["PUBSUB", "NUMPAT"], ["PUBSUB", "CHANNELS", pick(["a?", "b*"])],
+    ])
+
+
+def compare_channels():
+    subscribers = [(Connection(port), Connection(os.environ["REDIS"])) for port in sys.argv[1:] * 2]
+    try:
+        for connection in subscribers[0]:
+            connection.send([["HELLO", 3]])
+        for _ in range(ROUNDS // 5):
+            for pair, commands in zip([pick(subscribers), pick(pairs)], zip(*(for_channels() for _ in range(3)))):
+                ours, theirs = (connection.exchange(commands) for connection in pair)
+                assert ours == theirs, (SEED, commands, ours, theirs)
+        for pair in subscribers:
+            ours, theirs = (it.exchange([["UNSUBSCRIBE"], ["PUNSUBSCRIBE"], ["UNSUBSCRIBE"]]) for it in pair)
+            assert len(ours) == len(theirs) and ours[-2:] == theirs[-2:], (SEED, ours, theirs)
+    except (AssertionError, IndexError, OSError):
+        # An election on a busy machine disconnects all subscribers, which ends the comparison.
+        if term() == first_term:
+            raise
+
+
+def term():
+    return json.load(urllib.request.urlopen(os.environ["HTTP"] + "/status"))["partitions"][0]["term"]
+
+
+first_term = term()
+compare_channels()

@@ -1,6 +1,8 @@
 //! The Redis port of a SyncCluster with real clients, each with its defaults, and beside a real Redis.
 
+mod libraries;
 mod limits;
+mod restarts;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -15,11 +17,39 @@ use quartet_test_support::{Cluster, MEMBERS, Process, Signal, free_port, sized, 
 use serde_json::json;
 
 fn script(name: &str, cluster: &Cluster) -> Command {
-    let folder = tests_folder("redis");
-    let mut command = Command::new(python(&folder));
-    command.arg(folder.join(name)).args(cluster.redis.iter().map(u16::to_string));
+    let file = tests_folder("redis").join(name);
+    let mut command = Command::new(python(file.parent().unwrap()));
+    command.arg(file).args(cluster.redis.iter().map(u16::to_string));
     command.env("PYTHONDONTWRITEBYTECODE", "1").env("HTTP", cluster.url(0)).env("no_proxy", "*");
     command
+}
+
+/// A client that waits for a line of input before each of its steps, and answers it with `progress`.
+struct Stepped(Process);
+
+impl Stepped {
+    fn start(mut command: Command) -> Self {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        Self(Process::spawn(command))
+    }
+
+    fn step(&mut self, input: &str) {
+        let child = self.0.child();
+        writeln!(child.stdin.as_mut().unwrap(), "{input}").unwrap();
+        let line = BufReader::new(child.stdout.as_mut().unwrap()).lines().next();
+        assert_eq!(line.map(Result::unwrap).as_deref(), Some("progress"), "{:?}", self.0.command);
+    }
+
+    fn finish(mut self) {
+        assert!(self.0.child().wait().unwrap().success(), "{:?}", self.0.command);
+    }
+}
+
+fn javascript(name: &str, cluster: &Cluster) -> Command {
+    let (file, mut node) = (tests_folder("redis").join(name), Command::new("node"));
+    node.arg(&file).args(cluster.redis.iter().map(u16::to_string));
+    node.env("NODE_PATH", node_modules(file.parent().unwrap()));
+    node
 }
 
 fn cli(port: u16, arguments: &[&str]) -> String {
@@ -33,10 +63,7 @@ async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
     assert_eq!(cli(cluster.redis[1], &["-3", "get", "greeting"]), "hello");
     assert_eq!(cli(cluster.redis[2], &["--scan"]), "greeting");
     run(&mut script("clients.py", &cluster));
-    let folder = tests_folder("redis");
-    let mut node = Command::new("node");
-    node.arg(folder.join("ioredis.js")).arg(cluster.redis[0].to_string());
-    run(node.env("NODE_PATH", node_modules(&folder)));
+    run(&mut javascript("ioredis.js", &cluster));
 }
 
 #[tokio::test]
@@ -68,19 +95,11 @@ async fn clients_need_tls_and_a_token_that_allows_the_command() {
 #[tokio::test]
 async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
     let mut cluster = Cluster::start(&["sync", "--partitions", "1"]).await;
-    let mut clients = Process::stopped(script("locks.py", &cluster));
-    clients.command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    clients.start();
-    let (mut input, output) = (clients.child().stdin.take().unwrap(), clients.child().stdout.take().unwrap());
-    let mut lines = BufReader::new(output).lines();
-    let mut wait_for_progress = || {
-        writeln!(input).unwrap();
-        assert_eq!(lines.next().map(Result::unwrap).as_deref(), Some("progress"));
-    };
+    let mut clients = Stepped::start(script("locks.py", &cluster));
     let leader_at =
         async |url: String| SyncClient::new(&url).unwrap().status().await.ok()?.partitions[0].leader;
     for round in 0..sized(4, 20) {
-        wait_for_progress();
+        clients.step("");
         let leader = usize::from(until("a leader", async || leader_at(cluster.url(0)).await).await);
         if round % 4 == 1 {
             let (process, other) = (&cluster.members[leader], cluster.url((leader + 1) % MEMBERS));
@@ -97,7 +116,6 @@ async fn a_lock_never_has_two_holders_while_leaders_are_killed() {
         }
         cluster.all_ready().await;
     }
-    wait_for_progress();
-    drop(input);
-    assert!(clients.child().wait().unwrap().success());
+    clients.step("");
+    clients.finish();
 }

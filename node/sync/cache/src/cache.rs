@@ -30,7 +30,11 @@ pub struct Cache {
     own: MemberId,
     lines: Lines,
     home: Home,
+    /// Of the current call, with messages to this member itself.
     effects: Vec<Effect>,
+    /// Reused by each call.
+    unsorted: VecDeque<Effect>,
+    for_caller: Vec<Effect>,
 }
 
 impl Cache {
@@ -40,8 +44,10 @@ impl Cache {
         Self {
             own,
             lines: Lines::new(limits, half, first_id),
-            home: Home::new(limits, half),
+            home: Home::new(limits),
             effects: Vec::new(),
+            unsorted: VecDeque::new(),
+            for_caller: Vec::new(),
         }
     }
 
@@ -68,7 +74,7 @@ impl Cache {
 
     /// A faster [`Self::get`] without effects. None: call that.
     pub fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
-        self.lines.hit(now, key)
+        self.lines.hit(now, key).or_else(|| self.home.hit(now, key))
     }
 
     pub fn get(&mut self, now: Duration, partition: u32, key: &str, timeout: Duration) -> Response {
@@ -103,6 +109,22 @@ impl Cache {
         response
     }
 
+    /// A cheaper [`Self::write`], after which this member holds no line.
+    pub fn write_around(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        value: NewValue,
+        timeout: Duration,
+    ) -> Response {
+        let write =
+            Pending { without_line: true, ..Pending::new(partition, key, Some(value), now + timeout) };
+        let response = self.lines.write(now, write, &mut self.effects);
+        self.deliver_to_self(now);
+        response
+    }
+
     /// Reads and changes a value in one step: the home recalls all lines, and passes `update` to a [`Job`].
     pub fn update(
         &mut self,
@@ -113,17 +135,18 @@ impl Cache {
         timeout: Duration,
     ) -> Response {
         let value = NewValue { value: Some(update), ..NewValue::default() };
-        let write = Pending { is_update: true, ..Pending::new(partition, key, Some(value), now + timeout) };
+        let write = Pending {
+            is_update: true,
+            without_line: true,
+            ..Pending::new(partition, key, Some(value), now + timeout)
+        };
         let response = self.lines.write(now, write, &mut self.effects);
         self.deliver_to_self(now);
         response
     }
 
     pub fn finish(&mut self, now: Duration, job: &Job, finished: Finished) {
-        match self.home.step(now, job.partition, job.term, &mut self.effects) {
-            Some((leadership, mut step)) => leadership.finish_job(&mut step, job, finished),
-            None => job.finish_without_home(finished, &mut self.effects),
-        }
+        self.home.finish(now, job, finished, &mut self.effects);
         self.deliver_to_self(now);
     }
 
@@ -138,7 +161,7 @@ impl Cache {
     }
 
     pub fn receive(&mut self, now: Duration, from: MemberId, message: Message) {
-        if let Some(kind) = message.kind {
+        for kind in message.kind.into_iter().chain(message.more.into_iter().filter_map(|it| it.kind)) {
             self.handle(now, from, kind);
             self.deliver_to_self(now);
         }
@@ -158,10 +181,38 @@ impl Cache {
             Some((term, member)) if member == self.own && !self.lines.is_invalidated(partition, term) => {
                 self.home.lead(now, partition, term, &mut self.effects);
             }
-            _ => self.home.step_down(partition, &mut self.effects),
+            _ => self.home.step_down(now, partition, &mut self.effects),
         }
         self.lines.set_home(now, partition, leader, &mut self.effects);
         self.deliver_to_self(now);
+    }
+
+    /// Lets a new home fetch the values of the previous one, which is among `members`. No leader between `previous_term`
+    /// and `term` may ever be confirmed. Without this call, the home starts late and empty.
+    pub fn inherit(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        term: u64,
+        previous_term: u64,
+        mut members: BTreeSet<MemberId>,
+    ) {
+        members.insert(self.own);
+        if let Some((leadership, mut step)) = self.home.step(now, partition, term, &mut self.effects) {
+            leadership.inherit(&mut step, previous_term, members);
+        }
+        self.deliver_to_self(now);
+    }
+
+    /// Whether a new home is expected to fetch values from this member.
+    pub fn is_handing_over(&self, now: Duration) -> bool {
+        self.home.is_handing_over(now)
+    }
+
+    /// Half of the memory is for the values of so many partitions. A member that leads more, because it stands in for
+    /// another one, takes their room from its lines.
+    pub fn set_fair_share(&mut self, partitions: usize) {
+        self.home.set_fair_share(partitions);
     }
 
     /// Lets a new home start early. Call this only if these are all members that ever existed.
@@ -193,7 +244,8 @@ impl Cache {
 
     /// Returns the effects of all calls since the last time.
     pub fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
+        self.lines.limit(self.home.bytes_for_lines());
+        std::mem::take(&mut self.for_caller)
     }
 
     fn handle(&mut self, now: Duration, from: MemberId, kind: Kind) {
@@ -208,11 +260,22 @@ impl Cache {
             Kind::Reply(reply) => self.lines.reply(now, reply, &mut self.effects),
             Kind::Recall(recall) => self.lines.recall(from, recall, &mut self.effects),
             Kind::Clear(clear) => {
-                let Clear { partition, term, .. } = clear;
-                self.home.step_down_if_older(partition, term, &mut self.effects);
-                self.lines.invalidate_older(partition, term);
+                self.end_earlier_terms(now, clear.partition, clear.term);
                 self.effects.push(Effect::Send { to: from, message: Kind::Cleared(clear) });
             }
+            Kind::Fetch(fetch) => {
+                self.end_earlier_terms(now, fetch.partition, fetch.term);
+                self.effects
+                    .push(Effect::Send { to: from, message: Kind::Fetched(self.home.fetch(now, fetch)) });
+            }
+            Kind::Fetched(fetched) => {
+                if let Some((leadership, mut step)) =
+                    self.home.step(now, fetched.fetch.partition, fetched.fetch.term, &mut self.effects)
+                {
+                    leadership.fetched(&mut step, from, fetched);
+                }
+            }
+            Kind::Release(fetch) => self.home.release(fetch.partition, fetch.term),
             Kind::Cleared(Clear { partition, term, round }) => {
                 if let Some((leadership, mut step)) = self.home.step(now, partition, term, &mut self.effects)
                 {
@@ -222,23 +285,20 @@ impl Cache {
         }
     }
 
+    fn end_earlier_terms(&mut self, now: Duration, partition: u32, term: u64) {
+        self.home.step_down_if_older(now, partition, term, &mut self.effects);
+        self.lines.invalidate_older(partition, term);
+    }
+
     /// Handles the messages that this member sent to itself.
     fn deliver_to_self(&mut self, now: Duration) {
-        let is_own = |effect: &Effect| matches!(effect, Effect::Send { to, .. } if *to == self.own);
-        if !self.effects.iter().any(is_own) {
-            return;
-        }
-        let mut others = Vec::new();
-        let mut queue = VecDeque::from(std::mem::take(&mut self.effects));
-        while let Some(effect) = queue.pop_front() {
-            match effect {
-                Effect::Send { to, message } if to == self.own => {
-                    self.handle(now, to, message);
-                    queue.extend(self.effects.drain(..));
-                }
-                other => others.push(other),
+        loop {
+            self.unsorted.extend(self.effects.drain(..));
+            match self.unsorted.pop_front() {
+                Some(Effect::Send { to, message }) if to == self.own => self.handle(now, to, message),
+                Some(other) => self.for_caller.push(other),
+                None => return,
             }
         }
-        self.effects = others;
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
+use crate::home::Request;
 use crate::message::Refusal;
 
 /// Whether the log of a partition has a key. Must not block.
@@ -33,6 +34,8 @@ pub struct Job {
     pub(crate) bytes_max: Option<u64>,
     /// For the value that the job loads or writes.
     pub(crate) version: u64,
+    /// See [`Job::next_tasks`].
+    pub(crate) followers: Vec<Request>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -66,6 +69,8 @@ pub struct Done {
     pub existed: bool,
     /// The answer to an update.
     pub answer: Bytes,
+    /// The answers to the first of [`Job::next_tasks`], which were done too. The key existed before each of them.
+    pub shared: Vec<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@
 //!   its leadership. A new home changes nothing for that time, plus a margin for clock drift, so that everything that
 //!   an earlier home allowed has expired. It can start earlier if all members that ever existed confirm that they have
 //!   given up older state.
+//! - A new home takes over only the values of the last home that can have acted, after that one has stopped.
 //!
 //! Not here: HTTP, JSON, clocks, sockets, consensus.
 
@@ -22,6 +23,7 @@ mod lines;
 mod lru;
 pub mod message;
 mod pending;
+mod tenancy;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +42,10 @@ pub const LEASE_MAX: Duration = Duration::from_secs(2);
 #[must_use]
 pub fn with_clock_drift(lease: Duration) -> Duration {
     lease + lease / 8 + Duration::from_millis(1)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The lower bits of a version count writes, the upper ones are the term of the home. So the versions of a later home

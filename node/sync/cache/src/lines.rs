@@ -1,15 +1,19 @@
 //! The client side of a member: the lines that it holds, and its requests to homes.
 
+mod held;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quartet_raft::MemberId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::lru::Lru;
-use crate::message::{Ask, Get, Granted, Kind, Recall, Recalled, Refusal, Reply, Write, ask, reply};
+use crate::message::{Ask, Get, Kind, Recall, Recalled, Refusal, Reply, Write, ask, reply};
 use crate::pending::{Leader, NewValue, Pending};
-use crate::{Effect, Failure, Found, LEASE_MAX, Limits, Outcome, State, VERSION_BITS};
+use crate::tenancy::Lease;
+use crate::{Effect, Failure, Limits, Outcome, State};
+use held::Line;
 
 /// Pause before a retry, if the home does not lead yet or cannot be reached.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -27,27 +31,17 @@ pub(crate) struct Lines {
     homes: BTreeMap<u32, Leader>,
     /// By partition: everything that was granted before this term is invalid.
     cleared: BTreeMap<u32, u64>,
+    tenancies: BTreeMap<u32, Lease>,
     /// By the ID of the latest attempt.
     pending: BTreeMap<u64, Pending>,
-    by_key: BTreeSet<(String, u64)>,
+    /// The hash of the key, and the ID.
+    by_key: BTreeSet<(u64, u64)>,
     timers: BTreeSet<(Duration, u64)>,
     next_id: u64,
     /// Size of the values that are being written.
     pending_bytes: usize,
     bytes_max: usize,
     invalidated: u64,
-}
-
-struct Line {
-    partition: u32,
-    value: Bytes,
-    version: u64,
-    state: State,
-    /// ID of the request that the line was granted to.
-    id: u64,
-    until: Duration,
-    /// From then on, the next read renews the lease, so that no client waits when it expires.
-    renew_at: Duration,
 }
 
 #[derive(Debug)]
@@ -64,6 +58,7 @@ impl Lines {
             held: Lru::new(bytes_max),
             homes: BTreeMap::new(),
             cleared: BTreeMap::new(),
+            tenancies: BTreeMap::new(),
             pending: BTreeMap::new(),
             by_key: BTreeSet::new(),
             timers: BTreeSet::new(),
@@ -90,10 +85,8 @@ impl Lines {
         self.cleared.get(&partition).is_some_and(|cleared| term < *cleared)
     }
 
-    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
-        let line = self.held.get_mut(key).filter(|line| now < line.renew_at)?;
-        let cleared = self.cleared.get(&line.partition).copied().unwrap_or(0);
-        (line.version >> VERSION_BITS >= cleared).then(|| line.value.clone())
+    pub(crate) fn limit(&mut self, bytes_max: usize) {
+        self.held.limit(bytes_max);
     }
 
     /// `now` must be read after the request arrived, so that leases have expired if the member was suspended.
@@ -106,16 +99,10 @@ impl Lines {
         timeout: Duration,
         out: &mut Vec<Effect>,
     ) -> Response {
-        let cleared = self.cleared.get(&partition).copied().unwrap_or(0);
-        if let Some(line) = self.held.get_mut(key)
-            && now < line.until
-            && line.version >> VERSION_BITS >= cleared
-        {
-            let Line { value, version, state, until, .. } = &*line;
-            let found = Found { value: value.clone(), version: *version, state: *state, held: true };
-            if line.renew_at <= now {
-                let renewal = Pending { bytes_max, ..Pending::new(partition, key, None, *until) };
-                line.renew_at = line.until;
+        if let Some((found, renews)) = self.read_line(now, key) {
+            if renews {
+                let renewal =
+                    Pending { bytes_max, ..Pending::new(partition, key, None, now + crate::LEASE_MAX / 2) };
                 // If too many requests are pending, a client will have to wait when the lease expires.
                 let _ = self.begin(now, renewal, false, out);
             }
@@ -157,6 +144,7 @@ impl Lines {
                     ask::What::Get(Get {
                         have: pending.have.as_ref().map(|(version, _)| *version),
                         bytes_max: pending.bytes_max,
+                        is_tenant: true,
                     })
                 }
                 Some(NewValue { value, ttl_ms, once }) => {
@@ -164,7 +152,14 @@ impl Lines {
                     let left = pending.deadline.saturating_sub(now).as_millis();
                     let timeout_ms = u64::try_from(left).unwrap_or(u64::MAX);
                     let (value, ttl_ms, once) = (value.clone(), *ttl_ms, once.clone());
-                    let write = Write { value, ttl_ms, dropped, timeout_ms, once };
+                    let write = Write {
+                        value,
+                        ttl_ms,
+                        dropped,
+                        timeout_ms,
+                        once,
+                        without_line: pending.without_line,
+                    };
                     if pending.is_update { ask::What::Update(write) } else { ask::What::Write(write) }
                 }
             };
@@ -184,7 +179,7 @@ impl Lines {
 
     fn insert(&mut self, id: u64, pending: Pending) {
         self.pending_bytes += pending.bytes();
-        self.by_key.insert((pending.key.clone(), id));
+        self.by_key.insert((xxh3_64(pending.key.as_bytes()), id));
         self.timers.insert((pending.wake, id));
         self.pending.insert(id, pending);
     }
@@ -192,14 +187,15 @@ impl Lines {
     fn remove(&mut self, id: u64) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
         self.pending_bytes -= pending.bytes();
-        self.by_key.remove(&(pending.key.clone(), id));
+        self.by_key.remove(&(xxh3_64(pending.key.as_bytes()), id));
         self.timers.remove(&(pending.wake, id));
         Some(pending)
     }
 
     fn pending_for(&self, key: &str) -> Vec<u64> {
-        let range = (key.to_owned(), 0)..=(key.to_owned(), u64::MAX);
-        self.by_key.range(range).map(|(_, id)| *id).collect()
+        let hash = xxh3_64(key.as_bytes());
+        let ids = self.by_key.range((hash, 0)..=(hash, u64::MAX)).map(|(_, id)| *id);
+        ids.filter(|id| self.pending.get(id).is_some_and(|pending| pending.key == key)).collect()
     }
 
     pub(crate) fn reply(&mut self, now: Duration, reply: Reply, out: &mut Vec<Effect>) {
@@ -217,7 +213,7 @@ impl Lines {
             Some(reply::Result::Written(written)) => {
                 if let Some(value) = pending.write.as_ref().and_then(|write| write.value.clone()) {
                     let line = (written.version, State::Modified, value);
-                    self.install(now, id, &pending, line, written.lease_ms);
+                    self.install(now, id, &pending, line, written.lease_ms, None);
                 }
                 Outcome::Written { version: written.version, existed: written.existed }
             }
@@ -232,54 +228,6 @@ impl Lines {
             None => Outcome::Failed(pending.failure()),
         };
         out.extend(waiter.map(|id| Effect::Answer { id, outcome }));
-    }
-
-    /// None if neither the answer nor this member has the value.
-    fn line_from_grant(
-        &mut self,
-        now: Duration,
-        id: u64,
-        pending: &Pending,
-        granted: Granted,
-    ) -> Option<Found> {
-        let state = granted.state();
-        let Granted { version, lease_ms, value, .. } = granted;
-        let known =
-            pending.have.as_ref().filter(|(known, _)| *known == version).map(|(_, value)| value.clone());
-        let value = value.or(known)?;
-        self.install(now, id, pending, (version, state, value.clone()), lease_ms);
-        Some(Found { value, version, state, held: false })
-    }
-
-    /// Stores the line, unless it was recalled or its lease expired before it arrived.
-    fn install(
-        &mut self,
-        now: Duration,
-        id: u64,
-        pending: &Pending,
-        (version, state, value): (u64, State, Bytes),
-        lease_ms: u64,
-    ) {
-        let Some((sent, _)) = pending.sent else { return };
-        let lease = Duration::from_millis(lease_ms).min(LEASE_MAX);
-        let until = sent + lease;
-        let known = self.held.peek(&pending.key);
-        let is_newest = known.is_none_or(|line| (line.version, line.id) < (version, id));
-        let is_invalidated = self.is_invalidated(pending.partition, version >> VERSION_BITS);
-        if version <= pending.recalled || until <= now || !is_newest || is_invalidated {
-            return;
-        }
-        let bytes = value.len();
-        let line = Line {
-            partition: pending.partition,
-            value,
-            version,
-            state,
-            id,
-            until,
-            renew_at: sent + lease / 2,
-        };
-        self.held.insert(&pending.key, line, bytes);
     }
 
     /// Retries a request that was not applied.
@@ -348,8 +296,8 @@ impl Lines {
             let Some(mut pending) = self.remove(id) else { continue };
             let may_be_applied = pending.write.is_some() && pending.sent.is_some();
             if may_be_applied {
-                pending.deadline = pending.deadline.min(now + LATE_ANSWER_TIMEOUT);
-                pending.wake = pending.deadline;
+                // The deadline stays, for the case that the earlier home refuses the write.
+                pending.wake = pending.wake.min(now + LATE_ANSWER_TIMEOUT);
                 self.insert(id, pending);
             } else {
                 self.ask(now, pending, out);
@@ -362,7 +310,7 @@ impl Lines {
             && at <= now
             && let Some(pending) = self.remove(id)
         {
-            if pending.deadline > now {
+            if pending.deadline > now && pending.failure() != Failure::Unknown {
                 self.ask(now, pending, out);
             } else if let Some(id) = pending.waiter {
                 out.push(Effect::Answer { id, outcome: Outcome::Failed(pending.failure()) });

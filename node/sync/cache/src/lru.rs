@@ -40,9 +40,22 @@ impl<T> Lru<T> {
     /// Evicts entries until the rest fits. Evicts this entry too if it is too large. Returns what it has evicted.
     pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) -> Vec<(String, T)> {
         let bytes = key.len() + value_bytes + OVERHEAD_BYTES;
-        let replaced = self.entries.put(key.to_owned(), (entry, bytes));
+        let replaced = match self.entries.get_mut(key) {
+            Some(known) => Some(std::mem::replace(known, (entry, bytes))),
+            None => self.entries.put(key.to_owned(), (entry, bytes)),
+        };
         self.bytes += bytes;
         self.bytes -= replaced.map_or(0, |(_, bytes)| bytes);
+        self.limit(self.bytes_max)
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns what it has evicted.
+    pub(crate) fn limit(&mut self, bytes_max: usize) -> Vec<(String, T)> {
+        self.bytes_max = bytes_max;
         let mut evicted = Vec::new();
         while self.bytes > self.bytes_max
             && let Some((key, (entry, bytes))) = self.entries.pop_lru()
@@ -59,12 +72,11 @@ impl<T> Lru<T> {
         Some(entry)
     }
 
-    pub(crate) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
-        let gone: Vec<String> =
-            self.entries.iter().filter(|(_, (entry, _))| !keeps(entry)).map(|(key, _)| key.clone()).collect();
-        for key in gone {
-            self.remove(&key);
-        }
+    /// Removes entries, and returns them with the least recently used first.
+    pub(crate) fn extract(&mut self, goes: impl Fn(&T) -> bool) -> Vec<(String, T)> {
+        let gone = self.entries.iter().rev().filter(|(_, (entry, _))| goes(entry));
+        let gone: Vec<String> = gone.map(|(key, _)| key.clone()).collect();
+        gone.into_iter().filter_map(|key| self.remove(&key).map(|entry| (key, entry))).collect()
     }
 }
 
@@ -92,7 +104,7 @@ mod tests {
         lru.insert("a", 2, 20);
         assert_eq!(lru.bytes, 1 + 20 + OVERHEAD_BYTES);
         lru.insert("b", 3, 5);
-        lru.retain(|entry| *entry != 2);
+        assert_eq!(lru.extract(|entry| *entry == 2), [("a".to_owned(), 2)]);
         assert_eq!(lru.bytes, 1 + 5 + OVERHEAD_BYTES);
         assert_eq!(lru.remove("b"), Some(3));
         assert_eq!(lru.bytes, 0);

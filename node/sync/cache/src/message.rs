@@ -4,8 +4,17 @@ use bytes::Bytes;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub kind: Option<Kind>,
+    /// Further messages, without any of their own. Older versions ignore them.
+    #[prost(message, repeated, tag = "15")]
+    pub more: Vec<Message>,
+}
+
+impl From<Kind> for Message {
+    fn from(kind: Kind) -> Self {
+        Self { kind: Some(kind), more: Vec::new() }
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -28,6 +37,15 @@ pub enum Kind {
     /// Answers a [`Clear`] with the same content.
     #[prost(message, tag = "6")]
     Cleared(Clear),
+    /// From a new home to the members that may have been the home before.
+    #[prost(message, tag = "7")]
+    Fetch(Fetch),
+    /// Answers a [`Fetch`].
+    #[prost(message, tag = "8")]
+    Fetched(Fetched),
+    /// The home of this term needs no values of earlier ones any more.
+    #[prost(message, tag = "9")]
+    Release(Fetch),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -68,6 +86,9 @@ pub struct Get {
     /// The member has no memory for a larger value. Homes of older versions ignore it.
     #[prost(uint64, optional, tag = "2")]
     pub bytes_max: Option<u64>,
+    /// The member knows [`Tenancy`].
+    #[prost(bool, tag = "3")]
+    pub is_tenant: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -87,6 +108,9 @@ pub struct Write {
     /// Idempotency key. A repeated write is not applied, and gets the first outcome.
     #[prost(string, optional, tag = "5")]
     pub once: Option<String>,
+    /// The writer wants no line. Homes of older versions ignore it.
+    #[prost(bool, tag = "6")]
+    pub without_line: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -129,6 +153,21 @@ pub struct Granted {
     /// None if the member already has the value.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub value: Option<Bytes>,
+    #[prost(message, optional, tag = "5")]
+    pub tenancy: Option<Tenancy>,
+}
+
+/// One lease for many lines of a member in a partition. Times are counted from the request.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Tenancy {
+    /// Increases when the lease has run out.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub lease_ms: u64,
+    /// How long the granted line belongs to the tenancy.
+    #[prost(uint64, tag = "3")]
+    pub line_ms: u64,
 }
 
 /// The writer now holds the line in state Modified.
@@ -197,4 +236,67 @@ pub struct Clear {
     pub term: u64,
     #[prost(uint32, tag = "3")]
     pub round: u32,
+}
+
+/// Asks for a page of the values of an earlier home.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Fetch {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Of the new home.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub earlier_term: u64,
+    /// How many values the new home has received.
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
+    /// By the clock of the new home. TTLs count from then, so that a slow answer does not extend them.
+    #[prost(uint64, tag = "5")]
+    pub sent_at_us: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Fetched {
+    #[prost(message, required, tag = "1")]
+    pub fetch: Fetch,
+    /// None: the member has nothing of that term.
+    #[prost(oneof = "fetched::Result", tags = "2, 3, 4")]
+    pub result: Option<fetched::Result>,
+}
+
+pub mod fetched {
+    #[derive(Clone, PartialEq, prost::Oneof)]
+    pub enum Result {
+        #[prost(message, tag = "2")]
+        Page(super::Page),
+        /// Jobs of that home still run.
+        #[prost(message, tag = "3")]
+        NotYet(()),
+        /// That home never served: it was still fetching the values of this term.
+        #[prost(uint64, tag = "4")]
+        Earlier(u64),
+    }
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Page {
+    /// The least recently used first.
+    #[prost(message, repeated, tag = "1")]
+    pub values: Vec<HandedValue>,
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct HandedValue {
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// Not `Bytes`, which would keep the whole page in memory.
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub ttl_ms: Option<u64>,
 }

@@ -22,6 +22,8 @@ pub(crate) struct Pending {
     pub(crate) write: Option<NewValue>,
     /// The value of `write` is an update.
     pub(crate) is_update: bool,
+    /// See [`crate::Cache::write_around`].
+    pub(crate) without_line: bool,
     pub(crate) deadline: Duration,
     pub(crate) wake: Duration,
     pub(crate) sent: Option<(Duration, Leader)>,
@@ -51,6 +53,7 @@ impl Pending {
             key: key.to_owned(),
             write,
             is_update: false,
+            without_line: false,
             deadline,
             wake: deadline,
             sent: None,

@@ -23,6 +23,12 @@ pub enum Kind {
     Keys(&'static str, Combine),
     Script,
     Database,
+    /// Made of [several steps](crate::moving) that depend on each other.
+    Moving,
+    /// It goes to the subscribers on all members.
+    Channels,
+    /// It changes the subscriptions of the connection.
+    Subscription,
 }
 
 /// How the replies of a command's steps become its reply. An error of one step is an error of the command.
@@ -72,11 +78,51 @@ pub static COMMANDS: &[Command] = &[
     writes("append", 3, Kind::Key),
     reads("strlen", 2, Kind::Key),
     reads("type", 2, Kind::Key),
+    writes("psetex", 4, Kind::Key),
+    writes("getset", 3, Kind::Key),
+    writes("setrange", 4, Kind::Key),
+    writes("incrbyfloat", 3, Kind::Key),
+    writes("expireat", -3, Kind::Key),
+    writes("pexpireat", -3, Kind::Key),
+    writes("hset", -4, Kind::Key),
+    writes("hmset", -4, Kind::Key),
+    writes("hsetnx", 4, Kind::Key),
+    writes("hdel", -3, Kind::Key),
+    writes("hincrby", 4, Kind::Key),
+    writes("hincrbyfloat", 4, Kind::Key),
+    reads("getrange", 4, Kind::Key),
+    reads("substr", 4, Kind::Key),
+    reads("expiretime", 2, Kind::Key),
+    reads("pexpiretime", 2, Kind::Key),
+    reads("hget", 3, Kind::Key),
+    reads("hmget", -3, Kind::Key),
+    reads("hgetall", 2, Kind::Key),
+    reads("hkeys", 2, Kind::Key),
+    reads("hvals", 2, Kind::Key),
+    reads("hlen", 2, Kind::Key),
+    reads("hexists", 3, Kind::Key),
+    reads("hstrlen", 3, Kind::Key),
+    reads("hscan", -3, Kind::Key),
+    reads("hrandfield", -2, Kind::Key),
+    reads("touch", -2, Kind::Keys("exists", Combine::Sum)),
+    writes("rename", 3, Kind::Moving),
+    writes("renamenx", 3, Kind::Moving),
+    writes("msetnx", -3, Kind::Moving),
+    writes("publish", 3, Kind::Channels),
+    reads("pubsub", -2, Kind::Channels),
+    reads("subscribe", -2, Kind::Subscription),
+    reads("psubscribe", -2, Kind::Subscription),
+    reads("unsubscribe", -1, Kind::Subscription),
+    reads("punsubscribe", -1, Kind::Subscription),
     writes("eval", -3, Kind::Script),
     writes("evalsha", -3, Kind::Script),
     writes("script", -2, Kind::Database),
     reads("scan", -2, Kind::Database),
     writes("flushdb", -1, Kind::Database),
+    writes("flushall", -1, Kind::Database),
+    reads("keys", 2, Kind::Database),
+    reads("dbsize", 1, Kind::Database),
+    reads("time", 1, Kind::Connection),
     reads("ping", -1, Kind::Connection),
     reads("echo", 2, Kind::Connection),
     reads("quit", -1, Kind::Connection),
@@ -129,7 +175,7 @@ impl Command {
     pub fn describe(&self) -> Reply {
         let (last, stride) = match self.kind {
             Kind::Key => (1, 1),
-            Kind::Keys(..) => (-1, self.stride()),
+            Kind::Keys(..) | Kind::Moving => (-1, self.stride()),
             _ => (0, 0),
         };
         let flag = Reply::Status(if self.writes { "write" } else { "readonly" }.into());
@@ -142,12 +188,16 @@ impl Command {
 
     /// Arguments for each key.
     fn stride(&self) -> usize {
-        if self.name == "mset" { 2 } else { 1 }
+        if self.name.starts_with("mset") { 2 } else { 1 }
     }
 }
 
 impl Combine {
-    pub fn apply(self, replies: Vec<Reply>) -> Reply {
+    pub fn apply(self, mut replies: Vec<Reply>) -> Reply {
+        if self == Self::Array {
+            let wrong_type = Reply::wrong_type();
+            replies.iter_mut().filter(|reply| **reply == wrong_type).for_each(|reply| *reply = Reply::NIL);
+        }
         if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
             return error.clone();
         }
@@ -162,6 +212,10 @@ impl Combine {
 impl Step {
     pub fn key(&self) -> &[u8] {
         self.arguments.get(1).map(|key| &**key).unwrap_or_default()
+    }
+
+    pub fn is(&self, command: &str) -> bool {
+        self.arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(command.as_bytes()))
     }
 
     pub fn is_script(&self) -> bool {

@@ -6,6 +6,7 @@
 use crate::Reply;
 
 pub const KEY_BYTES_MAX: usize = 1024;
+const PATTERN_BYTES_MAX: usize = 256;
 pub const DATABASES: u8 = 16;
 /// The space after the databases. Its keys are digests.
 pub const SCRIPTS: u8 = DATABASES;
@@ -40,6 +41,14 @@ pub fn is_in(space: u8, name: &str) -> bool {
     }
 }
 
+/// Always true for a key that is not text.
+pub(crate) fn may_begin_with(name: &str, prefix: &[u8]) -> bool {
+    match name.as_bytes() {
+        [0, _, b'x', ..] => true,
+        [0, _, b't', text @ ..] | text => text.starts_with(prefix),
+    }
+}
+
 /// The reverse of [`name`].
 pub fn key(name: &str) -> Option<Vec<u8>> {
     match name.as_bytes() {
@@ -48,6 +57,18 @@ pub fn key(name: &str) -> Option<Vec<u8>> {
         [0, ..] => None,
         text => Some(text.to_vec()),
     }
+}
+
+pub fn check_pattern(pattern: &[u8]) -> Result<(), Reply> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(Reply::error(format!("a pattern may have at most {PATTERN_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+/// What all keys that match the pattern begin with.
+pub fn prefix(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
 }
 
 /// The patterns of `SCAN`: `*`, `?`, `[a-z]`, `[^a]` and `\`.

@@ -8,7 +8,10 @@
 
 pub mod command;
 pub mod durable;
+mod float;
+pub mod hash;
 pub mod key;
+pub mod moving;
 pub mod operation;
 pub mod program;
 pub mod purpose;

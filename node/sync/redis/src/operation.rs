@@ -4,10 +4,13 @@ use bytes::Bytes;
 
 use crate::Reply;
 use crate::command::{Command, Step, lowercase, shown};
+use crate::float::Float;
+use crate::hash::is_hash;
 use crate::request::integer;
 
 /// One key while a program runs. Time stands still meanwhile.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Slot {
     pub value: Option<Bytes>,
     /// Above 0.
@@ -16,7 +19,9 @@ pub struct Slot {
     pub value_bytes_max: usize,
     pub is_changed: bool,
     pub is_ttl_changed: bool,
-    /// The key was made with `NX`.
+    /// Before the program.
+    pub is_durable: bool,
+    /// The key was made with `NX`, or by a script that may take a lock.
     pub becomes_durable: bool,
 }
 
@@ -35,18 +40,21 @@ pub enum Simple {
 impl Step {
     pub fn simple(&self, unix_ms: i64) -> Option<Simple> {
         let slot = Slot { unix_ms, ..Slot::default() };
-        let (value, ttl_ms) = match (Command::of(&self.arguments).ok()?.name, self.arguments.get(2..)?) {
-            ("get" | "exists" | "strlen" | "type", []) => return Some(Simple::Read),
+        let command = Command::of(&self.arguments).ok()?;
+        let (value, ttl_ms) = match (command.name, self.arguments.get(2..)?) {
+            ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => return None,
+            _ if !command.writes => return Some(Simple::Read),
             ("del", []) => return Some(Simple::Delete),
             ("set", [value]) => (value, None),
             ("set", [value, unit, time]) => {
                 (value, Some(slot.ttl("set", Unit::named(&lowercase(unit))?, time).ok()?))
             }
             ("setex", [time, value]) => (value, Some(slot.ttl("setex", Unit::Ex, time).ok()?)),
+            ("psetex", [time, value]) => (value, Some(slot.ttl("psetex", Unit::Px, time).ok()?)),
             _ => return None,
         };
         let ttl_ms = ttl_ms.map(u64::try_from).transpose().ok()?;
-        Some(Simple::Set { value: value.clone(), ttl_ms })
+        (!is_hash(value)).then(|| Simple::Set { value: value.clone(), ttl_ms })
     }
 }
 
@@ -107,57 +115,78 @@ impl<'a> Options<'a> {
 impl Slot {
     /// For all steps but scripts.
     pub fn apply(&mut self, step: &Step) -> Reply {
-        self.try_apply(&step.arguments).unwrap_or_else(|error| error)
+        self.apply_move(&step.arguments)
+            .unwrap_or_else(|| self.try_apply(&step.arguments))
+            .unwrap_or_else(|error| error)
     }
 
     fn try_apply(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
         let name = Command::of(arguments)?.name;
-        let (exists, old) = (self.value.is_some(), self.value.clone().map_or(Reply::NIL, Reply::Bulk));
+        let exists = self.value.is_some();
         Ok(match (name, arguments.get(2..).unwrap_or_default()) {
-            ("get", []) => old,
             ("exists", []) => flag(exists),
-            ("strlen", []) => Reply::count(self.value.as_ref().map_or(0, Bytes::len)),
-            ("type", []) => Reply::Status(if exists { "string" } else { "none" }.into()),
-            ("ttl" | "pttl", []) => Reply::Integer(match self.ttl_ms {
-                None => {
-                    if exists {
-                        -1
-                    } else {
-                        -2
-                    }
-                }
-                Some(ms) if name == "ttl" => ms.saturating_add(500) / 1000,
-                Some(ms) => ms,
-            }),
-            ("del" | "getdel", []) => {
+            ("type", []) => Reply::Status(
+                self.value.as_ref().map_or("none", |it| if is_hash(it) { "hash" } else { "string" }).into(),
+            ),
+            ("ttl" | "pttl" | "expiretime" | "pexpiretime", []) => {
+                let from = if name.ends_with("time") { self.unix_ms } else { 0 };
+                Reply::Integer(match self.ttl_ms.map(|ms| ms.saturating_add(from)) {
+                    None if exists => -1,
+                    None => -2,
+                    Some(ms) if name.starts_with('p') => ms,
+                    Some(ms) => ms.saturating_add(500) / 1000,
+                })
+            }
+            ("del", []) => {
                 self.set_ttl(Some(0));
-                if name == "del" { flag(exists) } else { old }
+                flag(exists)
             }
             ("persist", []) => {
                 let expires = self.ttl_ms.is_some();
                 self.set_ttl(None);
                 flag(expires)
             }
+            ("expire" | "pexpire" | "expireat" | "pexpireat", [time, options @ ..]) => {
+                flag(self.expire(name, time, options)?)
+            }
+            (_, rest) if name.starts_with('h') => self.apply_to_hash(name, rest)?,
+            (_, rest) => self.apply_to_string(name, rest)?,
+        })
+    }
+
+    fn apply_to_string(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        let (exists, old) = (self.value.is_some(), self.value.clone().map_or(Reply::NIL, Reply::Bulk));
+        Ok(match (name, arguments) {
+            ("get", []) => self.string().map(|_| old)?,
+            ("strlen", []) => Reply::count(self.string()?.len()),
+            ("getdel", []) => {
+                self.string()?;
+                self.set_ttl(Some(0));
+                old
+            }
             ("set", [value, options @ ..]) => {
                 let options = Options::parse(options, true)?;
-                let is_set = self.set(name, value, &options)?;
-                if options.get {
-                    old
-                } else if is_set {
-                    Reply::ok()
-                } else {
-                    Reply::NIL
+                match self.set(name, value, &options)? {
+                    _ if options.get => old,
+                    true => Reply::ok(),
+                    false => Reply::NIL,
                 }
             }
-            ("setex", [time, value]) => {
-                self.set(name, value, &Options { expiry: Some((Unit::Ex, time)), ..Options::default() })?;
+            ("getset", [value]) => {
+                self.set(name, value, &Options { get: true, ..Options::default() }).map(|_| old)?
+            }
+            ("setex" | "psetex", [time, value]) => {
+                let unit = if name == "setex" { Unit::Ex } else { Unit::Px };
+                self.set(name, value, &Options { expiry: Some((unit, time)), ..Options::default() })?;
                 Reply::ok()
             }
             ("setnx", [value]) => {
                 flag(self.set(name, value, &Options { exists: Some(false), ..Options::default() })?)
             }
             ("getex", options) => {
-                match Options::parse(options, false)? {
+                let options = Options::parse(options, false)?;
+                self.string()?;
+                match options {
                     Options { expiry: Some((unit, time)), .. } if exists => {
                         self.set_ttl(Some(self.ttl(name, unit, time)?));
                     }
@@ -166,30 +195,72 @@ impl Slot {
                 }
                 old
             }
-            ("expire" | "pexpire", [time, options @ ..]) => flag(self.expire(name, time, options)?),
             ("incr", []) => self.add(1)?,
             ("decr", []) => self.add(-1)?,
             ("incrby", [amount]) => self.add(number(amount)?)?,
             ("decrby", [amount]) => self.add(
                 number(amount)?.checked_neg().ok_or_else(|| Reply::error("decrement would overflow"))?,
             )?,
-            ("append", [more]) => {
-                let joined = [self.value.as_deref().unwrap_or_default(), more].concat();
-                let length = Reply::count(joined.len());
-                self.store(joined.into())?;
-                length
+            ("incrbyfloat", [amount]) => {
+                let sum =
+                    Float::parse(if exists { self.string()? } else { b"0" })?.plus(Float::parse(amount)?)?;
+                self.store(sum.clone())?;
+                Reply::Bulk(sum)
             }
+            ("append", [more]) => self.write_at(self.string()?.len(), more)?,
+            ("setrange", [offset, part]) => {
+                let offset =
+                    usize::try_from(number(offset)?).map_err(|_| Reply::error("offset is out of range"))?;
+                if part.is_empty() {
+                    Reply::count(self.string()?.len())
+                } else {
+                    self.write_at(offset, part)?
+                }
+            }
+            ("getrange" | "substr", [first, last]) => self.range(number(first)?, number(last)?)?,
             _ => return Err(Reply::syntax_error()),
         })
     }
 
+    /// Empty if there is no value.
+    fn string(&self) -> Result<&[u8], Reply> {
+        Some(self.value.as_deref().unwrap_or_default())
+            .filter(|value| !is_hash(value))
+            .ok_or_else(Reply::wrong_type)
+    }
+
+    fn range(&self, first: i64, last: i64) -> Result<Reply, Reply> {
+        let length = self.string()?.len();
+        let index = |at: i64| {
+            let distance = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX);
+            if at < 0 { length.saturating_sub(distance) } else { distance.min(length) }
+        };
+        let range = index(first)..length.min(index(last) + 1);
+        let value = self.value.as_ref().filter(|_| !range.is_empty() && (first >= 0 || first <= last));
+        Ok(Reply::Bulk(value.map(|value| value.slice(range)).unwrap_or_default()))
+    }
+
+    /// Replies with the new length.
+    fn write_at(&mut self, offset: usize, part: &[u8]) -> Result<Reply, Reply> {
+        let (old, end) = (self.string()?, offset.saturating_add(part.len()));
+        let length = end.max(old.len());
+        check_length(length, self.value_bytes_max)?;
+        let mut new = vec![0; length];
+        new[..old.len()].copy_from_slice(old);
+        new[offset..end].copy_from_slice(part);
+        self.store_string(new.into()).map(|()| Reply::count(length))
+    }
+
     fn set(&mut self, name: &str, value: &Bytes, options: &Options) -> Result<bool, Reply> {
         let ttl_ms = options.expiry.map(|(unit, time)| self.ttl(name, unit, time)).transpose()?;
+        if options.get {
+            self.string()?;
+        }
         if options.exists.is_some_and(|exists| exists != self.value.is_some()) {
             return Ok(false);
         }
         // A copy, so that the value does not keep the whole request in memory.
-        self.store(Bytes::copy_from_slice(value))?;
+        self.store_string(Bytes::copy_from_slice(value))?;
         self.becomes_durable |= options.exists == Some(false);
         if !options.inverts_ttl {
             self.set_ttl(ttl_ms);
@@ -210,8 +281,9 @@ impl Slot {
         if gt && lt {
             return Err(Reply::error("GT and LT options at the same time are not compatible"));
         }
-        let ms = number(time)?.checked_mul(if name == "expire" { 1000 } else { 1 });
-        let ms = ms.filter(|ms| ms.checked_add(self.unix_ms).is_some()).ok_or_else(|| invalid_time(name))?;
+        let ms = number(time)?.checked_mul(if name.starts_with('p') { 1 } else { 1000 });
+        let at = ms.and_then(|ms| ms.checked_add(if name.ends_with("at") { 0 } else { self.unix_ms }));
+        let ms = at.ok_or_else(|| invalid_time(name))?.saturating_sub(self.unix_ms);
         let is_refused = match self.ttl_ms {
             None => xx || gt || self.value.is_none(),
             Some(left) => nx || (gt && ms <= left) || (lt && ms >= left),
@@ -223,20 +295,26 @@ impl Slot {
     }
 
     fn add(&mut self, amount: i64) -> Result<Reply, Reply> {
-        let sum = self.value.as_deref().map_or(Ok(0), number)?.checked_add(amount);
-        let sum = sum.ok_or_else(|| Reply::error("increment or decrement would overflow"))?;
+        let sum = sum(if self.value.is_some() { number(self.string()?)? } else { 0 }, amount)?;
         self.store(sum.to_string().into())?;
         Ok(Reply::Integer(sum))
     }
 
-    fn store(&mut self, value: Bytes) -> Result<(), Reply> {
+    fn store_string(&mut self, value: Bytes) -> Result<(), Reply> {
+        if is_hash(&value) {
+            return Err(Reply::error("a string must not begin with the 16 bytes that mark a hash"));
+        }
+        self.store(value)
+    }
+
+    pub(crate) fn store(&mut self, value: Bytes) -> Result<(), Reply> {
         check_size(&value, self.value_bytes_max)?;
         (self.value, self.is_changed) = (Some(value), true);
         Ok(())
     }
 
     /// A time that has passed deletes the value.
-    fn set_ttl(&mut self, ttl_ms: Option<i64>) {
+    pub(crate) fn set_ttl(&mut self, ttl_ms: Option<i64>) {
         if self.value.is_none() || (ttl_ms.is_none() && self.ttl_ms.is_none()) {
             return;
         }
@@ -257,7 +335,11 @@ impl Slot {
 }
 
 pub fn check_size(value: &[u8], bytes_max: usize) -> Result<(), Reply> {
-    match value.len() {
+    check_length(value.len(), bytes_max)
+}
+
+fn check_length(bytes: usize, bytes_max: usize) -> Result<(), Reply> {
+    match bytes {
         bytes if bytes <= bytes_max => Ok(()),
         bytes => Err(Reply::error(format!("a value may have at most {bytes_max} bytes, not {bytes}"))),
     }
@@ -267,7 +349,11 @@ pub fn number(text: &[u8]) -> Result<i64, Reply> {
     integer(text).ok_or_else(|| Reply::error("value is not an integer or out of range"))
 }
 
-fn flag(is_set: bool) -> Reply {
+pub(crate) fn sum(left: i64, right: i64) -> Result<i64, Reply> {
+    left.checked_add(right).ok_or_else(|| Reply::error("increment or decrement would overflow"))
+}
+
+pub(crate) fn flag(is_set: bool) -> Reply {
     Reply::Integer(is_set.into())
 }
 

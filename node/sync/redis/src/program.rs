@@ -6,8 +6,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::Step;
-use crate::operation::Slot;
+use crate::command::{Step, lowercase};
+use crate::operation::{Slot, number};
 use crate::{List, REPLY_BYTES_MAX, Reply, key, script};
 
 /// A position in a partition has so many bits. With the partition, a cursor fits JavaScript's numbers.
@@ -50,7 +50,7 @@ pub struct Oversize {
 }
 
 /// Lists names of a partition in the order of their hashes, so that other changes do not move them.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct Scan {
     #[prost(uint32, tag = "1")]
     pub space: u32,
@@ -59,6 +59,12 @@ pub struct Scan {
     /// Also keys that the home has evicted, but other members may still have.
     #[prost(bool, tag = "3")]
     pub with_lent: bool,
+    /// Keys that begin otherwise may be left out. Homes of older versions ignore this field and the next one.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub prefix: Bytes,
+    /// Asks for [`Page::count`] instead of names.
+    #[prost(bool, tag = "5")]
+    pub counts: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -67,6 +73,9 @@ pub struct Page {
     pub names: Vec<String>,
     #[prost(uint64, optional, tag = "2")]
     pub next: Option<u64>,
+    /// Of the keys that are not in `names`.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
 }
 
 impl Program {
@@ -106,11 +115,40 @@ impl Program {
     }
 }
 
+/// The options of `SCAN` and `HSCAN`.
+pub struct Filter {
+    pub pattern: Bytes,
+    pub kind: Option<String>,
+}
+
+impl Filter {
+    pub fn parse(options: &[Bytes], allows_type: bool) -> Result<Self, Reply> {
+        let mut filter = Self { pattern: "*".into(), kind: None };
+        for option in options.chunks(2) {
+            match (lowercase(&option[0]).as_str(), option.get(1)) {
+                ("match", Some(given)) => filter.pattern = given.clone(),
+                ("count", Some(count)) if number(count)? > 0 => {}
+                ("type", Some(kind)) if allows_type => filter.kind = Some(lowercase(kind)),
+                _ => return Err(Reply::syntax_error()),
+            }
+        }
+        key::check_pattern(&filter.pattern).map(|()| filter)
+    }
+}
+
+pub fn cursor(text: &[u8]) -> Result<u64, Reply> {
+    str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or_else(|| Reply::error("invalid cursor"))
+}
+
 impl Scan {
     pub fn page<'a>(&self, names: impl Iterator<Item = &'a str>) -> Page {
         let space = u8::try_from(self.space).unwrap_or(u8::MAX).min(key::SCRIPTS);
         let (mut first, mut next) = (BTreeMap::<u64, BTreeSet<&str>>::new(), None);
-        for name in names.filter(|name| key::is_in(space, name)) {
+        let names = names.filter(|name| key::is_in(space, name) && key::may_begin_with(name, &self.prefix));
+        if self.counts {
+            return Page { count: names.count() as u64, ..Page::default() };
+        }
+        for name in names {
             let position = xxh3_64(name.as_bytes()) >> (64 - POSITION_BITS);
             if position >= self.from && next.is_none_or(|next| position < next) {
                 first.entry(position).or_default().insert(name);
@@ -119,7 +157,7 @@ impl Scan {
                 }
             }
         }
-        Page { names: first.into_values().flatten().map(str::to_owned).collect(), next }
+        Page { names: first.into_values().flatten().map(str::to_owned).collect(), next, count: 0 }
     }
 }
 
@@ -134,7 +172,7 @@ mod tests {
         while let Some(position) = from {
             let passing: Vec<String> = (0..500).map(|number| format!("-{pages}-{number}")).collect();
             let all = passing.iter().chain(&names).chain(&names[..100]).map(String::as_str);
-            let page = Scan { space: 0, from: position, with_lent: false }.page(all);
+            let page = Scan { from: position, ..Scan::default() }.page(all);
             found.extend(page.names.iter().filter_map(|name| name.parse::<usize>().ok()));
             (from, pages) = (page.next, pages + 1);
         }

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::Reply;
+use crate::float::Float;
 use crate::request::integer;
+use crate::{Reply, hash};
 
 /// A lock holds a token or describes its owner.
 pub const LOCK_BYTES_MAX: usize = 1 << 10;
@@ -31,6 +32,29 @@ pub fn is_large_data(name: &str, value: &[u8]) -> bool {
 /// It could be the flag, number, time or owner of a lock, whatever commands have written it.
 pub fn is_short(value: &[u8]) -> bool {
     value.len() <= TOKEN_BYTES_MAX
+}
+
+/// How a script has learned that its key is missing.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Miss {
+    #[default]
+    None,
+    ByReading,
+    ByExists,
+}
+
+/// Whether a key that a script has created could be a lock. Testing and then setting is the `NX` of Redlock and
+/// Redisson. Rate limiters read first too, but store only numbers.
+pub(crate) fn may_be_scripted_lock(key: &[u8], value: &[u8], miss: Miss) -> bool {
+    let is_text = |value| Float::parse(value).is_err();
+    let has_owner = if hash::is_hash(value) {
+        hash::pairs(value).any(|(field, value)| has_token(field) || is_text(value))
+    } else {
+        is_text(value)
+    };
+    miss == Miss::ByExists
+        || (miss == Miss::ByReading && has_owner)
+        || names_lock(&String::from_utf8_lossy(key))
 }
 
 /// Keys that probably come from the same place in a program.
@@ -104,6 +128,12 @@ impl Fills {
             }
             _ => Part::None,
         }
+    }
+
+    /// In place of [`Self::begin`], for a command that is no part of a fill.
+    pub fn forget(&mut self, database: u8, key: &[u8]) {
+        let hash = xxh3_64_with_seed(key, database.into());
+        self.misses.retain(|missed| *missed != hash);
     }
 
     pub fn end(&mut self, part: Part, reply: &Reply, now: Instant) {

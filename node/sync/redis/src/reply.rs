@@ -25,6 +25,9 @@ pub enum Reply {
     /// Keys and values alternate.
     #[prost(message, tag = "7")]
     Map(List),
+    /// The same, but keys may repeat.
+    #[prost(message, tag = "8")]
+    Pairs(List),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -35,7 +38,7 @@ pub struct List {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Item {
-    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     reply: Option<Reply>,
 }
 
@@ -53,6 +56,18 @@ impl Reply {
 
     pub fn syntax_error() -> Self {
         Self::error("syntax error")
+    }
+
+    pub fn wrong_type() -> Self {
+        Self::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())
+    }
+
+    /// Writes a message that the client has not asked for.
+    pub fn write_push(items: &[Self], is_resp3: bool, out: &mut Vec<u8>) {
+        header(if is_resp3 { b'>' } else { b'*' }, items.len(), out);
+        for item in items {
+            item.write(is_resp3, out);
+        }
     }
 
     pub fn unknown() -> Self {
@@ -82,7 +97,9 @@ impl Reply {
                 Self::Nil(()) | Self::Integer(_) => 0,
                 Self::Status(text) | Self::Error(text) => text.len(),
                 Self::Bulk(bytes) => bytes.len(),
-                Self::Array(list) | Self::Map(list) => list.iter().map(Self::size_bytes).sum(),
+                Self::Array(list) | Self::Map(list) | Self::Pairs(list) => {
+                    list.iter().map(Self::size_bytes).sum()
+                }
             }
     }
 
@@ -97,7 +114,16 @@ impl Reply {
                 out.extend_from_slice(bytes);
                 out.extend_from_slice(b"\r\n");
             }
-            Self::Array(list) | Self::Map(list) => {
+            Self::Pairs(list) if is_resp3 => {
+                header(b'*', list.iter().count() / 2, out);
+                for (at, item) in list.iter().enumerate() {
+                    if at % 2 == 0 {
+                        header(b'*', 2, out);
+                    }
+                    item.write(is_resp3, out);
+                }
+            }
+            Self::Array(list) | Self::Map(list) | Self::Pairs(list) => {
                 let count = list.iter().count();
                 match self {
                     Self::Map(_) if is_resp3 => header(b'%', count / 2, out),

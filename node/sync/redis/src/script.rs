@@ -15,6 +15,7 @@ use sha1::{Digest, Sha1};
 
 use crate::command::{Command, Kind};
 use crate::operation::Slot;
+use crate::purpose::{Miss, may_be_scripted_lock};
 use crate::request::REQUEST_BYTES_MAX;
 use crate::{REPLY_BYTES_MAX, Reply};
 
@@ -43,11 +44,17 @@ pub fn check(source: &[u8]) -> Result<(), Reply> {
 pub fn run(source: &[u8], key: Option<(&Bytes, &mut Slot)>, arguments: &[Bytes], began: Instant) -> Reply {
     let (key, slot) = key.unzip();
     let copy = RefCell::new(slot.as_deref().cloned().unwrap_or_default());
-    let run = Rc::new(Run { key: key.cloned(), slot: copy, steps: Cell::new(0), began });
+    let run =
+        Rc::new(Run { key: key.cloned(), slot: copy, steps: Cell::new(0), began, miss: Cell::default() });
     match execute(&run, source, arguments) {
         Ok(reply) => {
-            if let Some(slot) = slot {
-                *slot = run.slot.take();
+            if let Some((key, slot)) = key.zip(slot) {
+                let is_new = std::mem::replace(slot, run.slot.take()).value.is_none();
+                slot.becomes_durable |= is_new
+                    && slot
+                        .value
+                        .as_ref()
+                        .is_some_and(|value| may_be_scripted_lock(key, value, run.miss.get()));
             }
             reply
         }
@@ -59,6 +66,7 @@ struct Run {
     key: Option<Bytes>,
     slot: RefCell<Slot>,
     steps: Cell<u32>,
+    miss: Cell<Miss>,
     began: Instant,
 }
 
@@ -74,7 +82,12 @@ impl Run {
     }
 
     fn command(&self, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
-        let command = Command::of(&arguments)?;
+        let command = Command::of(&arguments).map_err(|unknown| {
+            match arguments.first().and_then(|name| Command::named(name)) {
+                Some(_) => Reply::error("Wrong number of args calling Redis command from script"),
+                None => unknown,
+            }
+        })?;
         if !matches!(command.kind, Kind::Key | Kind::Keys(..)) {
             return Err(Reply::error("This Redis command is not allowed from script"));
         }
@@ -83,6 +96,10 @@ impl Run {
             return Err(Reply::error("a script can use only the key KEYS[1]"));
         }
         let mut slot = self.slot.borrow_mut();
+        if slot.value.is_none() && !command.writes {
+            let miss = if command.name.ends_with("exists") { Miss::ByExists } else { Miss::ByReading };
+            self.miss.set(self.miss.get().max(miss));
+        }
         Ok(combine.apply(steps.iter().map(|step| slot.apply(step)).collect()))
     }
 }
@@ -162,7 +179,7 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),
         Reply::Status(text) => Value::Table(lua.create_table_from([("ok", text)])?),
         Reply::Error(text) => Value::Table(lua.create_table_from([("err", text)])?),
-        Reply::Array(list) | Reply::Map(list) => {
+        Reply::Array(list) | Reply::Map(list) | Reply::Pairs(list) => {
             let table = lua.create_table()?;
             for item in list.into_replies() {
                 table.raw_push(to_lua(lua, item)?)?;

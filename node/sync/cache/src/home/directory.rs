@@ -1,18 +1,19 @@
 //! The directory entry of one key: who holds lines, and which requests wait.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quartet_raft::MemberId;
 
 use crate::State;
 use crate::message::{Ask, Get, Write, ask};
+use crate::tenancy::{Kept, Tenants};
 
 #[derive(Default)]
 pub(super) struct Entry {
-    pub(super) holders: BTreeMap<MemberId, Holder>,
+    pub(super) holders: Vec<Holder>,
     /// Only one request at a time changes the holders.
-    pub(super) active: Option<ActiveRequest>,
+    pub(super) active: Option<Box<ActiveRequest>>,
     /// All requests wait until the job is finished.
     pub(super) has_job: bool,
     pub(super) queue: VecDeque<Request>,
@@ -21,11 +22,19 @@ pub(super) struct Entry {
 }
 
 pub(super) struct Holder {
+    pub(super) member: MemberId,
     /// ID of the latest request that the line was granted to.
     pub(super) id: u64,
     /// By then the lease has expired, whatever the drift of the holder's clock.
     pub(super) until: Duration,
+    pub(super) kept: Option<Kept>,
     pub(super) state: State,
+}
+
+impl Holder {
+    fn end(&self, tenants: &Tenants) -> Duration {
+        self.until.max(self.kept.and_then(|kept| tenants.end_of(self.member, kept)).unwrap_or_default())
+    }
 }
 
 /// A request that waits until other members have given up their lines.
@@ -40,7 +49,8 @@ pub(super) struct ActiveRequest {
 }
 
 /// A request of a member to the home.
-pub(super) struct Request {
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Request {
     pub(super) from: MemberId,
     pub(super) id: u64,
     pub(super) key: String,
@@ -71,41 +81,45 @@ impl Request {
 }
 
 impl Entry {
-    pub(super) fn expire(&mut self, now: Duration) {
-        self.holders.retain(|_, holder| now < holder.until);
+    pub(super) fn expire(&mut self, now: Duration, tenants: &Tenants) {
+        self.holders.retain(|holder| now < holder.end(tenants));
         if let Some(active) = &mut self.active {
-            active.unanswered.retain(|member| self.holders.contains_key(member));
+            active.unanswered.retain(|member| self.holders.iter().any(|holder| holder.member == *member));
         }
     }
 
     /// Members whose lines conflict with the request.
     pub(super) fn conflicting_holders(&self, request: &Request) -> BTreeSet<MemberId> {
-        let conflicts = |(member, holder): (&MemberId, &Holder)| {
-            let is_own = *member == request.from;
+        let conflicts = |holder: &&Holder| {
+            let is_own = holder.member == request.from;
             match &request.write {
                 None => !is_own && holder.state != State::Shared,
                 // The writer gave up this line before its request.
                 Some(write) => !(is_own && write.dropped == Some(holder.id)),
             }
         };
-        self.holders.iter().filter(|entry| conflicts(*entry)).map(|(member, _)| *member).collect()
+        self.holders.iter().filter(conflicts).map(|holder| holder.member).collect()
     }
 
     /// State of the line that `member` will get.
     pub(super) fn state_for(&self, member: MemberId) -> State {
-        if self.holders.keys().any(|other| *other != member) {
+        if self.holders.iter().any(|other| other.member != member) {
             return State::Shared;
         }
-        match self.holders.get(&member) {
+        match self.holders.first() {
             Some(Holder { state: State::Modified, .. }) => State::Modified,
             _ => State::Exclusive,
         }
     }
 
     /// If this grant is lost, the member keeps its earlier line. So the longer lease counts.
-    pub(super) fn grant(&mut self, member: MemberId, id: u64, until: Duration, state: State) {
-        let before = self.holders.get(&member).map_or(Duration::ZERO, |holder| holder.until);
-        self.holders.insert(member, Holder { id, until: until.max(before), state });
+    pub(super) fn grant(&mut self, new: Holder) {
+        if let Some(old) = self.holders.iter_mut().find(|old| old.member == new.member) {
+            *old = Holder { until: new.until.max(old.until), kept: new.kept.max(old.kept), ..new };
+        } else {
+            self.holders.reserve_exact(1);
+            self.holders.push(new);
+        }
     }
 
     /// Whether new requests must wait.
@@ -119,12 +133,12 @@ impl Entry {
 
     /// When to check the entry if no member responds: when the first lease that blocks the active request has expired,
     /// or otherwise the last of all leases.
-    pub(super) fn next_expiry(&self) -> Option<Duration> {
-        let ends = self.holders.values().map(|holder| holder.until);
+    pub(super) fn next_expiry(&self, tenants: &Tenants) -> Option<Duration> {
+        let holders = self.holders.iter();
         match &self.active {
-            None => ends.max(),
+            None => holders.map(|it| it.kept.map_or(it.until, |kept| kept.until.max(it.until))).max(),
             Some(active) => {
-                active.unanswered.iter().filter_map(|member| self.holders.get(member)).map(|h| h.until).min()
+                holders.filter(|it| active.unanswered.contains(&it.member)).map(|it| it.end(tenants)).min()
             }
         }
     }

@@ -4,6 +4,7 @@ mod clearing;
 mod directory;
 mod idempotency;
 mod leadership;
+mod legacy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +12,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
-use crate::job::IsDurable;
+use crate::job::{Finished, IsDurable, Job};
 use crate::lru::Lru;
-use crate::message::{Ask, Kind, Refusal, Reply, reply};
+use crate::message::{Ask, Fetch, Fetched, Kind, Refusal, Reply, reply};
 use crate::{Effect, LEASE_MAX, Limits, with_clock_drift};
-use directory::Request;
+pub(crate) use directory::Request;
 use leadership::Leadership;
+use legacy::Legacy;
+
+/// The directory may keep one line in a tenancy for so many bytes of the cache.
+const BYTES_PER_KEPT_LINE: usize = 1024;
 
 /// The values of all partitions that this member leads.
 pub(crate) struct Home {
     lease: Duration,
     values: Values,
     leaderships: BTreeMap<u32, Leadership>,
+    /// By partition and term.
+    legacies: BTreeMap<(u32, u64), Legacy>,
+    /// Of the whole cache.
+    bytes_max: usize,
+    /// See [`crate::Cache::set_fair_share`].
+    fair_share: usize,
 }
 
 /// One size limit for all partitions.
@@ -30,6 +41,9 @@ struct Values {
     lru: Lru<Stored>,
     expiring: BTreeSet<(Duration, String)>,
     is_durable: Option<IsDurable>,
+    evictions: u64,
+    /// The size of a directory up to which lines join tenancies.
+    kept_max: usize,
 }
 
 struct Stored {
@@ -50,10 +64,62 @@ pub(crate) struct Step<'a> {
 }
 
 impl Home {
-    /// `bytes_max`: the home's share of the member's limit.
-    pub(crate) fn new(limits: Limits, bytes_max: usize) -> Self {
-        let values = Values { lru: Lru::new(bytes_max), expiring: BTreeSet::new(), is_durable: None };
-        Self { lease: limits.lease.min(LEASE_MAX), values, leaderships: BTreeMap::new() }
+    pub(crate) fn new(Limits { bytes_max, lease }: Limits) -> Self {
+        let values = Values {
+            lru: Lru::new(bytes_max / 2),
+            expiring: BTreeSet::new(),
+            is_durable: None,
+            evictions: 0,
+            kept_max: 0,
+        };
+        let (leaderships, legacies) = Default::default();
+        Self { lease: lease.min(LEASE_MAX), values, leaderships, legacies, bytes_max, fair_share: usize::MAX }
+    }
+
+    pub(crate) fn set_fair_share(&mut self, partitions: usize) {
+        self.fair_share = partitions.max(1);
+        self.divide_memory();
+    }
+
+    fn divide_memory(&mut self) {
+        let (half, led) = (self.bytes_max / 2, self.leaderships.len().max(1));
+        let evicted =
+            self.values.lru.limit((half / self.fair_share).saturating_mul(led).clamp(half, self.bytes_max));
+        self.values.forget(evicted);
+        self.values.kept_max = self.bytes_max / BYTES_PER_KEPT_LINE / led;
+    }
+
+    pub(crate) fn bytes_for_lines(&self) -> usize {
+        let used = self.values.lru.bytes() + self.legacies.values().map(|legacy| legacy.bytes).sum::<usize>();
+        self.bytes_max.saturating_sub(used).min(self.bytes_max / 2)
+    }
+
+    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+        let stored = self.values.get(now, key)?;
+        self.leaderships.get(&stored.partition)?.serves(now, key).then(|| stored.value.clone())
+    }
+
+    pub(crate) fn is_handing_over(&self, now: Duration) -> bool {
+        self.legacies.values().any(|legacy| legacy.is_awaited(now))
+    }
+
+    pub(crate) fn fetch(&mut self, now: Duration, fetch: Fetch) -> Fetched {
+        let legacy = self.legacies.get_mut(&(fetch.partition, fetch.earlier_term));
+        Fetched { fetch, result: legacy.and_then(|legacy| legacy.page(now, fetch.offset)) }
+    }
+
+    pub(crate) fn release(&mut self, partition: u32, before_term: u64) {
+        self.legacies.retain(|(of, term), _| *of != partition || *term >= before_term);
+    }
+
+    pub(crate) fn finish(&mut self, now: Duration, job: &Job, finished: Finished, out: &mut Vec<Effect>) {
+        if let Some((leadership, mut step)) = self.step(now, job.partition, job.term, out) {
+            return leadership.finish_job(&mut step, job, finished);
+        }
+        if let Some(legacy) = self.legacies.get_mut(&(job.partition, job.term)) {
+            legacy.finish(job, &finished);
+        }
+        job.finish_without_home(finished, out);
     }
 
     pub(crate) fn items(&self) -> usize {
@@ -78,24 +144,39 @@ impl Home {
         if self.leaderships.get(&partition).is_some_and(|leadership| leadership.term == term) {
             return;
         }
-        self.step_down(partition, out);
+        self.step_down(now, partition, out);
         self.leaderships
             .insert(partition, Leadership::new(partition, term, now + with_clock_drift(LEASE_MAX)));
+        self.divide_memory();
     }
 
     /// Steps down because a later home exists.
-    pub(crate) fn step_down_if_older(&mut self, partition: u32, than: u64, out: &mut Vec<Effect>) {
+    pub(crate) fn step_down_if_older(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        than: u64,
+        out: &mut Vec<Effect>,
+    ) {
         if self.leaderships.get(&partition).is_some_and(|leadership| leadership.term < than) {
-            self.step_down(partition, out);
+            self.step_down(now, partition, out);
         }
     }
 
     /// This member no longer leads the partition. Pending requests were not applied.
-    pub(crate) fn step_down(&mut self, partition: u32, out: &mut Vec<Effect>) {
+    pub(crate) fn step_down(&mut self, now: Duration, partition: u32, out: &mut Vec<Effect>) {
         if let Some(leadership) = self.leaderships.remove(&partition) {
-            leadership.close(out);
-            self.values.lru.retain(|stored| stored.partition != partition);
-            self.values.expiring.retain(|(_, key)| self.values.lru.peek(key).is_some());
+            let (term, mut legacy) = (leadership.term, leadership.close(now, out));
+            for (key, stored) in self.values.lru.extract(|stored| stored.partition == partition) {
+                if let Some(at) = stored.expires_at {
+                    self.values.expiring.remove(&(at, key.clone()));
+                }
+                if stored.is_alive(now) {
+                    legacy.add(key, stored);
+                }
+            }
+            self.legacies.insert((partition, term), legacy);
+            self.divide_memory();
         }
     }
 
@@ -111,6 +192,7 @@ impl Home {
 
     pub(crate) fn tick(&mut self, now: Duration, out: &mut Vec<Effect>) {
         self.values.expire(now);
+        self.legacies.retain(|_, legacy| now < legacy.expires_at());
         for leadership in self.leaderships.values_mut() {
             leadership.tick(&mut Step { now, lease: self.lease, values: &mut self.values, out });
         }
@@ -119,7 +201,10 @@ impl Home {
     /// When to call `tick` next.
     pub(crate) fn deadline(&self) -> Option<Duration> {
         let leaderships = self.leaderships.values().filter_map(Leadership::deadline);
-        leaderships.chain(self.values.expiring.first().map(|(at, _)| *at)).min()
+        leaderships
+            .chain(self.legacies.values().map(Legacy::expires_at))
+            .chain(self.values.expiring.first().map(|(at, _)| *at))
+            .min()
     }
 
     /// Returns the leadership of this term, if this member still has it.
@@ -146,12 +231,20 @@ impl Values {
     }
 
     fn put(&mut self, key: &str, stored: Stored) {
-        self.remove(key);
+        if let Some(at) = self.lru.peek(key).and_then(|before| before.expires_at) {
+            self.expiring.remove(&(at, key.to_owned()));
+        }
         if let Some(at) = stored.expires_at {
             self.expiring.insert((at, key.to_owned()));
         }
         let bytes = stored.value.len();
-        for (key, evicted) in self.lru.insert(key, stored, bytes) {
+        let evicted = self.lru.insert(key, stored, bytes);
+        self.forget(evicted);
+    }
+
+    fn forget(&mut self, evicted: Vec<(String, Stored)>) {
+        self.evictions += evicted.len() as u64;
+        for (key, evicted) in evicted {
             if let Some(at) = evicted.expires_at {
                 self.expiring.remove(&(at, key));
             }

@@ -24,6 +24,8 @@ pub(super) enum Broken {
     ConfirmAlways,
     /// The clock of a suspended member stops.
     StopClockWhileSuspended,
+    /// A new home takes the values of the home before the previous one.
+    InheritTooEarly,
 }
 
 pub(super) struct Node {
@@ -32,6 +34,9 @@ pub(super) struct Node {
     /// Speed of the clock, in thousandths of real time.
     pub(super) speed: u64,
     suspended_us: u64,
+    /// Until then, it gets no messages and learns of no election.
+    pub(super) deaf_until_us: u64,
+    term: u64,
 }
 
 #[derive(Debug)]
@@ -59,11 +64,15 @@ pub(super) struct Cluster {
     pub(super) clears: bool,
     /// The idempotency key of writes.
     pub(super) once: Option<String>,
+    /// Whether writers take no lines.
+    pub(super) is_like_redis: bool,
     limits: Limits,
     restarts: u64,
     /// The value of [`SUM`] in the log, and the latest term whose home was confirmed.
     sum: u64,
     opened: u64,
+    /// Writes to the log.
+    pub(super) entries: u64,
 }
 
 pub(super) fn member(ordinal: u16) -> MemberId {
@@ -82,6 +91,8 @@ impl Cluster {
             is_suspended: false,
             speed: 1000,
             suspended_us: 0,
+            deaf_until_us: 0,
+            term: 0,
         };
         Self {
             now_us: 0,
@@ -95,10 +106,12 @@ impl Cluster {
             broken: None,
             once: None,
             clears: false,
+            is_like_redis: false,
             limits,
             restarts: 0,
             sum: 0,
             opened: 0,
+            entries: 0,
         }
     }
 
@@ -142,7 +155,8 @@ impl Cluster {
         let now = self.clock(at);
         let value = value.map(|value| Bytes::copy_from_slice(value.as_bytes()));
         let value = NewValue { value, ttl_ms, once: self.once.clone() };
-        let response = self.nodes[usize::from(at)].cache.write(now, PARTITION, key, value, TIMEOUT);
+        let write = if self.is_like_redis { Cache::write_around } else { Cache::write };
+        let response = write(&mut self.nodes[usize::from(at)].cache, now, PARTITION, key, value, TIMEOUT);
         self.answer_id(at, response)
     }
 
@@ -162,17 +176,24 @@ impl Cluster {
     fn run_job(&mut self, job: &Job) -> Finished {
         let mut sum = job.value.as_ref().map_or(self.sum, |copy| copy.revision - 1);
         let change = if job.task == Task::Read { Change::None } else { Change::Committed };
+        let (answer, mut shared) = (Bytes::from((sum + 1).to_string()), Vec::new());
         if change == Change::Committed {
             if job.term < self.opened {
                 return Err(Refusal::NotHome);
             }
             sum += 1;
+            // Not all, so that some return to the queue.
+            for _ in job.next_tasks().take(3) {
+                sum += 1;
+                shared.push(sum.to_string().into());
+            }
+            self.entries += 1;
             self.sum = sum;
         }
         let (bytes, expires_at) =
             (Bytes::from(sum.to_string()), self.now_us.is_multiple_of(4).then_some(Duration::ZERO));
-        let value = Some(Value { bytes: bytes.clone(), expires_at, revision: sum + 1 });
-        Ok(Done { value, change, existed: true, answer: bytes })
+        let value = Some(Value { bytes, expires_at, revision: sum + 1 });
+        Ok(Done { value, change, existed: true, answer, shared })
     }
 
     /// Returns the ID to wait for.
@@ -213,6 +234,16 @@ impl Cluster {
         self.events.retain(|_, event| !matches!(event, Event::Run { member, .. } if *member == ordinal));
         let first_id = (self.restarts << 48) + (u64::from(ordinal) << 40);
         self.nodes[usize::from(ordinal)].cache = cache(ordinal, self.limits, first_id);
+    }
+
+    /// Handles the next event, or loses it if it is a message. False if there is none.
+    pub(super) fn next_event(&mut self, loses: bool) -> bool {
+        let Some(((at, _), event)) = self.events.pop_first() else { return false };
+        self.now_us = self.now_us.max(at);
+        if !(loses && matches!(event, Event::Deliver { .. })) {
+            self.handle(event);
+        }
+        true
     }
 
     pub(super) fn run_for(&mut self, us: u64) {
@@ -262,14 +293,26 @@ impl Cluster {
             self.plan(10_000, event);
             return;
         }
+        let node = &mut self.nodes[usize::from(ordinal)];
+        let is_deaf = self.now_us < node.deaf_until_us;
+        match event {
+            Event::Deliver { .. } if is_deaf => return,
+            Event::Standing { .. } if is_deaf => return self.plan(100_000, event),
+            Event::Standing { term, .. } if term < node.term => return,
+            Event::Standing { term, .. } => node.term = term,
+            _ => {}
+        }
         let (now, members) = (self.clock(ordinal), u16::try_from(self.nodes.len()).unwrap());
         let cache = &mut self.nodes[usize::from(ordinal)].cache;
         match event {
             Event::Deliver { from, kind, .. } => {
-                cache.receive(now, member(from), Message { kind: Some(kind) });
+                cache.receive(now, member(from), Message::from(kind));
             }
             Event::Standing { term, leader, .. } => {
                 cache.update_leader(now, PARTITION, Some((term, member(leader))));
+                let previous =
+                    term.saturating_sub(if self.broken == Some(Broken::InheritTooEarly) { 2 } else { 1 });
+                cache.inherit(now, PARTITION, term, previous, (0..members).map(member).collect());
                 if leader == ordinal && self.clears {
                     cache.clear(now, PARTITION, term, (0..members).map(member).collect());
                 }
@@ -317,7 +360,9 @@ impl Cluster {
             let answer = Kind::Recalled(Recalled { partition, term, key, number });
             self.plan(0, Event::Deliver { from: to, to: from, kind: answer });
         }
-        if self.cut.contains(&(from, to)) {
+        if self.cut.contains(&(from, to))
+            || (self.broken == Some(Broken::InheritTooEarly) && matches!(kind, Kind::Release(_)))
+        {
             return;
         }
         if let Some(delay) = (self.delay)() {

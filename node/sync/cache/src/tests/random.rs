@@ -37,6 +37,7 @@ impl Run {
         let mut cluster = Cluster::new(3);
         cluster.broken = broken;
         cluster.clears = rng.below(2) == 0;
+        cluster.is_like_redis = seed % 2 == 1;
         for node in &mut cluster.nodes {
             node.speed = [950, 1000, 1050][usize::try_from(rng.below(3)).unwrap()];
         }
@@ -55,7 +56,11 @@ impl Run {
     fn step(&mut self, value: u64) {
         let at = u16::try_from(self.rng.below(3)).unwrap();
         match self.rng.below(2000) {
-            0..=4 => self.cluster.elect(at),
+            0..=3 => self.cluster.elect(at),
+            4 => {
+                self.cluster.nodes[usize::from((at + 1) % 3)].deaf_until_us = self.cluster.now_us + 5_000_000;
+                self.cluster.elect(at);
+            }
             5..=12 => {
                 let for_us = self.rng.below(4_000_000);
                 self.cluster.suspend(at, for_us);
@@ -84,7 +89,9 @@ impl Run {
     }
 
     fn ask(&mut self, at: u16, value: u64) {
-        let key = ["a", "b"][usize::try_from(self.rng.below(2)).unwrap()].to_owned();
+        // Lines of the rare keys outlast their own leases.
+        let keys = if self.rng.below(3) == 0 { 10 } else { 2 };
+        let key = self.rng.below(keys).to_string();
         let start_us = self.cluster.now_us;
         let (request, id) = match self.rng.below(10) {
             0 => (CacheRequest::Delete { key: key.clone() }, self.cluster.write(at, &key, None, None)),
@@ -93,11 +100,37 @@ impl Run {
                 let id = self.cluster.write(at, &key, Some(&value.to_string()), ttl_ms);
                 (CacheRequest::Put { key, value }, id)
             }
-            _ => (CacheRequest::Get { key: key.clone() }, self.cluster.get(at, &key)),
+            _ => {
+                self.hit(at, &key);
+                (CacheRequest::Get { key: key.clone() }, self.cluster.get(at, &key))
+            }
         };
         let operation =
             Operation { client: u32::from(at), start_us, end_us: None, request, outcome: Known::Unknown };
         self.pending.push(Pending { at, id, operation });
+    }
+
+    /// A hit has no version, so it is recorded only if that of its value is known.
+    fn hit(&mut self, at: u16, key: &str) -> Option<()> {
+        let (now, start_us) = (self.cluster.clock(at), self.cluster.now_us);
+        let value = self.cluster.nodes[usize::from(at)].cache.hit(now, key)?;
+        let value = std::str::from_utf8(&value).unwrap().parse().unwrap();
+        let put = CacheRequest::Put { key: key.into(), value };
+        let CacheAnswer::Written { version } =
+            *self.history.iter().rfind(|it| it.request == put)?.answer()?
+        else {
+            return None;
+        };
+        let (request, outcome) =
+            (CacheRequest::Get { key: key.into() }, Known::Answered(CacheAnswer::Found { value, version }));
+        self.history.push(Operation {
+            client: at.into(),
+            start_us,
+            end_us: Some(start_us),
+            request,
+            outcome,
+        });
+        Some(())
     }
 
     fn collect(&mut self) {
@@ -196,7 +229,12 @@ fn no_random_schedule_loses_an_update_of_a_durable_key_or_reads_an_old_value() {
 
 #[test]
 fn the_checker_detects_each_broken_rule() {
-    for broken in [Broken::IgnoreRecalls, Broken::ConfirmAlways, Broken::StopClockWhileSuspended] {
+    for broken in [
+        Broken::IgnoreRecalls,
+        Broken::ConfirmAlways,
+        Broken::StopClockWhileSuspended,
+        Broken::InheritTooEarly,
+    ] {
         let detected = (0..100).any(|seed| Run::new(seed, Some(broken)).verdict().1.is_err());
         assert!(detected, "{broken:?}");
     }

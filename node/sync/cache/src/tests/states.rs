@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use crate::{Failure, Found, Outcome, State};
 
-fn found(cluster: &mut Cluster, at: u16, key: &str) -> Option<(String, State, bool)> {
+pub(super) fn found(cluster: &mut Cluster, at: u16, key: &str) -> Option<(String, State, bool)> {
     let id = cluster.get(at, key);
     match cluster.outcome(at, id) {
         Outcome::Found(Found { value, state, held, .. }) => {
@@ -14,7 +14,7 @@ fn found(cluster: &mut Cluster, at: u16, key: &str) -> Option<(String, State, bo
     }
 }
 
-fn write(cluster: &mut Cluster, at: u16, key: &str, value: Option<&str>) -> (u64, bool) {
+pub(super) fn write(cluster: &mut Cluster, at: u16, key: &str, value: Option<&str>) -> (u64, bool) {
     let id = cluster.write(at, key, value, None);
     match cluster.outcome(at, id) {
         Outcome::Written { version, existed } => (version, existed),
@@ -53,7 +53,7 @@ fn versions_increase_and_a_deletion_has_one_too() {
     assert!(write(&mut cluster, 2, "k", Some("c")).0 > second);
     cluster.elect(1);
     cluster.run_for(3_000_000);
-    assert_eq!(found(&mut cluster, 0, "k"), None, "a new home starts empty");
+    assert_eq!(found(&mut cluster, 0, "k"), Some(line("c", State::Exclusive, false)));
     assert!(write(&mut cluster, 2, "k", Some("d")).0 > second);
 }
 
@@ -94,15 +94,14 @@ fn a_write_waits_until_the_lease_of_a_suspended_member_expires() {
 }
 
 #[test]
-fn a_new_home_reads_immediately_and_writes_after_earlier_leases_have_expired() {
+fn a_new_home_writes_after_earlier_leases_have_expired() {
     let mut cluster = Cluster::with_home(3);
     write(&mut cluster, 1, "k", Some("a"));
     cluster.suspend(0, 60_000_000);
+    cluster.cut.insert((2, 1));
     cluster.elect(2);
     cluster.run_for(10_000);
     let began = cluster.now_us;
-    assert_eq!(found(&mut cluster, 2, "k"), None);
-    assert!(cluster.now_us - began < 10_000);
     assert_eq!(
         found(&mut cluster, 1, "k"),
         Some(line("a", State::Modified, true)),
@@ -111,6 +110,7 @@ fn a_new_home_reads_immediately_and_writes_after_earlier_leases_have_expired() {
     write(&mut cluster, 2, "k", Some("b"));
     let took = cluster.now_us - began;
     assert!((2_000_000..2_400_000).contains(&took), "{took}");
+    cluster.cut.clear();
     assert_eq!(found(&mut cluster, 1, "k"), Some(line("b", State::Shared, false)));
 }
 
@@ -182,4 +182,60 @@ fn a_new_home_starts_immediately_when_all_members_respond() {
         Some(line("b", State::Shared, false)),
         "its line was invalidated"
     );
+}
+
+/// Member 1 has a line of `rare`, whose own lease has ended while it was reading `busy`.
+fn with_tenancy() -> Cluster {
+    let mut cluster = Cluster::with_home(3);
+    for key in ["busy", "rare"] {
+        write(&mut cluster, 0, key, Some("a"));
+        found(&mut cluster, 1, key);
+    }
+    keep_reading(&mut cluster, 100);
+    let now = cluster.clock(1);
+    assert_eq!(cluster.nodes[1].cache.hit(now, "rare"), Some("a".into()));
+    cluster
+}
+
+fn keep_reading(cluster: &mut Cluster, tenths_of_seconds: u32) {
+    for _ in 0..tenths_of_seconds {
+        cluster.run_for(99_000);
+        cluster.get(1, "busy");
+        cluster.run_for(1000);
+    }
+}
+
+#[test]
+fn a_member_that_misses_a_recall_loses_its_tenancy() {
+    let mut cluster = with_tenancy();
+    cluster.cut.insert((0, 1));
+    let id = cluster.put(2, "rare", "b");
+    keep_reading(&mut cluster, 24);
+    assert!(matches!(cluster.answers[&(2, id)], Outcome::Written { .. }));
+    cluster.cut.clear();
+    keep_reading(&mut cluster, 5);
+    assert_eq!(found(&mut cluster, 1, "rare").unwrap().0, "b");
+}
+
+#[test]
+fn no_tenancy_keeps_an_evicted_value() {
+    let mut cluster = with_tenancy();
+    for key in ["x", "y"] {
+        write(&mut cluster, 0, key, Some(&key.repeat(300_000)));
+    }
+    write(&mut cluster, 0, "busy", Some("a"));
+    keep_reading(&mut cluster, 24);
+    assert_eq!(found(&mut cluster, 1, "rare"), None);
+}
+
+#[test]
+fn waiting_updates_of_a_durable_key_share_entries_of_the_log() {
+    let mut cluster = Cluster::with_home(3);
+    // At such times, the copies of the key do not expire.
+    cluster.run_for(1);
+    let ids: Vec<_> = (0..41).map(|_| cluster.increment(1)).collect();
+    for (sum, id) in (1..).zip(ids) {
+        assert_eq!(cluster.outcome(1, id), Outcome::Updated(format!("{sum}").into()));
+    }
+    assert_eq!(cluster.entries, 11);
 }

@@ -61,3 +61,37 @@ fn functions_in_c_refuse_work_that_cannot_be_interrupted() {
     }
     assert_eq!(eval("return (''):rep(2^31 - 1)").0, Reply::bulk(""));
 }
+
+#[test]
+fn a_key_that_a_script_tests_and_sets_is_durable_unless_it_is_a_counter() {
+    for (test, set, is_durable) in [
+        ("'exists', 'k'", "'set', 'k', 1", true),
+        ("'hexists', 'k', 'me'", "'hincrby', 'k', 'me', 1", true),
+        ("'get', 'k'", "'psetex', 'k', 1000, 'worker-1'", true),
+        ("'hget', 'k', 'mode'", "'hset', 'k', 'mode', 'write'", true),
+        ("'get', 'k'", "'incr', 'k'", false),
+        ("'hgetall', 'k'", "'hset', 'k', 'tokens', 9.5, 'at', 1767225600", false),
+        ("'del', 'k'", "'set', 'k', 'page'", false),
+    ] {
+        let (reply, slot) = eval(&format!("redis.call({test}) redis.call({set})"));
+        assert_eq!((reply, slot.becomes_durable), (Reply::NIL, is_durable), "{test} {set}");
+    }
+}
+
+#[test]
+fn no_string_becomes_a_hash() {
+    let hash = eval("redis.call('hset', 'k', 'a', 'b')").1.value.unwrap();
+    for source in [
+        "redis.call('set', 'k', ARGV[1])",
+        "for byte in ARGV[1]:gmatch('.') do redis.call('append', 'k', byte) end",
+    ] {
+        let mut slot = Slot { value_bytes_max: 100, ..Slot::default() };
+        let reply = run(
+            source.as_bytes(),
+            Some((&"k".into(), &mut slot)),
+            std::slice::from_ref(&hash),
+            Instant::now(),
+        );
+        assert!(matches!(reply, Reply::Error(error) if error.contains("mark a hash")), "{source}");
+    }
+}

@@ -18,6 +18,8 @@ use crate::partition::{LEVEL, LEVEL_VERSIONS, command};
 const POLL: Duration = Duration::from_millis(200);
 /// The first wire version that knows [`quartet_queue::Withheld`].
 const WITHHELD_VERSION: u16 = 6;
+/// The first wire version that hands over cached values, reads bundled messages of the cache, and has channels.
+pub(super) const HANDOVER_VERSION: u16 = 7;
 
 impl Service {
     /// This is no level, because it changes neither the log nor the state: members can return to an older version.

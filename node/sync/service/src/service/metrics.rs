@@ -85,7 +85,9 @@ impl Metrics {
     }
 
     pub(super) fn cache_hits(&self, hits: u64) {
-        self.cache_get.get_or_create(&[("hit", "true")]).inc_by(hits);
+        if hits > 0 {
+            self.cache_get.get_or_create(&[("hit", "true")]).inc_by(hits);
+        }
     }
 
     /// `cached`: values whose partition this member leads, and lines that were invalidated on this member.

@@ -4,6 +4,7 @@
 //! and the answer is turned into JSON. No decisions and no state here, except metrics.
 
 mod cache;
+mod channels;
 mod deadlocks;
 mod level;
 mod locks;
@@ -57,6 +58,7 @@ pub struct Service {
     gauges: Vec<Arc<Gauges>>,
     metrics: Metrics,
     cache: cache::Runtime,
+    channels: Arc<channels::Channels>,
     redis: redis::Clients,
     transit: Arc<Transit>,
 }
@@ -78,10 +80,27 @@ impl Service {
         gauges: Vec<Arc<Gauges>>,
     ) -> Arc<Self> {
         let replicated = Replicated { shell: shell.clone() };
+        let channels = channels::Channels::new(shell.clone(), settings.upload_bytes_max);
         let cache = cache::Runtime::new(shell, settings.cache, state_bytes_max, gauges.clone());
         let redis = redis::Clients::default();
         let transit = Transit::new(settings.upload_bytes_max);
-        Arc::new(Self { settings, replicated, gauges, metrics: Metrics::new(), cache, redis, transit })
+        let service = Arc::new(Self {
+            settings,
+            replicated,
+            gauges,
+            metrics: Metrics::new(),
+            cache,
+            channels,
+            redis,
+            transit,
+        });
+        let weak = Arc::downgrade(&service);
+        service.replicated.shell.hear(Box::new(move |from, body| match (weak.upgrade(), &*body) {
+            (Some(service), [channels::MARK, message @ ..]) => service.channels.receive(from, message),
+            (Some(service), _) => service.cache.receive(from, body),
+            (None, _) => {}
+        }));
+        service
     }
 }
 
@@ -136,9 +155,14 @@ impl Role for Service {
         self.transit.register(registry);
     }
 
+    fn is_handing_over(&self) -> bool {
+        self.cache.is_handing_over()
+    }
+
     async fn work(self: Arc<Self>) {
         tokio::join!(
             self.cache.clone().work(),
+            self.channels.work(),
             self.end_deadlocks(),
             self.raise_levels(),
             self.allow_withholding(),

@@ -46,7 +46,11 @@ impl Replicated {
     }
 
     pub(super) fn partitions(&self) -> Result<u16, NotExecuted> {
-        self.shell.groups().ok_or(NotExecuted::Failed(Failure::Unavailable))
+        self.shell.groups().ok_or_else(|| {
+            self.shell
+                .pending_restore()
+                .map_or(NotExecuted::Failed(Failure::Unavailable), NotExecuted::Restoring)
+        })
     }
 
     /// With an idempotency key, first claims the key in the key's own partition, so that it cannot be reused for a
@@ -104,6 +108,8 @@ pub(super) enum NotExecuted {
     Unreadable(String),
     /// Not all members support the command yet. It was not applied.
     NotYet,
+    /// The cluster waits for its restore from a backup, for this reason.
+    Restoring(String),
 }
 
 impl NotExecuted {
@@ -121,6 +127,7 @@ impl From<NotExecuted> for Refusal {
     fn from(why: NotExecuted) -> Self {
         match why {
             NotExecuted::Failed(failure) => quartet_member::refusal(failure),
+            NotExecuted::Restoring(why) => Refusal::unavailable("unavailable", why),
             NotExecuted::NotYet => Refusal::unavailable(
                 "upgrading",
                 "not all members of the cluster support this request yet: retry after the upgrade",

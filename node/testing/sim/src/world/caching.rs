@@ -90,7 +90,7 @@ impl World {
                 let there = self.hosts.get(&to.ordinal).filter(|host| host.id == to && host.boot == boot);
                 let Some(host) = there else { return };
                 if host.is_serving() {
-                    let message = Message { kind: Some(kind) };
+                    let message = Message::from(kind);
                     self.step_cache(to.ordinal, |cache, now| cache.receive(now, from, message));
                 } else {
                     let again = CacheEvent::Deliver { from, to, boot, kind };
@@ -128,6 +128,10 @@ impl World {
                 return;
             };
             let report = running.member.report();
+            if let Some(report) = report.groups.iter().find(|it| it.group == *group && it.term.0 == term) {
+                let (previous, members) = (report.previous_term.0, report.configuration.members());
+                self.step_cache(ordinal, |cache, now| cache.inherit(now, partition, term, previous, members));
+            }
             let founded =
                 |report: &&GroupReport| report.group == *group && report.configuration_index == Index(1);
             if let Some(report) = report.groups.iter().find(founded) {

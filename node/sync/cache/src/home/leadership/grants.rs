@@ -6,8 +6,15 @@ use quartet_raft::MemberId;
 
 use super::{DIRECTORY_MAX, Leadership};
 use crate::home::Step;
-use crate::message::{Get, Granted, reply};
-use crate::{LEASE_MAX, State, with_clock_drift};
+use crate::home::directory::Holder;
+use crate::message::{Get, Granted, Tenancy, reply};
+use crate::tenancy::Kept;
+use crate::{LEASE_MAX, State, millis, with_clock_drift};
+
+/// How long a line stays in a tenancy without a new grant.
+const KEPT_MAX: Duration = Duration::from_mins(1);
+/// Longer keys would make the directory too large.
+const KEPT_KEY_BYTES_MAX: usize = 256;
 
 impl Leadership {
     /// None if the home has no value.
@@ -27,7 +34,28 @@ impl Leadership {
         }
         let state = self.directory.get(key).map_or(State::Exclusive, |entry| entry.state_for(from));
         let lease_ms = self.hold(step, from, id, key, expires_at, state);
-        Some(reply::Result::Found(Granted { version, state: state.into(), lease_ms, value }))
+        let tenancy =
+            if get.is_tenant && lease_ms > 0 { self.keep(step, from, key, expires_at) } else { None };
+        Some(reply::Result::Found(Granted { version, state: state.into(), lease_ms, value, tenancy }))
+    }
+
+    /// Extends the tenancy of a holder, and adds its line if there is room.
+    fn keep(
+        &mut self,
+        step: &Step,
+        from: MemberId,
+        key: &str,
+        expires_at: Option<Duration>,
+    ) -> Option<Tenancy> {
+        let lease = step.lease.min((self.confirmed? + LEASE_MAX).saturating_sub(step.now));
+        let number = self.tenants.extend(step.now, from, lease, step.values.evictions)?;
+        let has_room = self.directory.len() <= step.values.kept_max && key.len() <= KEPT_KEY_BYTES_MAX;
+        // Less than the TTL, because the holder's clock may be slow.
+        let left = expires_at.map_or(KEPT_MAX, |at| KEPT_MAX.min(at.saturating_sub(step.now) / 8 * 7));
+        let line = if has_room { left } else { Duration::ZERO };
+        let holder = self.directory.get_mut(key)?.holders.iter_mut().find(|holder| holder.member == from)?;
+        holder.kept = holder.kept.max(Some(Kept { number, until: step.now + with_clock_drift(line) }));
+        Some(Tenancy { number, lease_ms: millis(lease), line_ms: millis(line) })
     }
 
     /// Records the holder of a line and returns its lease in milliseconds. The lease ends before the value expires and
@@ -50,7 +78,13 @@ impl Leadership {
             return 0;
         }
         let until = step.now + with_clock_drift(Duration::from_millis(lease_ms));
-        self.directory.entry(key.to_owned()).or_default().grant(from, id, until, state);
+        self.directory.entry(key.to_owned()).or_default().grant(Holder {
+            member: from,
+            id,
+            until,
+            kept: None,
+            state,
+        });
         lease_ms
     }
 }

@@ -1,11 +1,18 @@
 //! Starts and ends the [jobs](crate::job) of a home.
 
+use std::time::Duration;
+
 use super::Leadership;
 use crate::home::directory::Request;
-use crate::home::{Step, Stored, answer};
+use crate::home::{Step, Stored, answer, refuse};
 use crate::job::{Change, Done, Finished, Job, Task, Value};
 use crate::message::{Get, Granted, Refusal, Write, Written, reply};
 use crate::{Effect, State};
+
+/// Limit for the writes that may join a job.
+const FOLLOWERS_MAX: usize = 128;
+/// A write with less time left would make the others late.
+const FOLLOWER_TIME_MIN: Duration = Duration::from_secs(4);
 
 impl Leadership {
     /// Returns the request if it needs no job.
@@ -21,7 +28,8 @@ impl Leadership {
         if !needs_job || has_no_effect {
             return Some(request);
         }
-        let Request { from, id, key, write, is_update, times_out_at, get: Get { bytes_max, .. } } = request;
+        let Request { from, id, key, write, is_update, mut times_out_at, get: Get { bytes_max, .. } } =
+            request;
         let (task, once) = match write {
             None => (Task::Read, None),
             Some(Write { value, .. }) if is_update => (Task::Update(value.unwrap_or_default()), None),
@@ -32,6 +40,19 @@ impl Leadership {
         if task != Task::Read {
             entry.holders.clear();
         }
+        let mut followers = Vec::new();
+        if is_copy {
+            // All waiting requests are concurrent, so writes may pass reads.
+            let may_follow = |next: &Request| {
+                next.write.as_ref().is_some_and(|write| write.once.is_none())
+                    && next.times_out_at >= step.now + FOLLOWER_TIME_MIN
+            };
+            let others: Vec<_>;
+            (followers, others) =
+                entry.queue.drain(..entry.queue.len().min(FOLLOWERS_MAX)).partition(may_follow);
+            others.into_iter().rev().for_each(|other| entry.queue.push_front(other));
+            times_out_at = followers.iter().map(|it| it.times_out_at).fold(times_out_at, Duration::min);
+        }
         let value = step.values.get(step.now, &key).map(|stored| Value {
             bytes: stored.value.clone(),
             expires_at: stored.expires_at,
@@ -39,6 +60,7 @@ impl Leadership {
         });
         self.writes += 1;
         let (partition, term, version) = (self.partition, self.term, self.version());
+        self.writes += followers.len() as u64;
         let job = Job {
             partition,
             term,
@@ -52,6 +74,7 @@ impl Leadership {
             once,
             bytes_max,
             version,
+            followers,
         };
         step.out.push(Effect::Run(Box::new(job)));
         None
@@ -59,13 +82,17 @@ impl Leadership {
 
     pub(crate) fn finish_job(&mut self, step: &mut Step, job: &Job, finished: Finished) {
         let may_act = self.may_act(step.now);
-        let result = match finished {
-            Ok(done) if may_act || done.change == Change::Committed => self.apply(step, job, done),
+        let finished = match finished {
             // After a refusal, the job would run again and take as long.
-            Ok(done) => {
+            Ok(done) if !may_act && done.change != Change::Committed => {
                 self.unconfirmed.push((job.clone(), done));
                 return self.confirm(step.out);
             }
+            finished => finished,
+        };
+        let left = job.answer_followers(&finished, step.out);
+        let result = match finished {
+            Ok(done) => self.apply(step, job, done),
             Err(refusal) => {
                 // The log may have another value now.
                 if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|it| it.revision > 0) {
@@ -77,6 +104,7 @@ impl Leadership {
         answer(job.from, job.id, result, step.out);
         if let Some(entry) = self.directory.get_mut(&job.key) {
             entry.has_job = false;
+            left.iter().rev().for_each(|request| entry.queue.push_front(request.clone()));
         }
         while let Some(next) = self.next_request(&job.key) {
             if may_act {
@@ -91,13 +119,18 @@ impl Leadership {
         if job.must_load || done.change != Change::None {
             step.values.remove(&job.key);
             if let Some(Value { bytes: value, expires_at, revision }) = done.value.clone() {
-                let (partition, version) = (self.partition, job.version);
+                let (partition, version) = (self.partition, job.version_after(done.shared.len()));
                 step.values.put(&job.key, Stored { partition, value, version, expires_at, revision });
             }
         }
         if job.task == Task::Read
-            && let Some(granted) =
-                self.grant(step, job.from, job.id, &job.key, &Get { have: None, bytes_max: job.bytes_max })
+            && let Some(granted) = self.grant(
+                step,
+                job.from,
+                job.id,
+                &job.key,
+                &Get { bytes_max: job.bytes_max, ..Get::default() },
+            )
         {
             return granted;
         }
@@ -110,6 +143,41 @@ impl Leadership {
 }
 
 impl Job {
+    /// Writes of the same durable key that wait behind this one. The job may do the first of them too, so that they share an
+    /// entry of the log.
+    pub fn next_tasks(&self) -> impl Iterator<Item = Task> {
+        self.followers.iter().map(|request| {
+            let Write { value, ttl_ms, .. } = request.write.clone().unwrap_or_default();
+            if request.is_update {
+                Task::Update(value.unwrap_or_default())
+            } else {
+                Task::Write { value, ttl_ms }
+            }
+        })
+    }
+
+    pub(crate) fn version_after(&self, followers: usize) -> u64 {
+        self.version + followers as u64
+    }
+
+    /// Returns those that were not done.
+    fn answer_followers(&self, finished: &Finished, out: &mut Vec<Effect>) -> &[Request] {
+        for (at, request) in self.followers.iter().enumerate() {
+            let result = match finished.as_ref().map(|done| done.shared.get(at)) {
+                Ok(Some(updated)) if request.is_update => reply::Result::Updated(updated.clone()),
+                Ok(Some(_)) => reply::Result::Written(Written {
+                    version: self.version_after(at + 1),
+                    lease_ms: 0,
+                    existed: true,
+                }),
+                Err(Refusal::Unknown) => reply::Result::Refused(Refusal::Unknown.into()),
+                Ok(None) | Err(_) => return &self.followers[at..],
+            };
+            answer(request.from, request.id, result, out);
+        }
+        &[]
+    }
+
     /// Grants no line.
     fn result(&self, done: Done) -> reply::Result {
         let version = self.version;
@@ -117,7 +185,13 @@ impl Job {
             (Task::Read, None) => reply::Result::Missing(()),
             (Task::Read, Some(Value { bytes, .. })) => {
                 let state = State::Shared.into();
-                reply::Result::Found(Granted { version, state, lease_ms: 0, value: Some(bytes) })
+                reply::Result::Found(Granted {
+                    version,
+                    state,
+                    lease_ms: 0,
+                    value: Some(bytes),
+                    tenancy: None,
+                })
             }
             (Task::Write { .. }, _) => {
                 reply::Result::Written(Written { version, lease_ms: 0, existed: done.existed })
@@ -128,9 +202,13 @@ impl Job {
 
     /// For a member that is no longer the home.
     pub(crate) fn finish_without_home(&self, finished: Finished, out: &mut Vec<Effect>) {
+        let finished = finished
+            .and_then(|done| if done.change == Change::Committed { Ok(done) } else { Err(Refusal::NotHome) });
+        for request in self.answer_followers(&finished, out) {
+            refuse(request.from, request.id, Refusal::NotHome, out);
+        }
         let result = match finished {
-            Ok(done) if done.change == Change::Committed => self.result(done),
-            Ok(_) => reply::Result::Refused(Refusal::NotHome.into()),
+            Ok(done) => self.result(done),
             Err(refusal) => reply::Result::Refused(refusal.into()),
         };
         answer(self.from, self.id, result, out);

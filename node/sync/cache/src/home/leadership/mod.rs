@@ -1,9 +1,11 @@
 //! The home of one partition in one term.
 
 mod grants;
+mod inheritance;
 mod jobs;
+mod writes;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use quartet_raft::MemberId;
@@ -11,10 +13,13 @@ use quartet_raft::MemberId;
 use super::clearing::Clearing;
 use super::directory::{ActiveRequest, Entry, Request};
 use super::idempotency::IdempotencyKeys;
-use super::{Step, Stored, answer, refuse};
+use super::legacy::Legacy;
+use super::{Step, answer, refuse};
 use crate::job::{Done, Job};
-use crate::message::{Kind, Recall, Refusal, Write, Written, reply};
+use crate::message::{Kind, Recall, Refusal, reply};
+use crate::tenancy::Tenants;
 use crate::{Effect, LEASE_MAX, State, VERSION_BITS};
+use inheritance::Inheritance;
 
 /// Pause before a recall is repeated.
 const RECALL_RETRY: Duration = Duration::from_millis(100);
@@ -34,7 +39,10 @@ pub(crate) struct Leadership {
     confirming: bool,
     writes: u64,
     recalls: u64,
-    directory: BTreeMap<String, Entry>,
+    directory: HashMap<String, Entry>,
+    tenants: Tenants,
+    /// All requests wait until it is complete.
+    inheritance: Option<Inheritance>,
     /// Requests that wait for a quorum, or until the home opens.
     waiting: VecDeque<Request>,
     /// Keys whose request is no longer blocked by other lines, but waits for a quorum.
@@ -56,7 +64,9 @@ impl Leadership {
             confirming: false,
             writes: 0,
             recalls: 0,
-            directory: BTreeMap::new(),
+            directory: HashMap::new(),
+            tenants: Tenants::default(),
+            inheritance: Some(Inheritance::new(partition, term, opens_at)),
             waiting: VecDeque::new(),
             unblocked: BTreeSet::new(),
             unconfirmed: Vec::new(),
@@ -65,16 +75,36 @@ impl Leadership {
         }
     }
 
-    pub(super) fn close(self, out: &mut Vec<Effect>) {
+    /// The legacy has no values yet.
+    pub(super) fn close(self, now: Duration, out: &mut Vec<Effect>) -> Legacy {
+        let jobs = self
+            .directory
+            .values()
+            .filter(|entry| entry.has_job)
+            .count()
+            .saturating_sub(self.unconfirmed.len());
         for (job, done) in self.unconfirmed {
             job.finish_without_home(Ok(done), out);
         }
         let entries = self.directory.into_values();
         let queued = entries
             .flat_map(|entry| entry.active.map(|active| active.request).into_iter().chain(entry.queue));
-        for request in queued.chain(self.waiting) {
-            refuse(request.from, request.id, Refusal::NotHome, out);
+        let mut requests: Vec<_> =
+            queued.chain(self.waiting).map(|request| (request.from, request.id)).collect();
+        // The order of the directory is random.
+        requests.sort_unstable();
+        for (from, id) in requests {
+            refuse(from, id, Refusal::NotHome, out);
         }
+        Legacy::new(now, jobs, self.inheritance.map(|it| it.earlier_term()))
+    }
+
+    /// Whether this member may read the stored value without a line, and without confirming its leadership.
+    pub(super) fn serves(&self, now: Duration, key: &str) -> bool {
+        let age_max = LEASE_MAX / if self.confirming { 2 } else { 4 };
+        self.confirmed.is_some_and(|since| now <= since + age_max)
+            && self.inheritance.is_none()
+            && !self.directory.get(key).is_some_and(|entry| entry.has_job)
     }
 
     pub(crate) fn clear(&mut self, step: &mut Step, members: BTreeSet<MemberId>) {
@@ -121,7 +151,8 @@ impl Leadership {
     fn wait(&mut self, step: &mut Step, request: Request) {
         if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(request);
-        } else {
+        } else if request.write.is_some() {
+            // Reads are repeated anyway.
             refuse(request.from, request.id, Refusal::Full, step.out);
         }
     }
@@ -136,11 +167,16 @@ impl Leadership {
         self.confirming = false;
         self.confirmed = self.confirmed.max(since);
         if !self.may_act(step.now) {
-            if !self.waiting.is_empty() || !self.unblocked.is_empty() || !self.unconfirmed.is_empty() {
+            if self.inheritance.is_some()
+                || !self.waiting.is_empty()
+                || !self.unblocked.is_empty()
+                || !self.unconfirmed.is_empty()
+            {
                 self.confirm(step.out);
             }
             return;
         }
+        self.start_fetching(step);
         for (job, done) in std::mem::take(&mut self.unconfirmed) {
             let finished = if step.now < job.times_out_at { Ok(done) } else { Err(Refusal::Late) };
             self.finish_job(step, &job, finished);
@@ -159,14 +195,11 @@ impl Leadership {
     }
 
     fn admit(&mut self, step: &mut Step, request: Request) {
-        if step.now < self.opens_at {
-            if request.write.is_some() || step.values.is_durable(self.partition, &request.key) {
-                self.wait(step, request);
-            } else {
-                // There are no values yet, and a cache may always miss.
-                answer(request.from, request.id, reply::Result::Missing(()), step.out);
-            }
-            return;
+        // Until it opens, the home has only values that no other home can change any more.
+        let is_early = step.now < self.opens_at
+            && (request.write.is_some() || step.values.is_durable(self.partition, &request.key));
+        if is_early || self.inheritance.is_some() {
+            return self.wait(step, request);
         }
         match self.directory.get_mut(&request.key) {
             Some(entry) if entry.is_busy() && entry.queue.len() < WAITING_MAX => {
@@ -175,6 +208,9 @@ impl Leadership {
             Some(entry) if entry.is_busy() => {
                 refuse(request.from, request.id, Refusal::Full, step.out);
             }
+            None if request.write.as_ref().is_some_and(|write| write.without_line) => {
+                self.execute(step, request)
+            }
             _ => self.begin(step, request),
         }
     }
@@ -182,20 +218,25 @@ impl Leadership {
     /// Executes the request and those queued behind it, until one needs a recall.
     fn begin(&mut self, step: &mut Step, request: Request) {
         let key = request.key.clone();
-        // A value that was evicted here may still be entry in lines. Their versions are at most this one.
+        // A value that was evicted here may still be in lines. Their versions are at most this one.
         let newest = self.version();
         let mut next = Some(request);
         while let Some(request) = next {
             let entry = self.directory.entry(key.clone()).or_default();
-            entry.expire(step.now);
+            entry.expire(step.now, &self.tenants);
             let unanswered = entry.conflicting_holders(&request);
             let known = step.values.get(step.now, &key).map(|stored| stored.version);
             if !unanswered.is_empty() && (request.write.is_some() || known.is_some()) {
                 self.recalls += 1;
                 let version = known.unwrap_or(newest);
                 let share = request.write.is_none();
-                entry.active =
-                    Some(ActiveRequest { request, number: self.recalls, version, share, unanswered });
+                entry.active = Some(Box::new(ActiveRequest {
+                    request,
+                    number: self.recalls,
+                    version,
+                    share,
+                    unanswered,
+                }));
                 self.recall(step, &key);
                 return;
             }
@@ -236,8 +277,8 @@ impl Leadership {
             return;
         }
         if !active.share {
-            entry.holders.remove(&from);
-        } else if let Some(holder) = entry.holders.get_mut(&from) {
+            entry.holders.retain(|holder| holder.member != from);
+        } else if let Some(holder) = entry.holders.iter_mut().find(|holder| holder.member == from) {
             holder.state = State::Shared;
         }
         if active.unanswered.is_empty() {
@@ -276,40 +317,6 @@ impl Leadership {
         answer(from, id, result, step.out);
     }
 
-    /// None if too many idempotency keys are stored.
-    fn write_once(
-        &mut self,
-        step: &mut Step,
-        from: MemberId,
-        id: u64,
-        key: &str,
-        mut write: Write,
-    ) -> Option<Written> {
-        let Some(name) = write.once.take() else { return Some(self.write(step, from, id, key, write)) };
-        if let Some(written) = self.idempotency_keys.get(&name) {
-            return Some(written);
-        }
-        self.idempotency_keys.has_room(step.now).then(|| {
-            let written = self.write(step, from, id, key, write);
-            self.idempotency_keys.store(step.now, name, written);
-            written
-        })
-    }
-
-    fn write(&mut self, step: &mut Step, from: MemberId, id: u64, key: &str, write: Write) -> Written {
-        self.writes += 1;
-        let version = self.version();
-        if let Some(entry) = self.directory.get_mut(key) {
-            entry.holders.clear();
-        }
-        let existed = step.values.remove(key).is_some_and(|stored| stored.is_alive(step.now));
-        let Some(value) = write.value else { return Written { version, lease_ms: 0, existed } };
-        let expires_at = write.ttl_ms.and_then(|ttl| step.now.checked_add(Duration::from_millis(ttl)));
-        step.values.put(key, Stored { partition: self.partition, value, version, expires_at, revision: 0 });
-        let lease_ms = self.hold(step, from, id, key, expires_at, State::Modified);
-        Written { version, lease_ms, existed }
-    }
-
     fn version(&self) -> u64 {
         (self.term << VERSION_BITS) + self.writes
     }
@@ -318,7 +325,7 @@ impl Leadership {
     /// requests.
     fn schedule(&mut self, key: &str, at: Option<Duration>) {
         let Some(entry) = self.directory.get_mut(key) else { return };
-        let next = entry.next_expiry().into_iter().chain(at).min();
+        let next = entry.next_expiry(&self.tenants).into_iter().chain(at).min();
         // An earlier timer is rescheduled when it fires, so that not every use needs a new one.
         if !entry.is_idle() && (next.is_none() || entry.wake.is_some_and(|wake| Some(wake) <= next)) {
             return;
@@ -335,9 +342,10 @@ impl Leadership {
     }
 
     pub(super) fn tick(&mut self, step: &mut Step) {
+        self.tick_inheritance(step);
         if step.now >= self.opens_at {
             self.clearing = None;
-            if !self.confirming {
+            if !self.confirming && self.inheritance.is_none() {
                 self.open(step);
             }
         } else if let Some(clearing) = self.clearing.as_mut().filter(|clearing| clearing.retry_at <= step.now)
@@ -350,17 +358,23 @@ impl Leadership {
         {
             let Some(entry) = self.directory.get_mut(&key) else { continue };
             entry.wake = None;
-            entry.expire(step.now);
+            entry.expire(step.now, &self.tenants);
             match &entry.active {
                 None => self.schedule(&key, None),
                 Some(active) if active.unanswered.is_empty() => self.finish(step, &key),
-                Some(_) => self.recall(step, &key),
+                Some(active) => {
+                    for member in &active.unanswered {
+                        self.tenants.suspend(*member, step.now + 2 * RECALL_RETRY);
+                    }
+                    self.recall(step, &key);
+                }
             }
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
         let opening = (!self.waiting.is_empty() && !self.confirming).then_some(self.opens_at);
+        let opening = self.inheritance.as_ref().map(Inheritance::deadline).or(opening);
         let clearing = self.clearing.as_ref().map(|clearing| clearing.retry_at);
         opening.into_iter().chain(clearing).chain(self.timers.first().map(|(at, _)| *at)).min()
     }

@@ -12,6 +12,7 @@ use quartet_client::cache::{
     Cached, Delete, Deleted, KEY_BYTES_MAX, LineState, Put, TTL_MS_MAX, VALUE_BYTES_MAX, Written,
 };
 use quartet_member::Keyed;
+use quartet_redis::hash::is_hash;
 use quartet_replica::wire::{self, Key};
 use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
@@ -46,6 +47,11 @@ async fn put(
         _ => return Err(Refusal::bad_request("value: set either value or value_base64")),
     };
     at_most("value", &value, service.cache.value_bytes_max())?;
+    if is_hash(&value) {
+        return Err(Refusal::bad_request(
+            "value_base64: must not begin with the 16 bytes that mark a hash of Redis",
+        ));
+    }
     let ttl_ms = ttl_ms.map(|ttl_ms| within("ttl_ms", ttl_ms, 1..=TTL_MS_MAX)).transpose()?;
     let value = NewValue { value: Some(value), ttl_ms, once: None };
     let (version, _) = write(&service, idempotency_key, &key, value).await?;
@@ -69,6 +75,7 @@ async fn write(
     key: &str,
     mut value: NewValue,
 ) -> Result<(u64, bool), Refusal> {
+    service.replicated.partitions()?;
     if let Some(idempotency_key) = idempotency_key {
         // Refused if there is no room for the key. This also limits the keys that the cache remembers.
         service.replicated.claim(&idempotency_key, Reserve { urgent: false }).await?;
@@ -92,6 +99,7 @@ async fn read(
     mut turn: Turn,
 ) -> Result<Response, Refusal> {
     sized("key", &key, KEY_BYTES_MAX)?;
+    service.replicated.partitions()?;
     let mut outcome = service.cache.get(&key, SMALL_BYTES).await;
     while let Outcome::Failed(Failure::TooLarge(bytes)) = outcome {
         turn.share.hold(ANSWER_COPIES * with_margin(bytes)).await?;
@@ -99,6 +107,9 @@ async fn read(
     }
     service.metrics.cache_read(&outcome);
     let Outcome::Found(Found { value, version, state, .. }) = outcome else { return Err(refusal(&outcome)) };
+    if is_hash(&value) {
+        return Err(Refusal::bad_request("key: holds a hash, which only Redis clients can read"));
+    }
     let state = match state {
         quartet_cache::State::Modified => LineState::M,
         quartet_cache::State::Exclusive => LineState::E,

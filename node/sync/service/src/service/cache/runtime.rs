@@ -1,11 +1,12 @@
 //! Runs the pure protocol of `quartet-cache` on this member: clock, messages between members, and waiting requests.
 
 mod jobs;
+mod leaders;
 mod log;
 mod room;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,21 +16,38 @@ use quartet_cache::{Cache, Effect, Failure, Limits, NewValue, Outcome, Response}
 use quartet_client::cache::VALUE_BYTES_MAX;
 use quartet_client::partition_of;
 use quartet_member::{Shell, Standings};
-use quartet_raft::{Index, MemberId, Role, Standing};
-use quartet_replica::GroupId;
+use quartet_raft::MemberId;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
 use crate::partition::Gauges;
+use crate::service::level::HANDOVER_VERSION;
 use log::Log;
 
 /// Enough for an election and for the expiry of leases from the previous home.
 const TIMEOUT: Duration = Duration::from_secs(8);
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Messages to one member are sent together up to this size.
+const BUNDLE_BYTES: usize = 32 << 10;
 /// Pause after a failed confirmation, which may have failed immediately.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
 /// Scripts that run at the same time.
 const COMPUTING_MAX: usize = 2;
+
+pub(in crate::service) struct Request<'a> {
+    pub(in crate::service) partition: u32,
+    pub(in crate::service) key: &'a str,
+    pub(in crate::service) access: Access,
+}
+
+pub(in crate::service) enum Access {
+    /// A value of up to so many bytes, or any that this member has.
+    Read(usize),
+    Write(NewValue),
+    /// See [`Cache::write_around`].
+    WriteAround(NewValue),
+    /// Needs [`Runtime::supports_updates`].
+    Update(Bytes),
+}
 
 #[derive(Clone)]
 pub(in crate::service) struct Runtime(Arc<Inner>);
@@ -78,12 +96,6 @@ impl Runtime {
             computing,
             rescheduled: Notify::new(),
         });
-        let weak: Weak<Inner> = Arc::downgrade(&inner);
-        inner.shell.hear(Box::new(move |from, body| {
-            if let Some(inner) = weak.upgrade() {
-                Self(inner).receive(from, body);
-            }
-        }));
         Self(inner)
     }
 
@@ -96,29 +108,34 @@ impl Runtime {
         self.0.state().cache.hit(clock::now(), key)
     }
 
-    /// None if not all members support updates. Waits for that a little, because a new cluster needs a moment.
+    /// Whether all members do. Waits for that a little, because a new cluster needs a moment.
+    pub(in crate::service) async fn supports_updates(&self, partition: u32) -> bool {
+        let deadline = clock::now() + TIMEOUT / 2;
+        while !self.0.log.is_supported(partition) {
+            if clock::now() >= deadline {
+                return false;
+            }
+            tokio::time::sleep(CONFIRM_AGAIN).await;
+        }
+        true
+    }
+
+    /// None if not all members support updates.
     pub(in crate::service) async fn update(
         &self,
         partition: u32,
         key: &str,
         update: Bytes,
     ) -> Option<Outcome> {
-        let deadline = clock::now() + TIMEOUT / 2;
-        while !self.0.log.is_supported(partition) {
-            if clock::now() >= deadline {
-                return None;
-            }
-            tokio::time::sleep(CONFIRM_AGAIN).await;
+        if !self.supports_updates(partition).await {
+            return None;
         }
-        Some(self.request(|cache, now| cache.update(now, partition, key, update, TIMEOUT)).await)
+        Some(self.request(partition, key, Access::Update(update)).await)
     }
 
     pub(in crate::service) async fn get(&self, key: &str, bytes_max: usize) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
-        match self
-            .request(|cache, now| cache.get_up_to(now, partition, key, Some(bytes_max as u64), TIMEOUT))
-            .await
-        {
+        match self.request(partition, key, Access::Read(bytes_max)).await {
             Outcome::Found(found) if found.value.len() > bytes_max => {
                 Outcome::Failed(Failure::TooLarge(found.value.len() as u64))
             }
@@ -128,7 +145,7 @@ impl Runtime {
 
     pub(in crate::service) async fn write(&self, key: &str, value: NewValue) -> Outcome {
         let Some(partition) = self.partition(key) else { return Outcome::Failed(Failure::Unavailable) };
-        self.request(|cache, now| cache.write(now, partition, key, value, TIMEOUT)).await
+        self.request(partition, key, Access::Write(value)).await
     }
 
     /// Number of values whose home is this member, and of lines that were invalidated here by a write.
@@ -141,30 +158,56 @@ impl Runtime {
         self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
     }
 
-    async fn request(&self, request: impl FnOnce(&mut Cache, Duration) -> Response) -> Outcome {
-        let waits = {
-            let mut state = self.0.state();
-            let response = request(&mut state.cache, clock::now());
-            let waits = match response {
-                Response::Done(outcome) => Err(outcome),
-                Response::Waits(id) => {
-                    let (sender, receiver) = oneshot::channel();
-                    state.waiting.insert(id, sender);
-                    Ok(receiver)
-                }
-            };
-            self.run_effects(state);
-            waits
-        };
-        match waits {
-            Err(outcome) => outcome,
-            // The sender is dropped if the member's data was reset.
-            Ok(receiver) => receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown)),
-        }
+    async fn request(&self, partition: u32, key: &str, access: Access) -> Outcome {
+        self.request_all(vec![Request { partition, key, access }])
+            .await
+            .pop()
+            .unwrap_or(Outcome::Failed(Failure::Unknown))
     }
 
-    fn receive(&self, from: MemberId, body: Bytes) {
-        match Message::decode(body) {
+    /// The requests take effect in any order. Those for one member travel together.
+    pub(in crate::service) async fn request_all(&self, requests: Vec<Request<'_>>) -> Vec<Outcome> {
+        let mut waits = Vec::with_capacity(requests.len());
+        {
+            let (mut state, now) = (self.0.state(), clock::now());
+            for Request { partition, key, access } in requests {
+                let response = match access {
+                    Access::Read(bytes) => {
+                        state.cache.get_up_to(now, partition, key, Some(bytes as u64), TIMEOUT)
+                    }
+                    Access::Write(value) => state.cache.write(now, partition, key, value, TIMEOUT),
+                    Access::WriteAround(value) => {
+                        state.cache.write_around(now, partition, key, value, TIMEOUT)
+                    }
+                    Access::Update(update) => state.cache.update(now, partition, key, update, TIMEOUT),
+                };
+                waits.push(match response {
+                    Response::Done(outcome) => Err(outcome),
+                    Response::Waits(id) => {
+                        let (sender, receiver) = oneshot::channel();
+                        state.waiting.insert(id, sender);
+                        Ok(receiver)
+                    }
+                });
+            }
+            self.run_effects(state);
+        }
+        let mut outcomes = Vec::with_capacity(waits.len());
+        for waits in waits {
+            outcomes.push(match waits {
+                Err(outcome) => outcome,
+                // The sender is dropped if the member's data was reset.
+                Ok(receiver) => receiver.await.unwrap_or(Outcome::Failed(Failure::Unknown)),
+            });
+        }
+        outcomes
+    }
+
+    pub(in crate::service) fn receive(&self, from: MemberId, body: Bytes) {
+        // A value in a bundle is copied, or it would keep the others in memory.
+        let message =
+            if body.len() <= 2 * BUNDLE_BYTES { Message::decode(&*body) } else { Message::decode(body) };
+        match message {
             Ok(message) => self.step(|cache, now| cache.receive(now, from, message)),
             Err(error) => {
                 tracing::warn!("ignoring a cache message from member {from} that cannot be decoded: {error}");
@@ -181,7 +224,7 @@ impl Runtime {
     /// Executes all effects. Reports messages that could not be sent to the cache, which retries later.
     fn run_effects<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         loop {
-            let mut messages = Vec::new();
+            let (mut messages, mut answers) = (Vec::new(), Vec::new());
             let mut effects = VecDeque::from(state.cache.take_effects());
             while let Some(effect) = effects.pop_front() {
                 match effect {
@@ -192,10 +235,7 @@ impl Runtime {
                     Effect::Send { to, message } => messages.push((to, message)),
                     Effect::Confirm { partition, term } => self.confirm(partition, term),
                     Effect::Answer { id, outcome } => {
-                        if let Some(sender) = state.waiting.remove(&id) {
-                            // The client may have disconnected.
-                            let _ = sender.send(outcome);
-                        }
+                        answers.extend(state.waiting.remove(&id).map(|sender| (sender, outcome)));
                     }
                 }
             }
@@ -205,8 +245,12 @@ impl Runtime {
                 self.0.rescheduled.notify_one();
             }
             drop(state);
-            let unsent: Vec<Kind> =
-                messages.into_iter().filter_map(|(to, kind)| self.send(to, kind)).collect();
+            // A pipeline waits for its first answer first, so in this order it wakes once.
+            for (sender, outcome) in answers.into_iter().rev() {
+                // The client may have disconnected.
+                let _ = sender.send(outcome);
+            }
+            let unsent = self.send(messages);
             if unsent.is_empty() {
                 return;
             }
@@ -217,109 +261,28 @@ impl Runtime {
         }
     }
 
-    /// Returns the message if it was not sent.
-    fn send(&self, to: MemberId, kind: Kind) -> Option<Kind> {
-        let message = Message { kind: Some(kind) };
-        let is_sent = self.0.shell.tell(to, message.encode_to_vec().into());
-        message.kind.filter(|_| !is_sent)
-    }
-
-    /// Confirms the leadership with a linearizable read, which needs a quorum. It counts only if this member is still
-    /// the leader in the same term afterwards, since then it answered the read itself.
-    fn confirm(&self, partition: u32, term: u64) {
-        let this = self.clone();
-        tokio::spawn(async move {
-            let since = clock::now();
-            let Ok(group) = u16::try_from(partition).map(GroupId) else { return };
-            let answer = this.0.shell.query(group, Bytes::new(), CONFIRM_TIMEOUT).await;
-            let standings = this.0.shell.standings();
-            let leads = standings
-                .borrow()
-                .get(&group)
-                .is_some_and(|standing| standing.role == Role::Leader && standing.term.0 == term);
-            let confirmed = answer.is_ok() && leads && this.0.log.open(partition, term).await;
-            if !confirmed {
-                tokio::time::sleep(CONFIRM_AGAIN).await;
+    /// Returns the messages that were not sent.
+    fn send(&self, mut messages: Vec<(MemberId, Kind)>) -> Vec<Kind> {
+        let versions = (messages.len() > 1).then(|| self.0.shell.versions());
+        messages.sort_by_key(|(to, _)| *to);
+        let (mut messages, mut unsent) = (messages.into_iter().peekable(), Vec::new());
+        while let Some((to, kind)) = messages.next() {
+            let reads_bundles = versions.as_ref().and_then(|it| it.get(&to)) >= Some(&HANDOVER_VERSION);
+            let (mut bytes, mut message) = (kind.encoded_len(), Message::from(kind));
+            while let Some((_, more)) = messages.next_if(|(member, more)| {
+                bytes += more.encoded_len();
+                reads_bundles && *member == to && bytes <= BUNDLE_BYTES
+            }) {
+                message.more.push(more.into());
             }
-            this.step(|cache, now| cache.confirmed(now, partition, term, confirmed.then_some(since)));
-        });
-    }
-
-    /// Reports changes of leadership to the cache, and wakes it at its deadlines.
-    pub(in crate::service) async fn work(self) {
-        let mut standings = self.0.shell.standings();
-        standings.mark_changed();
-        let mut follows = true;
-        loop {
-            let wakes_at = {
-                let mut state = self.0.state();
-                state.wakes_at = state.cache.deadline();
-                state.wakes_at
-            };
-            // Without a deadline it sleeps until it is notified.
-            let left = wakes_at.map_or(Duration::MAX, |at| at.saturating_sub(clock::now()));
-            tokio::select! {
-                changed = standings.changed(), if follows => match changed {
-                    Ok(()) => self.update_leaders(),
-                    // The member has stopped.
-                    Err(_) => follows = false,
-                },
-                () = self.0.rescheduled.notified() => {}
-                () = tokio::time::sleep(left) => self.step(Cache::tick),
+            if !self.0.shell.tell(to, message.encode_to_vec().into()) {
+                unsent.extend(
+                    message.kind.into_iter().chain(message.more.into_iter().filter_map(|it| it.kind)),
+                );
             }
         }
+        unsent
     }
-
-    fn update_leaders(&self) {
-        let mut state = self.0.state();
-        let own = self.0.shell.id();
-        if state.cache.own() != own {
-            // The member's data was reset, and it is a new member now.
-            state.cache = new_cache(own, self.0.limits, &self.0.log);
-            self.0.log.forget();
-            state.waiting.clear();
-            state.standings.clear();
-        }
-        let standings = self.0.shell.standings().borrow().clone();
-        let now = clock::now();
-        let before = std::mem::replace(&mut state.standings, standings.clone());
-        for group in before.keys().filter(|group| !standings.contains_key(group)) {
-            state.cache.update_leader(now, u32::from(group.0), None);
-        }
-        let mut leads_new_term = false;
-        for (group, standing) in
-            standings.iter().filter(|(group, standing)| before.get(group) != Some(standing))
-        {
-            leads_new_term |= standing.role == Role::Leader;
-            state.cache.update_leader(now, u32::from(group.0), leader(standing));
-        }
-        self.run_effects(state);
-        if leads_new_term {
-            tokio::spawn(self.clone().clear());
-        }
-    }
-
-    /// If the members have never changed, all members that may hold lines of earlier homes are known. When all of them
-    /// respond, the new home does not have to wait for old leases to expire.
-    async fn clear(self) {
-        let report = self.0.shell.report().await;
-        self.step(|cache, now| {
-            for group in &report.groups {
-                if group.role == Role::Leader && group.configuration_index == FIRST_CONFIGURATION {
-                    let members = group.configuration.members();
-                    cache.clear(now, u32::from(group.group.0), group.term.0, members);
-                }
-            }
-        });
-    }
-}
-
-/// Log index of the first configuration.
-const FIRST_CONFIGURATION: Index = Index(1);
-
-/// A learner must not hold lines, because later leaders may not know it.
-fn leader(standing: &Standing) -> Option<(u64, MemberId)> {
-    standing.leader.filter(|_| standing.role != Role::Learner).map(|leader| (standing.term.0, leader))
 }
 
 impl Inner {

@@ -4,15 +4,14 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use quartet_redis::command::{Combine, Command, Kind, Step};
 use quartet_redis::operation::{check_size, number};
 use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
 
-use super::cache::{Attempt, attempt, unavailable};
-use super::database;
-use crate::service::Service;
+use super::cache::{Attempt, Work, attempt, unavailable};
+use super::{database, moving};
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share, with_margin};
+use crate::service::{Service, channels};
 
 /// Keys of one command that are on their way at the same time.
 pub(super) const KEYS_AT_ONCE: usize = 32;
@@ -82,6 +81,8 @@ impl<'a> Batch<'a> {
     pub(super) async fn add(&mut self, database: u8, command: &Command, arguments: Vec<Bytes>) {
         let added = match command.kind {
             Kind::Script => self.add_script(database, command, &arguments).await,
+            Kind::Moving => self.add_move(database, command.name, &arguments[1..]).await,
+            Kind::Channels => self.add_for_channels(Step { arguments }).await,
             Kind::Database => self.add_for_database(database, command.name, &arguments[1..]).await,
             _ => {
                 command.split(arguments).and_then(|(steps, combine)| self.add_steps(database, steps, combine))
@@ -101,10 +102,32 @@ impl<'a> Batch<'a> {
     async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
         if name != "script" {
             self.execute().await;
-            self.hold(PAGE_BYTES).await?;
+            self.hold(if name == "keys" { REPLY_BYTES_MAX } else { PAGE_BYTES }).await?;
         }
         let reply = database::execute(self.service, database, name, arguments).await?;
         self.add_reply(reply).await;
+        Ok(())
+    }
+
+    async fn add_move(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
+        self.execute().await;
+        self.hold(2 * self.service.cache.value_bytes_max()).await?;
+        let reply = moving::execute(self.service, database, name, arguments).await?;
+        self.add_reply(reply).await;
+        Ok(())
+    }
+
+    /// Subscribers hear of a change only after it has taken effect.
+    async fn add_for_channels(&mut self, command: Step) -> Result<(), Reply> {
+        channels::check(&command)?;
+        self.execute().await;
+        self.failure.clone().map_or(Ok(()), Err)?;
+        if command.is("pubsub") && command.key().eq_ignore_ascii_case(b"channels") {
+            self.hold(channels::LIST_BYTES_MAX).await?;
+        }
+        let replies = self.service.channels.execute(vec![command]).await;
+        self.failure = replies.as_ref().err().map(|_| unavailable());
+        self.add_reply(replies?.pop().unwrap_or_else(Reply::unknown)).await;
         Ok(())
     }
 
@@ -209,12 +232,11 @@ impl<'a> Batch<'a> {
             let (service, may_fill) = (self.service, self.may_fill);
             let attempts = match &self.failure {
                 None => {
-                    join_all(
-                        asked
-                            .iter()
-                            .map(|&(at, room)| attempt(service, &keys[at].0, &keys[at].1, room, may_fill)),
-                    )
-                    .await
+                    let works: Vec<_> = asked
+                        .iter()
+                        .map(|&(at, room)| Work { name: &keys[at].0, steps: &keys[at].1, room })
+                        .collect();
+                    attempt(service, &works, may_fill).await
                 }
                 Some(error) => asked.iter().map(|_| Err(error.clone())).collect(),
             };

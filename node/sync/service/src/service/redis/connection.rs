@@ -1,12 +1,15 @@
 //! One connection: executes its requests in order, and writes the replies to all that arrived together at once.
 
 use std::io;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use quartet_redis::Reply;
+use quartet_redis::command::Step;
 use quartet_redis::request::{self, Parsed};
 use quartet_security::{Port, ReadHalf, Security, WriteHalf};
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
@@ -14,8 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::pipeline::{Pipeline, Sent};
 use super::session::{ARGUMENT_BYTES, Session};
 use crate::service::Service;
+use crate::service::channels::Subscriber;
 use crate::service::transit::{NoMemory, Share};
 
 const BUFFER_BYTES: usize = 4 << 10;
@@ -53,7 +58,19 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
         let session = Session::new(Arc::clone(&service), security, stream.peer, id);
         let (reader, writer) = stream.split();
         let (input, output) = (Vec::with_capacity(BUFFER_BYTES), Vec::new());
-        Connection { reader, writer, input, output, share, session }.run(&service).await
+        Connection {
+            reader,
+            writer,
+            input,
+            output,
+            share,
+            session,
+            pipeline: Pipeline::default(),
+            unwritten_bytes: 0,
+            has_more: false,
+        }
+        .run(&service)
+        .await
     };
     if let Err(error) = served.await {
         tracing::debug!(%error, "connection of a Redis client closed early");
@@ -67,6 +84,11 @@ struct Connection {
     output: Vec<u8>,
     share: Share,
     session: Session,
+    pipeline: Pipeline,
+    /// Replies of a pipeline that are not in `output` yet.
+    unwritten_bytes: usize,
+    /// The last read has filled the buffer.
+    has_more: bool,
 }
 
 impl Connection {
@@ -77,7 +99,7 @@ impl Connection {
             sleep(DRAIN).await;
         });
         let (login_until, mut arguments) = (Instant::now() + CLIENT_TIMEOUT, Vec::new());
-        while let Some(needed) = self.execute(&mut arguments).await? {
+        while let Some(needed) = self.execute(service, &mut arguments).await? {
             if let Err(full) = self.make_room(needed).await {
                 self.reply(&full.into());
                 break;
@@ -98,12 +120,14 @@ impl Connection {
                     biased;
                     count = read => count?,
                     () = &mut drained, if is_idle => 0,
+                    Some(()) = OptionFuture::from(self.session.subscriber().map(Subscriber::changed)) => continue,
                 }
             };
             if count == 0 {
                 return Ok(());
             }
             self.share.moved(count);
+            self.has_more = self.input.len() == self.input.capacity();
         }
         self.input = Vec::new();
         self.share.shrink_to(self.bytes_with(0, 0));
@@ -115,36 +139,39 @@ impl Connection {
     }
 
     /// Executes all complete requests. Returns the least size of the next one, or None to close the connection.
-    async fn execute(&mut self, arguments: &mut Vec<std::ops::Range<usize>>) -> io::Result<Option<usize>> {
+    async fn execute(
+        &mut self,
+        service: &Service,
+        arguments: &mut Vec<Range<usize>>,
+    ) -> io::Result<Option<usize>> {
         let mut done = 0;
         self.session.update_access();
         loop {
+            if self.session.subscriber().is_some() && !Box::pin(self.write_messages()).await? {
+                return Ok(None);
+            }
             let input = &self.input[done..];
             match request::parse(input, arguments) {
                 Parsed::Complete(length) => {
                     done += length;
-                    let reply = match arguments.as_slice() {
+                    let hit = match arguments.as_slice() {
                         [] => continue,
                         [name, key] if input[name.clone()].eq_ignore_ascii_case(b"get") => {
-                            self.session.hit(&input[key.clone()])
+                            self.session.hit(&input[key.clone()], &self.pipeline)
                         }
                         _ => None,
                     };
-                    let reply = if let Some(reply) = reply {
-                        reply
-                    } else {
-                        let bytes =
-                            self.bytes_with(self.input.capacity(), length + ARGUMENT_BYTES * arguments.len());
-                        if let Err(full) = self.share.hold(bytes).await {
-                            self.reply(&full.into());
-                            return Ok(None);
+                    match hit {
+                        Some(reply) if self.pipeline.is_empty() => self.reply(&reply),
+                        Some(reply) => self.pipeline.add_hit(reply),
+                        None => {
+                            if !self.take_request(service, done - length..done, arguments).await? {
+                                return Ok(None);
+                            }
                         }
-                        let copies =
-                            arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect();
-                        Box::pin(self.session.execute(copies, &mut self.share)).await
-                    };
-                    self.reply(&reply);
+                    }
                 }
+                _ if !self.pipeline.is_empty() => self.send_pipeline(service).await?,
                 Parsed::Incomplete(needed) if needed <= OWN_BYTES || self.session.is_logged_in() => {
                     self.input.drain(..done);
                     if !self.output.is_empty() {
@@ -181,6 +208,85 @@ impl Connection {
         }
     }
 
+    /// Executes the request at this place of the input, or adds it to the pipeline. False if there is no memory for it.
+    async fn take_request(
+        &mut self,
+        service: &Service,
+        place: Range<usize>,
+        arguments: &[Range<usize>],
+    ) -> io::Result<bool> {
+        let bytes = place.len() + ARGUMENT_BYTES * arguments.len();
+        if bytes > OWN_BYTES || !self.share.try_hold(self.bytes_with(self.input.capacity(), bytes)) {
+            self.send_pipeline(service).await?;
+            if let Err(full) = self.share.hold(self.bytes_with(self.input.capacity(), bytes)).await {
+                self.reply(&full.into());
+                return Ok(false);
+            }
+        }
+        let is_alone = self.pipeline.is_empty() && place.end == self.input.len();
+        let input = &self.input[place];
+        let step = Step {
+            arguments: arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect(),
+        };
+        let classified = self.session.classify(&step, is_alone);
+        if !classified.as_ref().is_some_and(|(class, _)| self.pipeline.accepts(*class)) {
+            self.send_pipeline(service).await?;
+        }
+        match classified {
+            Some((class, name)) => self.pipeline.add(class, name, step),
+            None => self.execute_alone(step.arguments).await,
+        }
+        Ok(true)
+    }
+
+    async fn execute_alone(&mut self, arguments: Vec<Bytes>) {
+        if let Some(reply) = Box::pin(self.session.execute(arguments, &mut self.share)).await {
+            self.reply(&reply);
+        }
+    }
+
+    async fn send_pipeline(&mut self, service: &Service) -> io::Result<()> {
+        if self.pipeline.is_empty() {
+            return Ok(());
+        }
+        let request_bytes = self.pipeline.bytes();
+        let results = Box::pin(std::mem::take(&mut self.pipeline).send(service, &mut self.share)).await;
+        let size = |sent: &Sent| if let Sent::Done(reply) = sent { reply.size_bytes() } else { 0 };
+        self.unwritten_bytes = request_bytes + results.iter().map(size).sum::<usize>();
+        for sent in results {
+            match sent {
+                Sent::Done(reply) => self.reply(&reply),
+                Sent::Left(arguments) => {
+                    self.share.shrink_to(self.bytes_with(self.input.capacity(), 0));
+                    self.execute_alone(arguments).await;
+                }
+            }
+            if self.output.len() >= OWN_BYTES {
+                self.flush().await?;
+            }
+        }
+        self.unwritten_bytes = 0;
+        Ok(())
+    }
+
+    /// Writes what the subscriptions have received. False if the client may have missed something, or may not read it.
+    async fn write_messages(&mut self) -> io::Result<bool> {
+        while self.session.is_logged_in()
+            && let Some(push) = self.session.subscriber().and_then(Subscriber::next)
+        {
+            let bytes: usize = push.iter().map(Reply::size_bytes).sum();
+            if self.share.hold(self.bytes_with(self.input.capacity(), 0) + bytes).await.is_err() {
+                return Ok(false);
+            }
+            self.output.reserve(bytes);
+            Reply::write_push(&push, self.session.is_resp3(), &mut self.output);
+            if self.output.len() >= OWN_BYTES {
+                self.flush().await?;
+            }
+        }
+        Ok(self.session.is_logged_in() && self.session.subscriber().and_then(Subscriber::count).is_some())
+    }
+
     fn reply(&mut self, reply: &Reply) {
         self.output.reserve(reply.size_bytes());
         reply.write(self.session.is_resp3(), &mut self.output);
@@ -188,14 +294,18 @@ impl Connection {
 
     /// The share for an input buffer and a request of these sizes.
     fn bytes_with(&self, input_bytes: usize, request_bytes: usize) -> usize {
-        let requests = request_bytes + self.session.queued_bytes().unwrap_or(0);
-        input_bytes + REQUEST_COPIES * requests + self.output.capacity().saturating_sub(2 * OWN_BYTES)
+        let requests = request_bytes + self.pipeline.bytes() + self.session.queued_bytes().unwrap_or(0);
+        input_bytes
+            + self.unwritten_bytes
+            + REQUEST_COPIES * requests
+            + self.output.capacity().saturating_sub(2 * OWN_BYTES)
     }
 
     /// Sizes the buffer for a request of at least `needed` bytes.
     async fn make_room(&mut self, needed: usize) -> Result<(), NoMemory> {
         let enough = needed + BUFFER_BYTES.max(needed / 8);
         let capacity = self.input.capacity();
+        let capacity = if self.has_more { capacity.max(OWN_BYTES) } else { capacity };
         let wanted = if (needed..=enough.max(OWN_BYTES)).contains(&capacity) { capacity } else { enough };
         // With the copies of a large request, so that it does not wait again when it is complete.
         let is_large = needed > OWN_BYTES;
@@ -208,7 +318,7 @@ impl Connection {
     /// Goes on reading meanwhile, because many clients read no reply before they have sent their whole pipeline.
     async fn flush(&mut self) -> io::Result<()> {
         let other_bytes = self.bytes_with(0, 0);
-        let Self { reader, writer, input, output, share, session } = self;
+        let Self { reader, writer, input, output, share, session, .. } = self;
         session.count_hits();
         share.shrink_to(other_bytes + input.capacity());
         let (mut unsent, mut reads) = (output.as_slice(), session.is_logged_in());

@@ -1,19 +1,18 @@
 //! Commands for a whole database, and the scripts, which are cached like values so that all members know them.
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message as _;
 use quartet_redis::command::{lowercase, wrong_count};
-use quartet_redis::operation::number;
-use quartet_redis::program::{POSITION_BITS, Page, Program, Scan};
-use quartet_redis::{Reply, key, script};
+use quartet_redis::program::{self, Filter, POSITION_BITS, Page, Program, Scan};
+use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
 
 use super::batch::KEYS_AT_ONCE;
-use super::cache::{unavailable, update, value, write};
+use super::cache::{at_home, unavailable, update, value, write};
 use super::session::unknown_subcommand;
 use crate::service::Service;
 
-const PATTERN_BYTES_MAX: usize = 256;
 /// A reply has the keys of one more partition only while it has fewer than this.
 const SCANNED_KEYS: usize = 256;
 
@@ -38,6 +37,15 @@ pub(super) async fn execute(
             (known @ ("load" | "exists"), _) => Err(wrong_count(&format!("script|{known}"))),
             _ => Err(unknown_subcommand(what, "LOAD, EXISTS or FLUSH")),
         },
+        ("keys", [pattern]) => keys(service, database, pattern).await,
+        ("dbsize", []) => count(service, database).await,
+        ("flushall", _) => {
+            flush(service, 0, arguments).await?;
+            for database in 1..key::DATABASES {
+                flush(service, database, arguments).await.map_err(|_| Reply::unknown())?;
+            }
+            Ok(Reply::ok())
+        }
         ("flushdb", _) => flush(service, database, arguments).await,
         _ => Err(wrong_count(name)),
     }
@@ -62,32 +70,67 @@ pub(super) async fn load_script(service: &Service, source: &Bytes) -> Result<Str
 }
 
 async fn scan(service: &Service, database: u8, cursor: &[u8], options: &[Bytes]) -> Result<Reply, Reply> {
-    let cursor = str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse().ok());
-    let mut cursor: u64 = cursor.ok_or_else(|| Reply::error("invalid cursor"))?;
-    let (mut pattern, mut wants_strings) = (Bytes::from("*"), true);
-    for option in options.chunks(2) {
-        match (lowercase(&option[0]).as_str(), option.get(1)) {
-            ("match", Some(given)) => pattern = given.clone(),
-            ("count", Some(count)) if number(count)? > 0 => {}
-            ("type", Some(kind)) => wants_strings = kind.eq_ignore_ascii_case(b"string"),
-            _ => return Err(Reply::syntax_error()),
-        }
-    }
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(Reply::error(format!("a pattern may have at most {PATTERN_BYTES_MAX} bytes")));
-    }
-    let mut names = Vec::new();
+    let (mut cursor, filter) = (program::cursor(cursor)?, Filter::parse(options, true)?);
+    let keys = next_keys(service, database, &mut cursor, &filter).await?;
+    Ok(Reply::array([Reply::bulk(cursor.to_string()), Reply::array(keys)]))
+}
+
+async fn keys(service: &Service, database: u8, pattern: &Bytes) -> Result<Reply, Reply> {
+    key::check_pattern(pattern)?;
+    let (filter, mut cursor, mut all, mut bytes) =
+        (Filter { pattern: pattern.clone(), kind: None }, 0, Vec::new(), 0);
     loop {
-        cursor = page(service, database, cursor, false, &mut names).await?;
-        if cursor == 0 || names.len() >= SCANNED_KEYS {
-            break;
+        let keys = next_keys(service, database, &mut cursor, &filter).await?;
+        bytes += keys.iter().map(Reply::size_bytes).sum::<usize>();
+        if bytes > REPLY_BYTES_MAX {
+            return Err(Reply::error("a reply may have at most 8 MiB; use SCAN"));
+        }
+        all.extend(keys);
+        if cursor == 0 {
+            return Ok(Reply::array(all));
         }
     }
-    let keys = service.cache.compute(move || {
-        let keys = names.iter().filter_map(|name| key::key(name));
-        Reply::array(keys.filter(|key| wants_strings && key::matches(&pattern, key)).map(Reply::bulk))
+}
+
+async fn count(service: &Service, database: u8) -> Result<Reply, Reply> {
+    let (scan, mut cursor, mut sum) =
+        (Scan { space: database.into(), counts: true, ..Scan::default() }, 0, 0);
+    loop {
+        let Page { names, count, .. } = page(service, &scan, &mut cursor).await?;
+        sum += names.len() as u64 + count;
+        if cursor == 0 {
+            return Ok(Reply::Integer(sum.cast_signed()));
+        }
+    }
+}
+
+async fn next_keys(
+    service: &Service,
+    database: u8,
+    cursor: &mut u64,
+    filter: &Filter,
+) -> Result<Vec<Reply>, Reply> {
+    let pattern = filter.pattern.clone();
+    let scan =
+        Scan { space: database.into(), prefix: pattern.slice_ref(key::prefix(&pattern)), ..Scan::default() };
+    let mut names = page(service, &scan, cursor).await?.names;
+    while *cursor != 0 && names.len() < SCANNED_KEYS {
+        names.extend(page(service, &scan, cursor).await?.names);
+    }
+    let matching = service.cache.compute(move || {
+        names.retain(|name| key::key(name).is_some_and(|key| key::matches(&pattern, &key)));
+        names
     });
-    Ok(Reply::array([Reply::bulk(cursor.to_string()), keys.await.ok_or_else(unavailable)?]))
+    let mut names = matching.await.ok_or_else(unavailable)?;
+    if let Some(wanted) = filter.kind.clone().map(Reply::Status) {
+        for some in std::mem::take(&mut names).chunks(KEYS_AT_ONCE) {
+            let kinds = try_join_all(some.iter().map(|name| at_home(service, name, "type", None))).await?;
+            names.extend(
+                some.iter().zip(kinds).filter(|(_, kind)| *kind == wanted).map(|(name, _)| name.clone()),
+            );
+        }
+    }
+    Ok(names.iter().filter_map(|name| key::key(name)).map(Reply::bulk).collect())
 }
 
 async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply, Reply> {
@@ -98,9 +141,10 @@ async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply,
     }
     let (mut cursor, mut has_begun) = (0, false);
     loop {
-        let mut names = Vec::new();
-        let next = page(service, space, cursor, true, &mut names).await;
-        cursor = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?;
+        let next =
+            page(service, &Scan { space: space.into(), with_lent: true, ..Scan::default() }, &mut cursor)
+                .await;
+        let names = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?.names;
         has_begun |= !names.is_empty();
         let deletions = futures::stream::iter(names)
             .map(|name| async move { write(service, &name, None, None).await.map(drop) });
@@ -116,26 +160,21 @@ async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply,
     }
 }
 
-/// A cursor is a partition and a position in it. Returns the next one, or 0 at the end.
-async fn page(
-    service: &Service,
-    space: u8,
-    cursor: u64,
-    with_lent: bool,
-    names: &mut Vec<String>,
-) -> Result<u64, Reply> {
+/// A cursor is a partition and a position in it. It moves on, to 0 at the end.
+async fn page(service: &Service, scan: &Scan, cursor: &mut u64) -> Result<Page, Reply> {
     let partitions = u64::from(service.replicated.partitions().map_err(|_| unavailable())?);
-    let (partition, from) = (cursor >> POSITION_BITS, cursor % (1 << POSITION_BITS));
+    let (partition, from) = (*cursor >> POSITION_BITS, *cursor % (1 << POSITION_BITS));
     if partition >= partitions {
-        return Ok(0);
+        *cursor = 0;
+        return Ok(Page::default());
     }
-    let program = Program { scan: Some(Scan { space: space.into(), from, with_lent }), ..Program::default() };
+    let program = Program { scan: Some(Scan { from, ..scan.clone() }), ..Program::default() };
     // No key has the empty name.
     let page = Page::decode(update(service, u32::try_from(partition).ok(), "", program).await?)
         .map_err(|_| unavailable())?;
-    names.extend(page.names);
-    Ok(match page.next {
+    *cursor = match page.next {
         Some(position) => (partition << POSITION_BITS) + position,
         None => ((partition + 1) % partitions) << POSITION_BITS,
-    })
+    };
+    Ok(page)
 }

@@ -1,12 +1,14 @@
 //! The port for Redis clients. `quartet-redis` has the protocol and the meaning of commands.
 //!
 //! A `connection` reads requests and writes replies. Its `session` checks them and keeps what the client has chosen. A
-//! `batch` sends commands to the `cache`, by key.
+//! `batch` sends commands to the `cache`, by key. A `pipeline` does that for small commands that arrived together.
 
 mod batch;
 mod cache;
 mod connection;
 mod database;
+mod moving;
+mod pipeline;
 mod session;
 
 use std::io;
@@ -23,6 +25,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::Service;
+pub(super) use cache::unavailable;
+pub(super) use session::unknown_subcommand;
 
 const CONNECTIONS_MAX: u64 = 10_000;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);

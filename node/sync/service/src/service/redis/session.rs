@@ -1,23 +1,24 @@
-//! What a client has chosen and what it may do, and the commands that need no other member.
+//! What a client has chosen and what it may do.
+
+mod local;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quartet_redis::command::{COMMANDS, Command, Kind, lowercase, shown, wrong_count};
-use quartet_redis::operation::number;
+use quartet_redis::command::{Command, Kind, Step, shown};
+use quartet_redis::hash::is_hash;
 use quartet_redis::purpose::{Fills, Part};
-use quartet_redis::request::{REQUEST_BYTES_MAX, integer};
+use quartet_redis::request::REQUEST_BYTES_MAX;
 use quartet_redis::{Reply, key};
 use quartet_security::{Peer, Port, Security};
 
 use super::batch::Batch;
+use super::pipeline::{self, Class, Pipeline};
 use crate::service::Service;
+use crate::service::channels::Subscriber;
 use crate::service::transit::{SMALL_BYTES, Share};
 
-/// The version whose replies these are. Clients choose their commands by it.
-const REDIS_VERSION: &str = "7.0.0";
-const NAME_BYTES_MAX: usize = 256;
 /// What an argument counts as, besides its bytes.
 pub(super) const ARGUMENT_BYTES: usize = 64;
 
@@ -33,6 +34,7 @@ pub(super) struct Session {
     name: Option<Bytes>,
     transaction: Option<Transaction>,
     fills: Fills,
+    subscriber: Option<Subscriber>,
     has_quit: bool,
     /// Reused, so that a hit allocates nothing.
     key_name: String,
@@ -74,6 +76,7 @@ impl Session {
             name: None,
             transaction: None,
             fills: Fills::default(),
+            subscriber: None,
             has_quit: false,
             key_name: String::new(),
             hits: 0,
@@ -103,16 +106,24 @@ impl Session {
     }
 
     /// The reply to `GET`, if it is small and this member has it at hand.
-    pub(super) fn hit(&mut self, key: &[u8]) -> Option<Reply> {
+    pub(super) fn hit(&mut self, key: &[u8], pipeline: &Pipeline) -> Option<Reply> {
         if !self.is_logged_in()
             || self.transaction.is_some()
             || self.fills.is_open()
+            || self.subscriber.is_some()
             || key.len() > key::KEY_BYTES_MAX
         {
             return None;
         }
         key::write_name(self.database, key, &mut self.key_name);
-        let value = self.service.cache.hit(&self.key_name).filter(|value| value.len() <= SMALL_BYTES)?;
+        if !pipeline.allows_hit(&self.key_name) {
+            return None;
+        }
+        let value = self
+            .service
+            .cache
+            .hit(&self.key_name)
+            .filter(|value| value.len() <= SMALL_BYTES && !is_hash(value))?;
         self.hits += 1;
         Some(Reply::Bulk(value))
     }
@@ -121,14 +132,52 @@ impl Session {
         self.service.metrics.cache_hits(std::mem::take(&mut self.hits));
     }
 
-    /// `share` covers the request, and grows with the reply.
-    pub(super) async fn execute(&mut self, arguments: Vec<Bytes>, share: &mut Share) -> Reply {
+    pub(super) fn subscriber(&self) -> Option<&Subscriber> {
+        self.subscriber.as_ref()
+    }
+
+    /// In RESP2, a client could not tell other replies from messages.
+    fn only_listens(&self) -> bool {
+        !self.is_resp3 && self.subscriber.as_ref().is_some_and(|it| it.count() != Some(0))
+    }
+
+    /// See [`pipeline::classify`]. `is_alone`: no other request has arrived with it.
+    pub(super) fn classify(&mut self, step: &Step, is_alone: bool) -> Option<(Class, String)> {
+        if self.transaction.is_some() || self.subscriber.is_some() || self.fills.is_open() {
+            return None;
+        }
+        let (class, name) =
+            pipeline::classify(&self.service, self.database, self.allowed(&step.arguments).ok()?, step)?;
+        // These may be part of a fill, whose client waits for each reply.
+        if is_alone && (class == Class::Taking || step.is("get")) {
+            return None;
+        }
+        self.fills.forget(self.database, step.key());
+        Some((class, name))
+    }
+
+    /// `share` covers the request, and grows with the reply. None if the [`Subscriber`] has the replies.
+    pub(super) async fn execute(&mut self, arguments: Vec<Bytes>, share: &mut Share) -> Option<Reply> {
         self.update_access();
         let part = self.fills.begin(self.database, &arguments, Instant::now());
-        let command = match self.allowed(&arguments) {
-            Ok(command) => command,
-            Err(error) => return self.fail(error),
-        };
+        match self.allowed(&arguments) {
+            Err(error) => Some(self.fail(error)),
+            Ok(command) if command.kind == Kind::Subscription => {
+                let subscriber =
+                    self.subscriber.get_or_insert_with(|| Subscriber::new(&self.service.channels, self.id));
+                subscriber.execute(command.name, &arguments[1..]).await.err()
+            }
+            Ok(command) => Some(self.run_or_queue(command, arguments, part, share).await),
+        }
+    }
+
+    async fn run_or_queue(
+        &mut self,
+        command: &Command,
+        arguments: Vec<Bytes>,
+        part: Part,
+        share: &mut Share,
+    ) -> Reply {
         match (command.name, &mut self.transaction) {
             ("multi", Some(_)) => Reply::error("MULTI calls can not be nested"),
             ("multi", None) => {
@@ -234,134 +283,28 @@ impl Session {
             Access::Read if command.writes => {
                 Err(Reply::Error(format!("NOPERM this token is read-only: it cannot run '{}'", command.name)))
             }
-            _ => Ok(command),
+            _ => self.check_state(command).map(|()| command),
         }
     }
 
-    fn local(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        match (name, arguments) {
-            ("ping", []) => return Ok(Reply::Status("PONG".into())),
-            ("ping" | "echo", [text]) => return Ok(Reply::Bulk(text.clone())),
-            ("hello", _) => return self.hello(arguments),
-            ("client", [what, rest @ ..]) => return self.client(what, rest),
-            ("command", _) => return describe(arguments),
-            ("info", _) => return Ok(self.info(arguments)),
-            ("quit", _) => self.has_quit = true,
-            ("auth", [token]) => self.log_in(&"default".into(), token)?,
-            ("auth", [user, token]) => self.log_in(user, token)?,
-            ("select", [index]) => {
-                let index = u8::try_from(number(index)?).ok().filter(|index| *index < key::DATABASES);
-                self.database = index.ok_or_else(|| Reply::error("DB index is out of range"))?;
-            }
-            _ => return Err(wrong_count(name)),
+    fn check_state(&self, Command { name, kind, .. }: &Command) -> Result<(), Reply> {
+        if *kind == Kind::Subscription && self.transaction.is_some() {
+            return Err(Reply::error("Command not allowed inside a transaction"));
         }
-        Ok(Reply::ok())
-    }
-
-    /// Without `auth`, any token is accepted, so that clients can get theirs first.
-    fn log_in(&mut self, user: &Bytes, token: &Bytes) -> Result<(), Reply> {
-        let login = Login { user: user.clone(), token: token.clone() };
-        let access = self.access_with(Some(&login));
-        if access < Access::Read || user.len().max(token.len()) > NAME_BYTES_MAX {
-            return Err(Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into()));
+        if self.only_listens() && *kind != Kind::Subscription && !["ping", "quit"].contains(name) {
+            let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+            return Err(Reply::error(format!(
+                "Can't execute '{name}': only {allowed} are allowed in this context"
+            )));
         }
-        (self.login, self.access) = (Some(login), access);
-        Ok(())
-    }
-
-    fn hello(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let is_resp3 = match arguments.first().map(|version| integer(version)) {
-            None => self.is_resp3,
-            Some(Some(version @ (2 | 3))) => version == 3,
-            Some(Some(_)) => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
-            Some(None) => return Err(Reply::error("Protocol version is not an integer or out of range")),
-        };
-        let mut options = arguments.get(1..).unwrap_or_default();
-        while let [option, rest @ ..] = options {
-            options = match (lowercase(option).as_str(), rest) {
-                ("auth", [user, token, rest @ ..]) => self.log_in(user, token).map(|()| rest)?,
-                ("setname", [name, rest @ ..]) => self.set_name(name).map(|()| rest)?,
-                _ => return Err(Reply::error(format!("Syntax error in HELLO option '{}'", shown(option)))),
-            };
+        match self.service.replicated.shell.pending_restore() {
+            Some(why) if *kind != Kind::Connection => Err(Reply::Error(format!("TRYAGAIN {why}"))),
+            _ => Ok(()),
         }
-        if !self.is_logged_in() {
-            return Err(no_auth());
-        }
-        self.is_resp3 = is_resp3;
-        let fields = [
-            ("server", Reply::bulk("redis")),
-            ("version", Reply::bulk(REDIS_VERSION)),
-            ("proto", Reply::Integer(if is_resp3 { 3 } else { 2 })),
-            ("id", Reply::Integer(self.id)),
-            ("mode", Reply::bulk("standalone")),
-            ("role", Reply::bulk("master")),
-            ("modules", Reply::array([])),
-        ];
-        Ok(Reply::Map(fields.into_iter().flat_map(|(name, value)| [Reply::bulk(name), value]).collect()))
-    }
-
-    fn client(&mut self, what: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
-        match (lowercase(what).as_str(), arguments) {
-            ("id", []) => Ok(Reply::Integer(self.id)),
-            ("getname", []) => Ok(self.name.clone().map_or(Reply::NIL, Reply::Bulk)),
-            ("setname", [name]) => self.set_name(name).map(|()| Reply::ok()),
-            ("setinfo", [_, _]) => Ok(Reply::ok()),
-            (known @ ("id" | "getname" | "setname" | "setinfo"), _) => {
-                Err(wrong_count(&format!("client|{known}")))
-            }
-            _ => Err(unknown_subcommand(what, "ID, GETNAME, SETNAME or SETINFO")),
-        }
-    }
-
-    fn set_name(&mut self, name: &Bytes) -> Result<(), Reply> {
-        if !name.iter().all(u8::is_ascii_graphic) {
-            return Err(Reply::error("Client names cannot contain spaces, newlines or special characters."));
-        }
-        if name.len() > NAME_BYTES_MAX {
-            return Err(Reply::error(format!("a client's name may have at most {NAME_BYTES_MAX} bytes")));
-        }
-        self.name = Some(name.clone()).filter(|name| !name.is_empty());
-        Ok(())
-    }
-
-    fn info(&self, wanted: &[Bytes]) -> Reply {
-        let version = &self.service.replicated.shell.about().version;
-        let sections = [
-            (
-                "Server",
-                format!(
-                    "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nquartet_version:{version}"
-                ),
-            ),
-            ("Clients", format!("connected_clients:{}", self.service.redis.count())),
-            ("Persistence", "loading:0".to_owned()),
-            ("Replication", "role:master".to_owned()),
-            ("Cluster", "cluster_enabled:0".to_owned()),
-        ];
-        let is_named = |name: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
-        let all = wanted.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
-        let sections = sections.iter().filter(|(name, _)| all || is_named(name));
-        Reply::bulk(
-            sections.map(|(name, lines)| format!("# {name}\r\n{lines}\r\n")).collect::<Vec<_>>().join("\r\n"),
-        )
     }
 }
 
-fn describe(arguments: &[Bytes]) -> Result<Reply, Reply> {
-    let all = || Reply::array(COMMANDS.iter().map(Command::describe));
-    let Some((what, names)) = arguments.split_first() else { return Ok(all()) };
-    match (lowercase(what).as_str(), names) {
-        ("count", []) => Ok(Reply::count(COMMANDS.len())),
-        ("list", []) => Ok(Reply::array(COMMANDS.iter().map(|command| Reply::bulk(command.name)))),
-        ("info", []) => Ok(all()),
-        ("info", _) => Ok(Reply::array(
-            names.iter().map(|name| Command::named(name).map_or(Reply::NIL, Command::describe)),
-        )),
-        _ => Err(unknown_subcommand(what, "COUNT, LIST or INFO")),
-    }
-}
-
-pub(super) fn unknown_subcommand(given: &[u8], known: &str) -> Reply {
+pub(in crate::service) fn unknown_subcommand(given: &[u8], known: &str) -> Reply {
     Reply::error(format!("unknown subcommand '{}'. Try {known}.", shown(given)))
 }
 

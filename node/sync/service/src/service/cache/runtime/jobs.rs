@@ -8,42 +8,52 @@ use quartet_cache::Cache;
 use quartet_cache::job::{Change, Done, Finished, Job, Task, Value};
 use quartet_cache::message::Refusal;
 use quartet_redis::durable::Put;
+use quartet_redis::hash::is_hash;
 use quartet_redis::operation::Slot;
 use quartet_redis::program::{Demote, Program, Scan};
-use quartet_redis::purpose::is_large_data;
+use quartet_redis::purpose::{LOCK_BYTES_MAX, is_large_data};
 use quartet_redis::script;
 
 use super::{Runtime, clock};
 use crate::service::redis::unix_ms;
 
 /// A longer program does not run while the cache is locked.
-const QUICK_STEPS_MAX: usize = 8;
+const QUICK_STEPS_MAX: usize = 64;
+/// Nor does one whose steps may go through more bytes of the value together.
+const QUICK_BYTES_MAX: usize = 8 << 20;
+const QUICK_HASH_BYTES_MAX: usize = 256 << 10;
 /// A script starts only with so much time left, so that its client learns the outcome.
 const SCRIPT_TIME: Duration = script::TIME_MAX.saturating_add(Duration::from_millis(500));
 
 /// The result of a job before it has any effect.
+#[derive(Clone)]
 struct Draft {
     before: Option<Value>,
     slot: Slot,
     answer: Bytes,
+    /// See [`Done::shared`].
+    shared: Vec<Bytes>,
     began: Duration,
 }
 
 impl Runtime {
     /// Finishes the job at once if it needs neither the log nor much time.
     pub(super) fn start(&self, cache: &mut Cache, job: Box<Job>) {
-        let program = match &job.task {
-            Task::Update(program) => Program::decode(program.clone()),
-            Task::Read | Task::Write { .. } => Ok(Program::default()),
+        let Some(program) = program(&job.task) else {
+            return cache.finish(clock::now(), &job, Err(Refusal::Late));
         };
-        let Ok(program) = program else { return cache.finish(clock::now(), &job, Err(Refusal::Late)) };
-        if let Some(scan) = program.scan {
+        if let Some(scan) = &program.scan {
             let answer = self.scan(cache, job.partition, scan);
-            let done =
-                answer.map(|answer| Done { value: None, change: Change::None, existed: false, answer });
+            let done = answer.map(|answer| Done {
+                value: None,
+                change: Change::None,
+                existed: false,
+                answer,
+                shared: Vec::new(),
+            });
             return cache.finish(clock::now(), &job, done.ok_or(Refusal::NotHome));
         }
-        let is_quick = !job.must_load && program.demote.is_none() && is_quick(&program);
+        let is_quick = !job.must_load && program.demote.is_none() && is_quick(&program, job.value.as_ref());
         match is_quick.then(|| self.draft(&job, job.value.clone()).run(&program)) {
             Some(draft) if !draft.needs_log() => cache.finish(clock::now(), &job, Ok(draft.in_memory())),
             draft => {
@@ -72,7 +82,7 @@ impl Runtime {
         } else {
             let value = if job.must_load { self.0.log.load(job).await? } else { job.value.clone() };
             let draft = self.draft(job, value);
-            if is_quick(&program) {
+            if is_quick(&program, draft.before.as_ref()) {
                 draft.run(&program)
             } else {
                 let latest = job.times_out_at.saturating_sub(if program.has_script() {
@@ -100,12 +110,25 @@ impl Runtime {
         if is_data && draft.revision() == 0 && !self.has_room_for_data(job.partition, &job.key, &value) {
             return Ok(draft.in_memory());
         }
+        if let Some(joined) = draft.with_next_tasks(job) {
+            match self.commit(job, joined, may_fill).await {
+                // The first write may fit alone.
+                Err(Refusal::Full) => {}
+                finished => return finished,
+            }
+        }
+        self.commit(job, draft, may_fill).await
+    }
+
+    async fn commit(&self, job: &Job, draft: Draft, may_fill: bool) -> Finished {
+        let value = draft.slot.value.clone().unwrap_or_default();
+        let is_data = is_large_data(&job.key, &value);
         let put = Put {
             name: job.key.clone(),
             revision: draft.revision(),
             value: draft.slot.value.as_deref().map(<[u8]>::to_vec),
             ttl_ms: draft.slot.ttl_ms.map(i64::unsigned_abs),
-            keeps_ttl: !draft.slot.is_ttl_changed,
+            keeps_ttl: !draft.slot.is_ttl_changed && draft.revision() > 0,
             bytes_max: if is_data {
                 self.data_bytes_max()
             } else {
@@ -117,9 +140,9 @@ impl Runtime {
             Err(Refusal::Full) if is_data => return self.keep_in_memory(job, draft).await,
             stored => stored?,
         };
-        let Draft { before, slot, answer, .. } = draft;
+        let Draft { before, slot, answer, shared, .. } = draft;
         let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
-        Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer })
+        Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer, shared })
     }
 
     /// The key is an ordinary one from now on.
@@ -136,33 +159,62 @@ impl Runtime {
     fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
         let began = clock::now();
         let left = before.as_ref().and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
-        let mut slot = Slot {
+        let slot = Slot {
             value: before.as_ref().map(|value| value.bytes.clone()),
             ttl_ms: left
                 .map(|left| i64::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i64::MAX).max(1)),
             unix_ms: unix_ms(),
+            is_durable: before.as_ref().is_some_and(|value| value.revision > 0),
             value_bytes_max: self.value_bytes_max(),
             ..Slot::default()
         };
-        if let Task::Write { value, ttl_ms } = &job.task {
-            let ttl_ms = ttl_ms.map(|ttl_ms| i64::try_from(ttl_ms).unwrap_or(i64::MAX));
-            slot = Slot { value: value.clone(), ttl_ms, is_changed: true, is_ttl_changed: true, ..slot };
-        }
-        Draft { before, slot, answer: Bytes::new(), began }
+        Draft { before, slot, answer: Bytes::new(), shared: Vec::new(), began }.write(&job.task)
     }
 
     /// None while the durable keys are not known.
-    fn scan(&self, cache: &Cache, partition: u32, scan: Scan) -> Option<Bytes> {
+    fn scan(&self, cache: &Cache, partition: u32, scan: &Scan) -> Option<Bytes> {
         let page = self.0.log.keys(partition)?.with_names(|durable| {
             let lent = cache.lent_keys(partition).take_while(|_| scan.with_lent);
             let cached = cache.stored_keys(clock::now(), partition).chain(lent);
-            scan.page(durable.into_iter().chain(cached))
+            scan.page(
+                durable
+                    .iter()
+                    .copied()
+                    .chain(cached.filter(|name| !scan.counts || durable.binary_search(name).is_err())),
+            )
         });
         Some(page.encode_to_vec().into())
     }
 }
 
 impl Draft {
+    fn write(mut self, task: &Task) -> Self {
+        if let Task::Write { value, ttl_ms } = task {
+            let ttl_ms = ttl_ms.map(|ttl_ms| i64::try_from(ttl_ms).unwrap_or(i64::MAX));
+            self.slot =
+                Slot { value: value.clone(), ttl_ms, is_changed: true, is_ttl_changed: true, ..self.slot };
+        }
+        self
+    }
+
+    /// Adds the writes that wait, as long as they are quick and cannot change whether the key is durable. None if there
+    /// is no such write.
+    fn with_next_tasks(&self, job: &Job) -> Option<Self> {
+        let stays =
+            |draft: &Self| draft.slot.value.as_ref().is_some_and(|value| value.len() <= LOCK_BYTES_MAX);
+        let (mut last, mut shared) = (Some(self.clone()).filter(stays)?, Vec::new());
+        for task in job.next_tasks() {
+            let program = program(&task).filter(|it| it.demote.is_none() && is_quick(it, None));
+            let Some(next) = program.map(|program| last.clone().write(&task).run(&program)).filter(stays)
+            else {
+                break;
+            };
+            shared.push(next.answer.clone());
+            last = next;
+        }
+        (!shared.is_empty()).then(|| Self { answer: self.answer.clone(), shared, ..last })
+    }
+
     fn run(mut self, program: &Program) -> Self {
         self.answer = match program.try_run(&mut self.slot) {
             Ok(replies) => replies.encode_to_vec().into(),
@@ -182,10 +234,10 @@ impl Draft {
     }
 
     fn in_memory(self) -> Done {
-        let Self { before, slot, answer, began } = self;
+        let Self { before, slot, answer, shared, began } = self;
         let existed = before.is_some();
         if !slot.is_changed {
-            return Done { value: before, change: Change::None, existed, answer };
+            return Done { value: before, change: Change::None, existed, answer, shared };
         }
         let expires_at = if slot.is_ttl_changed {
             slot.ttl_ms.map(|ttl_ms| began.saturating_add(Duration::from_millis(ttl_ms.unsigned_abs())))
@@ -193,10 +245,19 @@ impl Draft {
             before.and_then(|value| value.expires_at)
         };
         let value = slot.value.map(|bytes| Value { bytes, expires_at, revision: 0 });
-        Done { value, change: Change::InMemory, existed, answer }
+        Done { value, change: Change::InMemory, existed, answer, shared }
     }
 }
 
-fn is_quick(program: &Program) -> bool {
-    program.steps.len() <= QUICK_STEPS_MAX && !program.has_script()
+fn program(task: &Task) -> Option<Program> {
+    match task {
+        Task::Update(program) => Program::decode(program.clone()).ok(),
+        Task::Read | Task::Write { .. } => Some(Program::default()),
+    }
+}
+
+fn is_quick(program: &Program, value: Option<&Value>) -> bool {
+    let (steps, value) = (program.steps.len(), value.map(|value| &*value.bytes).unwrap_or_default());
+    let bytes_max = if is_hash(value) { QUICK_HASH_BYTES_MAX } else { QUICK_BYTES_MAX };
+    steps <= QUICK_STEPS_MAX && steps * value.len() <= bytes_max && !program.has_script()
 }

@@ -1,0 +1,63 @@
+import org.springframework.data.redis.cache.RedisCacheManager;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.data.redis.core.RedisTemplate;
+import org.springframework.data.redis.serializer.RedisSerializer;
+import org.springframework.session.Session;
+import org.springframework.session.SessionRepository;
+import org.springframework.session.data.redis.RedisSessionRepository;
+
+/** Spring Cache and Spring Session, with the classes that Spring Boot chooses. */
+public class Spring {
+    static void run(int port) throws Exception {
+        var factory = new LettuceConnectionFactory("127.0.0.1", port);
+        factory.afterPropertiesSet();
+        var cache = RedisCacheManager.create(factory).getCache("books");
+        cache.put(1, "a");
+        check(cache.get(1, () -> "b").equals("a") && cache.get(2, () -> "b").equals("b"));
+        check(cache.putIfAbsent(3, "c") == null && cache.putIfAbsent(3, "d").get().equals("c"));
+        cache.evict(1);
+        check(cache.get(1) == null && cache.retrieve(2).get() != null);
+        cache.clear();
+        check(cache.get(2) == null && cache.get(3) == null);
+
+        var template = new RedisTemplate<String, Object>();
+        template.setConnectionFactory(factory);
+        template.setKeySerializer(RedisSerializer.string());
+        template.setHashKeySerializer(RedisSerializer.string());
+        template.afterPropertiesSet();
+        SessionRepository<? extends Session> sessions = new RedisSessionRepository(template);
+        String id = logIn(sessions);
+        check(template.getExpire("spring:session:sessions:" + id) > 1000);
+        sessions.deleteById(id);
+        check(sessions.findById(id) == null);
+    }
+
+    static <S extends Session> String logIn(SessionRepository<S> sessions) {
+        S session = sessions.createSession();
+        session.setAttribute("cart", "book");
+        sessions.save(session);
+        String before = session.getId();
+        session = sessions.findById(before);
+        String after = session.changeSessionId();
+        session.setAttribute("user", "ada");
+        sessions.save(session);
+        session = sessions.findById(after);
+        check("book".equals(session.getAttribute("cart")) && "ada".equals(session.getAttribute("user")));
+        check(sessions.findById(before) == null);
+        return after;
+    }
+
+    static void check(boolean holds) {
+        if (!holds) throw new AssertionError();
+    }
+
+    public static void main(String[] ports) {
+        try {
+            run(Integer.parseInt(ports[0]));
+            System.exit(0);
+        } catch (Throwable error) {
+            error.printStackTrace();
+            System.exit(1);
+        }
+    }
+}

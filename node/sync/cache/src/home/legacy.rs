@@ -1,0 +1,95 @@
+//! The values of a home that has stepped down. They no longer change, and wait for the next home to fetch them.
+
+use std::time::Duration;
+
+use super::Stored;
+use crate::job::{Change, Done, Finished, Job, Value};
+use crate::lru::OVERHEAD_BYTES;
+use crate::message::{HandedValue, Page, Refusal, fetched};
+use crate::millis;
+
+/// How long each side of a handover waits for the other.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// A member that keeps running also waits for a slow election.
+const LIFETIME: Duration = Duration::from_secs(15);
+const PAGE_BYTES: usize = 256 << 10;
+
+pub(super) struct Legacy {
+    values: Vec<(String, Stored)>,
+    pub(super) bytes: usize,
+    /// Jobs that have not finished. They may still write their keys to the log.
+    jobs: usize,
+    /// The home was still fetching the values of this term.
+    earlier_term: Option<u64>,
+    asked_at: Duration,
+}
+
+impl Legacy {
+    pub(super) fn new(now: Duration, jobs: usize, earlier_term: Option<u64>) -> Self {
+        Self { values: Vec::new(), bytes: 0, jobs, earlier_term, asked_at: now }
+    }
+
+    /// Copies of durable keys are left out: the next home reads the log.
+    pub(super) fn add(&mut self, key: String, stored: Stored) {
+        if stored.revision == 0 && self.earlier_term.is_none() {
+            self.bytes += size(&key, &stored);
+            self.values.push((key, stored));
+        }
+    }
+
+    pub(super) fn finish(&mut self, job: &Job, finished: &Finished) {
+        self.jobs = self.jobs.saturating_sub(1);
+        let value = match finished {
+            Ok(Done { change: Change::Committed, value, .. }) => value.clone(),
+            Err(Refusal::Unknown) => None,
+            _ => return,
+        };
+        if job.value.as_ref().is_some_and(|before| before.revision == 0) {
+            self.values.retain(|(key, _)| *key != job.key);
+        }
+        if let Some(Value { bytes: value, expires_at, revision }) = value {
+            let (partition, version) =
+                (job.partition, job.version_after(finished.as_ref().map_or(0, |done| done.shared.len())));
+            self.add(job.key.clone(), Stored { partition, value, version, expires_at, revision });
+        }
+    }
+
+    pub(super) fn page(&mut self, now: Duration, offset: u64) -> Option<fetched::Result> {
+        self.asked_at = now;
+        if let Some(term) = self.earlier_term {
+            return Some(fetched::Result::Earlier(term));
+        }
+        if self.jobs > 0 {
+            return Some(fetched::Result::NotYet(()));
+        }
+        let rest = self.values.get(usize::try_from(offset).ok()?..)?;
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        for (key, stored) in rest {
+            let ttl_ms = stored.expires_at.map(|at| millis(at.saturating_sub(now)));
+            values.push(HandedValue {
+                key: key.clone(),
+                value: stored.value.to_vec(),
+                version: stored.version,
+                ttl_ms,
+            });
+            bytes += size(key, stored);
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Some(fetched::Result::Page(Page { is_last: values.len() == rest.len(), values }))
+    }
+
+    /// Whether values would be lost if this member stopped now.
+    pub(super) fn is_awaited(&self, now: Duration) -> bool {
+        (!self.values.is_empty() || self.earlier_term.is_some()) && now < self.asked_at + SILENCE_MAX
+    }
+
+    pub(super) fn expires_at(&self) -> Duration {
+        self.asked_at + LIFETIME
+    }
+}
+
+fn size(key: &str, stored: &Stored) -> usize {
+    key.len() + stored.value.len() + OVERHEAD_BYTES
+}

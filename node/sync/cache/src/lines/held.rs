@@ -1,0 +1,110 @@
+//! Stores lines, and decides whether they are still valid.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Lines;
+use crate::message::{Granted, Tenancy};
+use crate::pending::{Leader, Pending};
+use crate::tenancy::Kept;
+use crate::{Found, LEASE_MAX, State};
+
+pub(super) struct Line {
+    partition: u32,
+    /// Of the home that granted it.
+    term: u64,
+    pub(super) value: Bytes,
+    pub(super) version: u64,
+    pub(super) state: State,
+    /// ID of the request that the line was granted to.
+    pub(super) id: u64,
+    until: Duration,
+    /// From then on, the next read renews the lease, so that no client waits when it expires.
+    renew_at: Duration,
+    kept: Option<Kept>,
+}
+
+impl Lines {
+    /// The value of a valid line that needs no renewal.
+    pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
+        let line = self.held.get_mut(key)?;
+        let tenancy = self.tenancies.get(&line.partition).zip(line.kept);
+        let is_fresh = now < line.renew_at.min(line.until)
+            || tenancy.is_some_and(|(lease, kept)| lease.is_fresh(now, line.term, kept));
+        (is_fresh && Some(&line.term) >= self.cleared.get(&line.partition)).then(|| line.value.clone())
+    }
+
+    /// A valid line, and whether the caller must renew it.
+    pub(super) fn read_line(&mut self, now: Duration, key: &str) -> Option<(Found, bool)> {
+        let line =
+            self.held.get_mut(key).filter(|line| Some(&line.term) >= self.cleared.get(&line.partition))?;
+        let lease = self.tenancies.entry(line.partition).or_default();
+        if now >= line.until && !line.kept.is_some_and(|kept| lease.covers(now, line.term, kept)) {
+            return None;
+        }
+        let renews =
+            now >= line.renew_at && !line.kept.is_some_and(|kept| lease.is_fresh(now, line.term, kept));
+        if renews {
+            line.renew_at = now + LEASE_MAX / 2;
+            lease.renews(now);
+        }
+        Some((
+            Found { value: line.value.clone(), version: line.version, state: line.state, held: true },
+            renews,
+        ))
+    }
+
+    /// None if neither the answer nor this member has the value.
+    pub(super) fn line_from_grant(
+        &mut self,
+        now: Duration,
+        id: u64,
+        pending: &Pending,
+        granted: Granted,
+    ) -> Option<Found> {
+        let state = granted.state();
+        let Granted { version, lease_ms, value, tenancy, .. } = granted;
+        let known =
+            pending.have.as_ref().filter(|(known, _)| *known == version).map(|(_, value)| value.clone());
+        let value = value.or(known)?;
+        self.install(now, id, pending, (version, state, value.clone()), lease_ms, tenancy);
+        Some(Found { value, version, state, held: false })
+    }
+
+    /// Stores the line, unless it was recalled or its lease expired before it arrived.
+    pub(super) fn install(
+        &mut self,
+        now: Duration,
+        id: u64,
+        pending: &Pending,
+        (version, state, value): (u64, State, Bytes),
+        lease_ms: u64,
+        tenancy: Option<Tenancy>,
+    ) {
+        let Some((sent, Leader { term, .. })) = pending.sent.filter(|_| lease_ms > 0) else { return };
+        let kept =
+            tenancy.map(|it| self.tenancies.entry(pending.partition).or_default().extend(sent, term, it));
+        let lease = Duration::from_millis(lease_ms).min(LEASE_MAX);
+        let until = sent + lease;
+        let known = self.held.peek(&pending.key);
+        let is_newest = known.is_none_or(|line| (line.version, line.id) < (version, id));
+        let is_invalidated = self.is_invalidated(pending.partition, term);
+        if version <= pending.recalled || until <= now || !is_newest || is_invalidated {
+            return;
+        }
+        let bytes = value.len();
+        let line = Line {
+            partition: pending.partition,
+            term,
+            value,
+            version,
+            state,
+            id,
+            until,
+            renew_at: sent + lease / 2,
+            kept,
+        };
+        self.held.insert(&pending.key, line, bytes);
+    }
+}

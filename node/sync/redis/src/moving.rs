@@ -1,0 +1,75 @@
+//! The steps of which `RENAME` and `MSETNX` are made. Clients cannot send them, because they are no commands.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::Reply;
+use crate::operation::{Slot, flag};
+
+/// Answers with a [`Dump`], or nil.
+pub const DUMP: &str = "key dump";
+/// The same, and deletes the key.
+pub const TAKE: &str = "key take";
+/// Writes a [`Dump`], and answers 1.
+pub const RESTORE: &str = "key restore";
+/// The same, but answers 0 if the key exists.
+pub const RESTORE_NEW: &str = "key restore new";
+/// Deletes the key if it has this value.
+pub const UNDO: &str = "key undo";
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Dump {
+    #[prost(bytes = "bytes", tag = "1")]
+    value: Bytes,
+    #[prost(int64, optional, tag = "2")]
+    ttl_ms: Option<i64>,
+    #[prost(bool, tag = "3")]
+    is_durable: bool,
+}
+
+impl Dump {
+    /// Whether two encoded dumps differ only by the time between them.
+    pub fn is_unchanged(before: &Bytes, after: &Bytes, passed_ms: i64) -> bool {
+        let (Ok(before), Ok(after)) = (Self::decode(before.clone()), Self::decode(after.clone())) else {
+            return false;
+        };
+        let less_ms = before.ttl_ms.unwrap_or(i64::MAX).saturating_sub(after.ttl_ms.unwrap_or(i64::MAX));
+        (0..=passed_ms).contains(&less_ms)
+            && (before.value, before.is_durable) == (after.value, after.is_durable)
+    }
+}
+
+impl Slot {
+    /// None if it is none of these steps.
+    pub(crate) fn apply_move(&mut self, arguments: &[Bytes]) -> Option<Result<Reply, Reply>> {
+        Some(match (str::from_utf8(arguments.first()?).ok()?, arguments.get(2..)?) {
+            (name @ (DUMP | TAKE), []) => {
+                let dump = self.value.clone().map(|value| Dump {
+                    value,
+                    ttl_ms: self.ttl_ms,
+                    is_durable: self.is_durable,
+                });
+                if name == TAKE {
+                    self.set_ttl(Some(0));
+                }
+                Ok(dump.map_or(Reply::NIL, |dump| Reply::bulk(dump.encode_to_vec())))
+            }
+            (RESTORE_NEW, [_]) if self.value.is_some() => Ok(flag(false)),
+            (RESTORE | RESTORE_NEW, [dump]) => {
+                let Dump { value, ttl_ms, is_durable } = Dump::decode(&**dump).ok()?;
+                self.store(value).map(|()| {
+                    self.set_ttl(ttl_ms);
+                    self.becomes_durable |= is_durable;
+                    flag(true)
+                })
+            }
+            (UNDO, [value]) => {
+                if self.value.as_ref() == Some(value) {
+                    self.set_ttl(Some(0));
+                }
+                Ok(Reply::ok())
+            }
+            _ => return None,
+        })
+    }
+}

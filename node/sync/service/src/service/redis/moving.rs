@@ -1,0 +1,79 @@
+//! `RENAME` and `MSETNX`. Their keys may have different homes, so they take several steps.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
+use quartet_redis::command::wrong_count;
+use quartet_redis::moving::{DUMP, Dump, RESTORE, RESTORE_NEW, TAKE, UNDO};
+use quartet_redis::operation::check_size;
+use quartet_redis::{Reply, key};
+
+use super::cache::at_home;
+use crate::service::Service;
+
+const YES: Reply = Reply::Integer(1);
+
+pub(super) async fn execute(
+    service: &Service,
+    database: u8,
+    command: &str,
+    arguments: &[Bytes],
+) -> Result<Reply, Reply> {
+    let name = |key: &Bytes| key::name(database, key);
+    let is_done = match (command, arguments.as_chunks()) {
+        ("rename", ([[from, to]], [])) => {
+            return rename(service, &name(from)?, &name(to)?, RESTORE).await.map(|_| Reply::ok());
+        }
+        ("renamenx", ([[from, to]], [])) => rename(service, &name(from)?, &name(to)?, RESTORE_NEW).await?,
+        ("msetnx", (pairs, [])) => {
+            let mut values = BTreeMap::new();
+            for [key, value] in pairs {
+                check_size(value, service.cache.value_bytes_max())?;
+                values.insert(name(key)?, value.clone());
+            }
+            set_all_new(service, &values).await?
+        }
+        _ => return Err(wrong_count(command)),
+    };
+    Ok(Reply::Integer(is_done.into()))
+}
+
+/// Copies before it deletes, so that a failure leaves at least one of the keys.
+async fn rename(service: &Service, from: &str, to: &str, restore: &'static str) -> Result<bool, Reply> {
+    let began = Instant::now();
+    let Reply::Bulk(copied) = at_home(service, from, DUMP, None).await? else {
+        return Err(Reply::error("no such key"));
+    };
+    if from == to || at_home(service, to, restore, Some(&copied)).await? != YES {
+        return Ok(false);
+    }
+    let Reply::Bulk(taken) = at_home(service, from, TAKE, None).await.map_err(|_| Reply::unknown())? else {
+        return Err(Reply::error(
+            "no such key: it was removed during the command, and the new key has a copy",
+        ));
+    };
+    if !Dump::is_unchanged(&copied, &taken, i64::try_from(began.elapsed().as_millis() + 1).unwrap_or(0)) {
+        at_home(service, to, RESTORE, Some(&taken)).await.map_err(|_| Reply::unknown())?;
+    }
+    Ok(true)
+}
+
+/// In the order of the names, so that one of two such commands wins.
+async fn set_all_new(service: &Service, values: &BTreeMap<String, Bytes>) -> Result<bool, Reply> {
+    for name in values.keys().skip(1) {
+        if at_home(service, name, "exists", None).await? == YES {
+            return Ok(false);
+        }
+    }
+    for (done, (name, value)) in values.iter().enumerate() {
+        let reply = at_home(service, name, "setnx", Some(value)).await;
+        if reply != Ok(YES) {
+            for (name, value) in values.iter().take(done) {
+                at_home(service, name, UNDO, Some(value)).await.map_err(|_| Reply::unknown())?;
+            }
+            return reply.map(|_| false);
+        }
+    }
+    Ok(true)
+}
