@@ -137,7 +137,7 @@ impl Reader {
                 }
                 // The other member closes a connection that a slow client has held up for long.
                 Err(ReadError::Unavailable(_)) if has_waited && began.elapsed() < CLOSED_WITHIN => {
-                    self.copies.push_front(node)
+                    self.copies.push_front(node);
                 }
                 Err(error) => self.failed(node, &error),
             }

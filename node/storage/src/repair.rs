@@ -104,14 +104,14 @@ impl Repair {
                 next_due = Some(next_due.unwrap_or(u64::MAX).min(list.next_due_ms));
             }
             // An earlier version begins at the first block again.
-            let last = list.remove.last().filter(|last| **last > removed_after).cloned();
+            let cursor = list.remove.last().filter(|last| **last > removed_after).cloned();
             let listed = list.remove.len();
             let waits_for_backup = keep_needed(storage, &mut list.remove).await;
             if list.remove.len() < listed {
                 next_due = Some(next_due.unwrap_or(u64::MAX).min(now_ms() + STILL_NEEDED_MS));
             }
-            let has_advanced = last.is_some() && !waits_for_backup;
-            removed_after = last.unwrap_or(removed_after);
+            let has_advanced = cursor.is_some() && !waits_for_backup;
+            removed_after = cursor.unwrap_or(removed_after);
             after = list.copy.last().map_or(after, |file| file.key.clone());
             let more = list.more;
             if list.copy.is_empty() && list.remove.is_empty() {

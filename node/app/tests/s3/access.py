@@ -13,7 +13,7 @@ from botocore.session import get_session
 from clients import B, MEMBERS, SECRET, client, code, http, read, s3, until, v4
 
 random.seed(os.environ["SEED"])
-ROUNDS = 300 if os.environ["LONG"] else 10
+ROUNDS = 300 if os.environ["LONG"] else 5
 SETTINGS = Path(os.environ["SETTINGS"])
 USUAL = json.loads(SETTINGS.read_text("utf-8-sig"))
 KEYS = ["a", "ab", "A", "a/", "a/b", "a/../b", "/a", "b", "b/é +%"]

@@ -181,7 +181,7 @@ impl Naming {
             }
             ObjectChange::SetPolicy(new) => self.buckets.configure(&new.name, |it| it.policy = new.policy)?,
             ObjectChange::SetLifecycle(new) => {
-                self.buckets.configure(&new.name, |it| it.lifecycle = new.lifecycle)?
+                self.buckets.configure(&new.name, |it| it.lifecycle = new.lifecycle)?;
             }
             ObjectChange::SetBucketTags(new) => self.buckets.configure(&new.name, |it| it.tags = new.tags)?,
             ObjectChange::SetTags(Object { name, tags, .. }) => {

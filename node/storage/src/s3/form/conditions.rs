@@ -64,7 +64,7 @@ pub(super) fn check(fields: &Fields, now: Timestamp) -> S3Result<RangeInclusive<
             ("eq", Some(name)) => compare(name, second, false)?,
             ("starts-with", Some(name)) => compare(name, second, true)?,
             ("content-length-range", _) => {
-                sizes = size(first)?.max(*sizes.start())..=size(second)?.min(*sizes.end())
+                sizes = size(first)?.max(*sizes.start())..=size(second)?.min(*sizes.end());
             }
             _ => return Err(invalid(condition)),
         }
