@@ -134,6 +134,8 @@ impl Cluster {
             .args([format!("--http={address}:{CHECK_PORT}"), format!("--admin={address}:{}", admin::PORT)])
             .envs([
                 ("QUARTET_DATA", root.join(member.to_string())),
+                // A starting server removes the temporary tables that it finds there.
+                ("TMPDIR", run.clone()),
                 ("QUARTET_RUN_DIR", run),
                 ("QUARTET_SETTINGS", root.join("settings.json")),
                 ("QUARTET_PASSWORDS", root.to_owned()),

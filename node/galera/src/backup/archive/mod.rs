@@ -13,7 +13,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -40,6 +40,7 @@ use crate::volume::Volume;
 use chain::Chain;
 use logs::Span;
 use scan::{Piece, Scanner};
+use store::Listing;
 
 /// The part of a backup with the transactions up to its point.
 const PART: &str = "binlog";
@@ -233,14 +234,23 @@ impl Archiver {
         let is_writer = self.state().report.is_some();
         let due = self.due(is_writer);
         // The writer's one new piece is hardly there already.
-        let (must_look, mut listed, mut stored) = (!is_writer || due.len() > 1, None, BTreeMap::new());
+        let (must_look, mut listed, mut stored) = (!is_writer || due.len() > 1, None, Listing::default());
+        let (mut listed_at, mut sent) = (Instant::now(), None);
+        // It differs, so that members do not step in together.
+        let patience = self.interval * (2 + u32::from(self.options.ordinal));
         for (span, piece) in due {
             let (store, hour) = (Store::new(cluster, &piece.series), store::hour(piece.from));
             let folder = Some((piece.series.clone(), hour.clone()));
-            if must_look && listed != folder {
-                (stored, listed) = (store.pieces(&hour).await?, folder);
+            if must_look && (listed != folder || listed_at.elapsed() > self.interval) {
+                (stored, listed, listed_at) = (store.list(&hour).await?, folder, Instant::now());
             }
-            if stored.get(&piece.from) != Some(&piece.to.at) {
+            if stored.pieces.get(&piece.from) != Some(&piece.to.at) {
+                // A slow bucket must not get everything from all members.
+                if !is_writer && stored.is_coming(piece.from, sent, patience) {
+                    sleep(self.interval).await;
+                    break;
+                }
+                sent = Some(piece.from);
                 let (to, from) = duplex(CHUNK_BYTES);
                 tokio::try_join!(self.copy(span, &piece, to), store.put(piece.from, piece.to, from))?;
             }

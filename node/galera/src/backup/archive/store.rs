@@ -8,6 +8,7 @@
 //! Two members have the same transactions in different bytes. Either may replace the other's piece.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use jiff::{SignedDuration, Timestamp};
@@ -36,6 +37,23 @@ pub(super) struct Stored {
     pub(super) chunks: Vec<String>,
     #[serde(skip)]
     pub(super) end: Vec<u8>,
+}
+
+/// What begins in one hour.
+#[derive(Default)]
+pub(super) struct Listing {
+    /// Their ends, by their starts.
+    pub(super) pieces: BTreeMap<Timestamp, Timestamp>,
+    /// For each object, the start of its piece, and when it was written.
+    written: Vec<(Timestamp, Timestamp)>,
+}
+
+impl Listing {
+    /// Whether another member has just sent a part of this piece or of an earlier one. `own`: the last that this one sent.
+    pub(super) fn is_coming(&self, piece: Timestamp, own: Option<Timestamp>, within: Duration) -> bool {
+        let is_recent = |at: Timestamp| Timestamp::now().duration_since(at).unsigned_abs() < within;
+        self.written.iter().any(|&(from, at)| own < Some(from) && from <= piece && is_recent(at))
+    }
 }
 
 impl Store {
@@ -86,7 +104,7 @@ impl Store {
         let (mut points, mut last) = (vec![first], first);
         loop {
             let listed = hour(last);
-            let pieces = self.pieces(&listed).await?;
+            let pieces = self.list(&listed).await?.pieces;
             while let Some(next) = pieces.get(&last).filter(|next| **next <= until) {
                 last = *next;
                 points.push(last);
@@ -103,19 +121,26 @@ impl Store {
         hours.retain(|name| *name >= hour(point));
         hours.sort();
         for name in hours {
-            if let Some(next) = self.pieces(&name).await?.into_keys().find(|from| *from > point) {
+            if let Some(next) = self.list(&name).await?.pieces.into_keys().find(|from| *from > point) {
                 return Ok(Some(next));
             }
         }
         Ok(None)
     }
 
-    /// The ends of those that begin in this hour, by their starts.
-    pub(super) async fn pieces(&self, hour: &str) -> Result<BTreeMap<Timestamp, Timestamp>, Error> {
+    pub(super) async fn list(&self, hour: &str) -> Result<Listing, Error> {
         let time = |text: &str| Timestamp::from_microsecond(text.parse().ok()?).ok();
-        let objects: Vec<_> = self.0.child(hour).list().try_collect().await?;
-        let names = objects.iter().filter_map(|(name, _)| name.split_once('-'));
-        Ok(names.filter_map(|(from, to)| time(from).zip(time(to))).filter(|(from, to)| from < to).collect())
+        let (mut listing, mut objects) = (Listing::default(), self.0.child(hour).objects());
+        while let Some(object) = objects.try_next().await? {
+            let Some(from) = object.name.split(['-', '.']).next().and_then(time) else { continue };
+            listing.written.push((from, object.modified));
+            if let Some(to) = object.name.split_once('-').and_then(|(_, to)| time(to))
+                && from < to
+            {
+                listing.pieces.insert(from, to);
+            }
+        }
+        Ok(listing)
     }
 
     pub(super) async fn put(

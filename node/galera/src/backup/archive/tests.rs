@@ -139,6 +139,13 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     assert!(store.choose(at(3590), None).await.is_err());
     assert_eq!(store.choose(at(9010), None).await, Ok(at(9020)));
 
+    let listing = store.list("19700101-02").await.unwrap();
+    let is_coming = |piece, own: Option<i64>, hours| {
+        listing.is_coming(at(piece), own.map(at), Duration::from_hours(hours))
+    };
+    assert!(is_coming(9020, None, 1) && !is_coming(9020, None, 0));
+    assert!(!is_coming(9000, None, 1) && !is_coming(9020, Some(9010), 1));
+
     let stored = store.clone().get(at(3590), at(3610)).await.unwrap();
     assert_eq!((stored.chunks.len(), stored.end.len()), (2, 50));
     let name = "binlog/10.11/19700101-00/3590000000-3610000000";
