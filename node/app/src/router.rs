@@ -14,7 +14,7 @@ use quartet_topology::MoreMetrics;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -190,7 +190,13 @@ impl ShardPorts {
 
 /// Clients get their own threads, so that they cannot delay the leases. These last until the process ends.
 pub(crate) fn client_threads() -> anyhow::Result<&'static Handle> {
-    Ok(Box::leak(Box::new(Runtime::new().context("cannot start threads")?)).handle())
+    let mut threads = Builder::new_multi_thread();
+    // Threads that share a few cores spend their time waking each other, so one core is left to the rest.
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        threads
+            .worker_threads(std::thread::available_parallelism().map_or(1, |cores| cores.get().max(2) - 1));
+    }
+    Ok(Box::leak(Box::new(threads.enable_all().build().context("cannot start threads")?)).handle())
 }
 
 /// Passes the first signal on after [`LEAVE_SERVICE`], and a second one at once.

@@ -14,7 +14,7 @@ use super::cluster::{Cluster, Layout, connect};
 
 /// A part of each request of a commit, in order. The third is the decision.
 const REQUESTS: [&str; 4] =
-    ["quartet.decisions (id) VALUES", "PREPARE TRANSACTION", "END; COMMIT", "COMMIT PREPARED"];
+    ["quartet.decisions (id) VALUES", "PREPARE TRANSACTION", "warning; COMMIT", "COMMIT PREPARED"];
 /// Steps are counted in halves: a request is on its way, then its response is.
 const DECIDED: usize = 5;
 

@@ -55,6 +55,8 @@ pub enum Step {
     Begin,
     Commit,
     Rollback,
+    /// PREPARE TRANSACTION.
+    Prepare,
     Savepoint(String),
     Release(String),
     RollbackTo(String),
@@ -230,6 +232,7 @@ fn transaction(step: &TransactionStmt) -> Result<Step, SqlError> {
         Kind::TransStmtBegin | Kind::TransStmtStart => Ok(Step::Begin),
         Kind::TransStmtCommit => Ok(Step::Commit),
         Kind::TransStmtRollback => Ok(Step::Rollback),
+        Kind::TransStmtPrepare => Ok(Step::Prepare),
         Kind::TransStmtSavepoint => Ok(Step::Savepoint(name)),
         Kind::TransStmtRelease => Ok(Step::Release(name)),
         Kind::TransStmtRollbackTo => Ok(Step::RollbackTo(name)),

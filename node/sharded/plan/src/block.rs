@@ -15,10 +15,7 @@ const LOOKUPS: &str = "to_regclass to_regtype to_regproc to_regnamespace to_regr
 
 /// The DDL in the block. `None` if it has none, or does anything else.
 pub(super) fn definitions(block: &DoStmt) -> Option<Vec<Statement>> {
-    let body = block.args.iter().find_map(|argument| match argument.node.as_ref()? {
-        NodeEnum::DefElem(it) if it.defname == "as" => names(std::slice::from_ref(it.arg.as_deref()?)).pop(),
-        _ => None,
-    })?;
+    let body = body(block)?;
     let mut tokens = tokens(&body);
     tokens.retain(|token| !matches!(token.token(), Token::SqlComment | Token::CComment));
     let mut found = Vec::new();
@@ -44,6 +41,13 @@ pub(super) fn definitions(block: &DoStmt) -> Option<Vec<Statement>> {
         }
     }
     (!found.is_empty()).then_some(found)
+}
+
+pub(super) fn body(block: &DoStmt) -> Option<String> {
+    block.args.iter().find_map(|argument| match argument.node.as_ref()? {
+        NodeEnum::DefElem(it) if it.defname == "as" => names(std::slice::from_ref(it.arg.as_deref()?)).pop(),
+        _ => None,
+    })
 }
 
 fn is_equal_everywhere(condition: &str) -> bool {

@@ -12,7 +12,7 @@ const STARTS: [&str; 8] = ["select", "perform", "with", "insert", "update", "del
 
 #[derive(Debug, Default)]
 pub struct Body {
-    statements: Vec<Statement>,
+    pub(crate) statements: Vec<Statement>,
     /// Words that may name a table in a place that was not understood.
     unclear: BTreeSet<String>,
 }
@@ -20,11 +20,9 @@ pub struct Body {
 impl Body {
     /// For a trigger, `key` is the sharding column of its table. `NEW.key` and `OLD.key` then become `$1`.
     pub fn read(text: &str, key: Option<&str>) -> Self {
-        use pg_query::protobuf::Token::{CComment, SqlComment};
         let mut words: Vec<&str> = Vec::new();
-        for token in tokens(text).iter().filter(|token| !matches!(token.token(), CComment | SqlComment)) {
-            let word = text.get(token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize);
-            words.push(word.unwrap_or(";"));
+        for word in spelled(text) {
+            words.push(word);
             if let [.., row, ".", column] = words[..]
                 && (is(row, "new") || is(row, "old"))
                 && key.is_some_and(|key| name_of(column) == key)
@@ -125,6 +123,14 @@ impl Body {
     }
 }
 
+/// The tokens as they are written, without comments.
+pub(crate) fn spelled(text: &str) -> Vec<&str> {
+    use pg_query::protobuf::Token::{CComment, SqlComment};
+    let all = tokens(text).into_iter().filter(|token| !matches!(token.token(), CComment | SqlComment));
+    all.map(|it| text.get(it.start.unsigned_abs() as usize..it.end.unsigned_abs() as usize).unwrap_or(";"))
+        .collect()
+}
+
 /// Without what PL/pgSQL adds to a statement: PERFORM, and INTO with its variables.
 fn as_sql(statement: &[&str]) -> String {
     let mut words: Vec<&str> =
@@ -140,11 +146,11 @@ fn as_sql(statement: &[&str]) -> String {
     words.join(" ")
 }
 
-fn is(word: &str, keyword: &str) -> bool {
+pub(crate) fn is(word: &str, keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword)
 }
 
-fn name_of(word: &str) -> String {
+pub(crate) fn name_of(word: &str) -> String {
     word.strip_prefix('"')
         .and_then(|word| word.strip_suffix('"'))
         .map_or_else(|| word.to_lowercase(), str::to_owned)

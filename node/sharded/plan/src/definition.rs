@@ -114,6 +114,31 @@ impl Statement {
         ))
     }
 
+    /// Rejects DDL that stored code has run on shard 0, if the other shards cannot repeat it afterwards.
+    pub fn check_repeatable(&self, schema: &Schema) -> Result<(), SqlError> {
+        self.check_support(schema.shards)?;
+        if matches!(
+            self.node,
+            NodeEnum::CreateExtensionStmt(_) | NodeEnum::AlterExtensionStmt(_) | NodeEnum::DoStmt(_)
+        ) {
+            let why = "this command in a function would run on only one shard";
+            return Err(SqlError::unsupported(why, "Send it to the router as a statement of its own."));
+        }
+        self.check_unsharded(schema, "DDL in a function")?;
+        self.check_definition(schema)
+    }
+
+    /// Whether the code of a DO or CALL may end transactions.
+    pub fn code_commits(&self, effects: Effects) -> bool {
+        let is_end = |word: &String| word == "call" || word.ends_with("commit") || word.ends_with("rollback");
+        effects.has_any(Effects::COMMITS)
+            || self
+                .scan
+                .functions
+                .iter()
+                .any(|it| it.starts_with("pg_temp") || (self.scan.is_block && is_end(it)))
+    }
+
     /// For ATTACH PARTITION to a sharded table: the quoted name of the partition, and the table's rule.
     pub fn attached<'a>(&self, schema: &'a Schema) -> Option<(String, &'a Sharding)> {
         let NodeEnum::AlterTableStmt(alter) = &self.node else { return None };

@@ -6,7 +6,7 @@ const XML_SOURCES: [&str; 5] = ["query", "cursor", "table", "schema", "database"
 
 /// A set of the constants below.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Effects(u8);
+pub struct Effects(u16);
 
 impl Effects {
     /// Uses a sharded table, of which it sees only one shard.
@@ -25,14 +25,27 @@ impl Effects {
     pub const UNNAMED_SETTING: Self = Self(64);
     /// Leaves state on the connection that PostgreSQL does not show.
     pub const HIDDEN_STATE: Self = Self(128);
+    /// Uses a sequence or a large object in a way for which shard 0 cannot lend values to another shard.
+    pub const UNLENDABLE: Self = Self(256);
+    /// Runs DDL.
+    pub const DEFINES: Self = Self(512);
+    /// Ends transactions.
+    pub const COMMITS: Self = Self(1024);
 
     /// The effects of one of PostgreSQL's own functions.
     pub fn of_builtin(name: &str) -> Self {
         match name {
-            "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => Self::SEQUENCE,
-            "lo_create" | "lo_creat" | "lo_from_bytea" | "lo_get" | "lo_put" | "lo_open" | "lo_unlink" => {
-                Self::SEQUENCE
-            }
+            "nextval" | "currval" => Self::SEQUENCE,
+            "lastval"
+            | "setval"
+            | "pg_sequence_last_value"
+            | "lo_create"
+            | "lo_creat"
+            | "lo_from_bytea"
+            | "lo_get"
+            | "lo_put"
+            | "lo_open"
+            | "lo_unlink" => Self::SEQUENCE | Self::UNLENDABLE,
             "set_config" => Self::SETTING,
             "setseed" | "dblink_connect" | "dblink_connect_u" => Self::HIDDEN_STATE,
             "ts_stat" => Self::DYNAMIC,
@@ -53,7 +66,7 @@ impl Effects {
 
     /// Those that concern the session, not the choice of a shard.
     pub(crate) fn on_session(self) -> Self {
-        Self(self.0 & !(Self::SHARDED | Self::SEQUENCE | Self::LOCK).0)
+        Self(self.0 & !(Self::SHARDED | Self::SEQUENCE | Self::UNLENDABLE | Self::LOCK).0)
     }
 
     /// Whether the code must run on shard 0.

@@ -121,6 +121,14 @@ pub struct Parameters<'a> {
 }
 
 impl Parameters<'_> {
+    /// A value of the key that is known to be on another shard.
+    pub(super) fn elsewhere(&self, key: &Key, rule: &crate::Sharding, shard: u16) -> Option<String> {
+        self.values(key)?.into_iter().find_map(|value| match value.cast(rule.key) {
+            Value::Text(text) if rule.shard_of(&text)? != shard => Some(text),
+            _ => None,
+        })
+    }
+
     fn value(&self, key: &Key) -> Value {
         match key {
             Key::Null => Value::Null,
@@ -198,7 +206,7 @@ impl Keys {
     }
 
     /// `None` if a key is not known.
-    pub(super) fn known_shards(
+    fn known_shards(
         references: &[TableReference],
         schema: &Schema,
         parameters: Parameters<'_>,

@@ -6,7 +6,7 @@
 //! | module | |
 //! |---|---|
 //! | `statement`, `action`, `tree`, `scan` | parses a text, walks its syntax tree with the scopes of names, and lists what it contains |
-//! | `route`, `pruning`, `key`, `tenant` | the shards of a statement |
+//! | `route`, `pruning`, `key`, `tenant`, `routines` | the shards of a statement |
 //! | `local`, `view` | what shards can compute from their own rows |
 //! | `merge`, `fetch`, `moved`, `insert`, `evaluation` | the statements for several shards |
 //! | `catalog` | makes the planner's [`Schema`] from a shard's description. No other module imports it |
@@ -32,11 +32,13 @@ mod foreign_key;
 mod insert;
 mod key;
 mod local;
+mod lookup;
 mod merge;
 mod moved;
 mod placement;
 mod pruning;
 mod route;
+mod routines;
 mod scan;
 mod schema;
 mod shape;
@@ -61,6 +63,7 @@ pub use expression::only_reads;
 pub use fetch::{Fetch, Site, inline};
 pub use insert::Insert;
 pub use key::{Keys, Parameters};
+pub use lookup::Lookup;
 pub use merge::{Column, Merge};
 pub use moved::{Carrier, MOVED_SQL, Stored, WEIGHT_BYTES};
 pub use placement::{Hash, KeyType, Method, Placement, Sharding};
@@ -71,7 +74,7 @@ pub use schema::{RelationEffects, Schema, Table};
 pub use shape::Shape;
 pub use statement::{Statement, read, read_one, tokens};
 pub use template::{Parsed, Templates, may_have_template};
-pub use tenant::{KEY_SETTINGS, plan_for_key, shard_of_key};
+pub use tenant::{KEY_SETTINGS, effects_for_key, plan_for_key, shard_of_key, with_lent_values};
 pub use utility::{Outline, TableCopy, read_part};
 pub use view::ShardedView;
 pub use words::is_custom_setting;
@@ -109,6 +112,8 @@ pub enum Strategy {
     Identical,
     /// INSERT that sends each row to its shard.
     Split(Box<Insert>),
+    /// INSERT whose query returns only rows of its own shard. With the text that each shard runs.
+    Local(String),
     /// Shard 0 runs the statement with the rows of a [`Fetch`].
     Fetched,
     /// UPDATE, DELETE or MERGE: each shard runs it for its own rows of the target, with the rows of a [`Fetch`].

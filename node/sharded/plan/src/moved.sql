@@ -29,3 +29,14 @@ LANGUAGE sql STABLE AS $$
     SELECT pg_catalog.unnest(CASE WHEN step <= batches THEN quartet.batch(batch, prefix, step) END)
     FROM pg_catalog.generate_series(1, steps) AS step) AS every_batch (moved)
 $$;
+
+-- Rows as a text that gives the same values whatever the session has set.
+CREATE OR REPLACE FUNCTION quartet.packed(batch anyarray) RETURNS text LANGUAGE sql STABLE
+SET DateStyle = ISO SET IntervalStyle = iso_8601 SET extra_float_digits = 3 AS 'SELECT batch::pg_catalog.text';
+
+-- Tells the router that a statement has its snapshot. No setting holds back INFO.
+CREATE OR REPLACE FUNCTION quartet.started() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RAISE INFO 'started' USING CONSTRAINT = 'quartet_started';
+  RETURN true;
+END $$;

@@ -74,7 +74,15 @@ pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Res
             None => Strategy::Fetched,
         }),
         (_, None) => Ok(Strategy::Fetched),
-        (NodeEnum::InsertStmt(_), _) if needs_first => Ok(Strategy::Evaluated),
+        (NodeEnum::InsertStmt(insert), Some(table)) if needs_first => {
+            let is_plain = !uses_first_shard(schema, statement)
+                && !statement.scan.locks
+                && table.check_triggers().is_ok();
+            Ok(is_plain
+                .then(|| insert::on_each_shard(schema, &proof, insert))
+                .flatten()
+                .map_or(Strategy::Evaluated, Strategy::Local))
+        }
         (NodeEnum::InsertStmt(insert), Some(table)) => {
             table.check_triggers().map(|()| Strategy::Split(Box::new(Insert::new(insert))))
         }

@@ -1,6 +1,7 @@
 //! The planner's view of a database.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use quartet_client::sharding::bare;
 use quartet_pgwire::{SqlError, SqlState};
@@ -31,6 +32,7 @@ pub struct Schema {
     pub functions: HashMap<String, Effects>,
     /// Operators, aggregates, types and fields of rows that run functions with effects.
     pub implied: HashMap<String, Effects>,
+    pub routines: Arc<crate::routines::Routines>,
 }
 
 #[derive(Clone, Debug)]

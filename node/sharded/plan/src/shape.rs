@@ -16,6 +16,8 @@ pub struct Shape {
     /// Columns of a distributed table whose default only shard 0 may compute: it uses a sequence, or would differ
     /// between the copies of a reference table.
     pub central: Vec<String>,
+    /// A table without partitions and row security.
+    pub is_plain: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -47,9 +49,13 @@ impl Shape {
     /// An item of FROM with the rows in the array `$parameter`. The names follow the positions that the rows were made
     /// with, also if the table has changed since.
     pub(super) fn rows_in(&self, parameter: usize, stored: Stored) -> String {
+        self.named(&stored.table(&self.path, parameter))
+    }
+
+    pub(super) fn named(&self, rows: &str) -> String {
         let names: Vec<String> = self.columns.iter().map(|column| escape_identifier(&column.name)).collect();
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        format!("{} AS quartet_rows{names}", stored.table(&self.path, parameter))
+        format!("{rows} AS quartet_rows{names}")
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parses statements.
 
+use std::sync::Arc;
+
 use pg_query::NodeEnum;
 use pg_query::protobuf::{ScanToken, TransactionStmtKind};
 use quartet_pgwire::{SqlError, SqlState};
@@ -22,6 +24,8 @@ pub struct Statement {
     pub depth: Depth,
     pub scan: Scan,
     pub action: Action,
+    /// What a shard can run in its place.
+    pub lookup: Option<Arc<crate::Lookup>>,
 }
 
 /// The tokens of a text, and one after its end. None if it is not valid.
@@ -92,7 +96,7 @@ impl Statement {
         if creates_table(&node) && scan.temporary.is_some() && matches!(action, Action::AllShards(_)) {
             action = Action::Query;
         }
-        Self { text: text.to_owned(), offset, node, depth, scan, action }
+        Self { text: text.to_owned(), offset, node, depth, scan, action, lookup: None }
     }
 
     /// Rejects what is never supported, and what is supported only if there is one shard.

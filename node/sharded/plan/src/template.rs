@@ -10,8 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use pg_query::NodeEnum;
 use pg_query::protobuf::{AStar, Token};
-use quartet_pgwire::{Bind, SqlError};
+use quartet_pgwire::{Bind, SqlError, Type};
 
+use super::lookup::Lookup;
 use super::schema::Location;
 use super::{Action, Keys, Parameters, Plan, Route, Schema, Statement, is_now_input, only_reads, tokens};
 
@@ -22,7 +23,7 @@ const GENERATION_BYTES: usize = 64 << 10;
 
 /// Values by their texts. One that is not used for two generations is dropped.
 #[derive(Debug)]
-struct Recent<T>(Mutex<Generations<T>>);
+pub(crate) struct Recent<T, const BYTES: usize = GENERATION_BYTES>(Mutex<Generations<T>>);
 
 #[derive(Debug)]
 struct Generations<T> {
@@ -31,14 +32,14 @@ struct Generations<T> {
     new_bytes: usize,
 }
 
-impl<T> Default for Recent<T> {
+impl<T, const BYTES: usize> Default for Recent<T, BYTES> {
     fn default() -> Self {
         Self(Mutex::new(Generations { new: HashMap::new(), old: HashMap::new(), new_bytes: 0 }))
     }
 }
 
-impl<T> Recent<T> {
-    fn get(&self, text: &str) -> Option<Arc<T>> {
+impl<T, const BYTES: usize> Recent<T, BYTES> {
+    pub(crate) fn get(&self, text: &str) -> Option<Arc<T>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(value) = all.new.get(text) {
             return Some(value.clone());
@@ -48,9 +49,9 @@ impl<T> Recent<T> {
         Some(self.insert(text, value))
     }
 
-    fn insert(&self, text: &str, value: Arc<T>) -> Arc<T> {
+    pub(crate) fn insert(&self, text: &str, value: Arc<T>) -> Arc<T> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.new_bytes > GENERATION_BYTES {
+        if all.new_bytes > BYTES {
             (all.old, all.new_bytes) = (std::mem::take(&mut all.new), 0);
         }
         all.new_bytes += text.len();
@@ -84,16 +85,24 @@ impl Parsed {
 
 /// The plans for one schema. `None`: statements of this form must be parsed.
 #[derive(Debug, Default)]
-pub struct Templates(Recent<Option<(Statement, Plan)>>);
+pub struct Templates(Recent<Option<Template>>);
+
+#[derive(Debug)]
+struct Template {
+    statement: Statement,
+    plan: Plan,
+    /// With literals of these types, it is a [`Lookup`].
+    lookup: Option<Vec<u32>>,
+}
 
 impl Templates {
     /// The statement without its syntax tree, and a plan that needs none.
     pub fn plan(&self, schema: &Schema, text: &str) -> Option<(Statement, Plan)> {
-        let (template, bind) = without_literals(text)?;
+        let (template, bind, types) = without_literals(text)?;
         let known = self.0.get(&template);
         let known =
             known.unwrap_or_else(|| self.0.insert(&template, Arc::new(plan_template(schema, &template))));
-        let (statement, plan) = (*known).as_ref()?;
+        let Template { statement, plan, lookup } = (*known).as_ref()?;
         let parameters = Parameters { bind: &bind, types: &[] };
         let route = match &plan.route {
             Route::FirstShard => Route::FirstShard,
@@ -104,12 +113,15 @@ impl Templates {
             _ => return None,
         };
         let plan = Plan { route, reads: plan.reads, effects: plan.effects };
-        Some((Statement { text: text.to_owned(), ..statement.clone() }, plan))
+        // A backslash in a string may depend on a setting.
+        let is_lookup = plan.reads && lookup.as_ref() == Some(&types) && !text.contains('\\');
+        let lookup = is_lookup.then(|| Arc::new(Lookup { sql: template, types, bind }));
+        Some((Statement { text: text.to_owned(), lookup, ..statement.clone() }, plan))
     }
 }
 
 /// Only for statements whose literals matter to the router as keys and in no other way.
-fn plan_template(schema: &Schema, template: &str) -> Option<(Statement, Plan)> {
+fn plan_template(schema: &Schema, template: &str) -> Option<Template> {
     let [mut statement] = <[Statement; 1]>::try_from(super::read(template).ok()?).ok()?;
     let scan = &statement.scan;
     let is_plain = statement.action == Action::Query
@@ -121,9 +133,10 @@ fn plan_template(schema: &Schema, template: &str) -> Option<(Statement, Plan)> {
     let plan = is_plain.then(|| super::plan(schema, &statement).ok()).flatten();
     // A SELECT that uses a sequence, through a view, is recognized by its syntax tree.
     let plan = plan.filter(|plan| plan.reads || scan.changes > 0);
+    let lookup = statement.depth.with_stack(|| super::lookup::types(schema, &statement));
     statement.depth.with_stack(|| statement.node = NodeEnum::AStar(AStar {}));
     (statement.text, statement.offset) = (String::new(), 0);
-    Some((statement, plan.filter(|plan| !plan.effects.changes_session())?))
+    Some(Template { statement, plan: plan.filter(|plan| !plan.effects.changes_session())?, lookup })
 }
 
 pub fn may_have_template(text: &str) -> bool {
@@ -132,10 +145,10 @@ pub fn may_have_template(text: &str) -> bool {
         && ["select", "insert", "update", "delete"].iter().any(|word| start.eq_ignore_ascii_case(word))
 }
 
-/// The template of a text, and the values of its parameters.
-fn without_literals(text: &str) -> Option<(String, Bind)> {
+/// The template of a text, and the values and types of its parameters.
+fn without_literals(text: &str) -> Option<(String, Bind, Vec<u32>)> {
     let (mut template, mut bind) = (String::with_capacity(text.len() + 16), Bind::default());
-    let (mut copied, mut before) = (0, Token::Nul);
+    let (mut copied, mut before, mut types) = (0, Token::Nul, Vec::new());
     for token in tokens(text) {
         let (kind, span) =
             (token.token(), token.start.unsigned_abs() as usize..token.end.unsigned_abs() as usize);
@@ -159,12 +172,13 @@ fn without_literals(text: &str) -> Option<(String, Bind)> {
             }
             _ => continue,
         };
+        types.push(if kind == Token::Sconst { 0 } else { Type::INT8.oid() });
         bind.values.push(Some(Bytes::copy_from_slice(value.as_bytes())));
         write!(template, "{} ${}{cast} ", text.get(copied..span.start)?, bind.values.len()).ok()?;
         copied = span.end;
     }
     template.push_str(text.get(copied..)?);
-    Some((template, bind))
+    Some((template, bind, types))
 }
 
 /// After other tokens, a literal may be part of the syntax, as in `interval '1 day'`.

@@ -4,12 +4,13 @@ use pg_query::protobuf::Token;
 use quartet_client::sharding::bare;
 use quartet_pgwire::{SqlError, SqlState};
 
+use crate::body::name_of;
 use crate::effects::Effects;
 use crate::key::{Keys, Parameters};
 use crate::scan::Scan;
 use crate::schema::{Location, Schema};
 use crate::statement::{Statement, tokens};
-use crate::{Plan, Route, pruning};
+use crate::{Plan, Route};
 
 /// The only settings of Quartet that clients may change.
 pub const KEY_SETTINGS: [&str; 2] = ["quartet.key", "quartet.table"];
@@ -70,44 +71,35 @@ pub fn plan_for_key(
         Location::Reference => !scan.targets.contains(name),
         Location::FirstShard | Location::Catalog => false,
     };
-    // The words of a block may name tables.
-    let words = || scan.functions.iter().filter(|_| scan.is_block);
-    let uses_rows = schema.called(scan).has_any(Effects::SHARDED)
-        || words().any(|it| schema.table(it).is_some() || schema.partial.contains(it));
-    let draws = |word: &String| {
-        word == "execute"
-            || (schema.partial.contains(word)
-                && words().any(|it| ["insert", "merge", "default"].contains(&&it[..])))
-            || schema.shapes.get(word).is_some_and(|shape| !shape.central.is_empty())
-            || schema.relations.get(word).is_some_and(|it| (it.read | it.write).needs_first_shard())
-    };
-    let needs_first =
-        schema.called(&Scan { is_block: false, ..scan.clone() }).needs_first_shard() || words().any(draws);
-    if uses_rows && needs_first {
-        let why = "code that runs with quartet.key cannot use a sequence, an advisory lock or EXECUTE";
+    let code = effects_for_key(schema, statement);
+    let uses_rows = code.has_any(Effects::SHARDED | Effects::DYNAMIC);
+    // Only stored functions are rewritten to take lent values.
+    let draws = scan.functions.iter().any(|name| Effects::of_builtin(bare(name)).has_any(Effects::SEQUENCE));
+    let needs_first = draws || code.has_any(Effects::LOCK | Effects::UNLENDABLE);
+    if code.has_any(Effects::SHARDED) && needs_first {
+        let why = "with quartet.key, code cannot use advisory locks or large objects, and sequences only in defaults and \
+                   with nextval() or currval() in a stored function";
         return Err(SqlError::unsupported(
             why,
             "They need shard 0. Take the value or the lock in a statement before, and pass it on.",
         ));
     }
     if needs_first
-        || schema.uses_central_default(scan)
         || !scan.relations.iter().all(is_near)
-        || (scan.relations.is_empty() && !uses_rows)
+        || (!uses_rows && (code.needs_first_shard() || scan.relations.is_empty()))
     {
         return Ok(None);
     }
     schema.check_relations(scan)?;
     crate::route::check_guards(schema, statement)?;
-    let mut references = statement.depth.with_stack(|| pruning::references(schema, statement));
-    references.retain(|it| it.keys.is_some());
-    if Keys::known_shards(&references, schema, parameters)
-        .is_some_and(|shards| shards.iter().any(|it| *it != shard))
-    {
-        let why = "the statement names a key of another shard than that of quartet.key";
+    let keys = schema.routines.keys(schema, statement);
+    if let Some(key) = keys.iter().find_map(|(rule, key)| parameters.elsewhere(key, rule, shard)) {
+        let why = format!(
+            "the statement or its code names the key {key}, which is on another shard than quartet.key"
+        );
         return Err(SqlError::unsupported(
             why,
-            "Run it before SET LOCAL quartet.key, or after SET LOCAL quartet.key = ''.",
+            "Use a statement for each key, and set quartet.key before each.",
         ));
     }
     Ok(Some(Plan {
@@ -115,4 +107,45 @@ pub fn plan_for_key(
         reads: false,
         effects,
     }))
+}
+
+/// What the code and the defaults of a statement do. Unlike in its plan, a DO block counts by its words.
+pub fn effects_for_key(schema: &Schema, statement: &Statement) -> Effects {
+    let scan = &statement.scan;
+    let when = |is_so: bool, effects| if is_so { effects } else { Effects::default() };
+    let inserts = ["insert", "merge", "default"].iter().any(|word| scan.functions.contains(*word));
+    let of_word = |word: &String| {
+        let is_view = schema.partial.contains(word);
+        let has_sequence = is_view || schema.shapes.get(word).is_some_and(|shape| !shape.central.is_empty());
+        when(word == "execute", Effects::DYNAMIC)
+            | when(is_view || schema.table(word).is_some(), Effects::SHARDED)
+            | when(inserts && has_sequence, Effects::SEQUENCE)
+            | schema.relations.get(word).map(|it| it.read | it.write).unwrap_or_default()
+    };
+    schema.called(&Scan { is_block: false, ..scan.clone() })
+        | when(schema.uses_central_default(scan), Effects::SEQUENCE)
+        | scan.functions.iter().filter(|_| scan.is_block).map(of_word).collect()
+}
+
+/// Replaces `nextval` and `currval` with the functions that take values which shard 0 has lent.
+pub fn with_lent_values(sql: &str) -> String {
+    let spans: Vec<_> = tokens(sql)
+        .iter()
+        .map(|it| it.start.unsigned_abs() as usize..it.end.unsigned_abs() as usize)
+        .collect();
+    let word =
+        |at: usize| spans.get(at).and_then(|span| sql.get(span.clone())).map(name_of).unwrap_or_default();
+    let (mut lent, mut copied) = (String::new(), 0);
+    for at in
+        (0..spans.len()).filter(|at| matches!(&word(*at)[..], "nextval" | "currval") && word(at + 1) == "(")
+    {
+        let first = match (&word(at.wrapping_sub(2))[..], &word(at.wrapping_sub(1))[..]) {
+            ("pg_catalog", ".") => at - 2,
+            (_, ".") => continue,
+            _ => at,
+        };
+        lent.extend([&sql[copied..spans[first].start], "quartet."]);
+        copied = spans[at].start;
+    }
+    lent + &sql[copied..]
 }

@@ -65,6 +65,17 @@ impl ShardedView {
         Some(Self { table, shape, base: Some(like.name.clone()), can_insert })
     }
 
+    /// Like [`Self::new`], for a query that reads only the view `inner`.
+    pub fn over(inner: Self, schema: &Schema, name: &str, query: &Statement, is_plain: bool) -> Option<Self> {
+        let (base, can_insert) = (inner.base.clone(), inner.can_insert);
+        let mut part = schema.with_views(&query.scan, vec![inner]);
+        part.shapes.insert(name.to_owned(), schema.shapes.get(name)?.clone());
+        // The query of `inner` is known to only read.
+        part.relations.clear();
+        let view = Self::new(&part, name, query, is_plain)?;
+        Some(Self { base: view.base.and(base), can_insert: view.can_insert && can_insert, ..view })
+    }
+
     pub fn name(&self) -> &str {
         &self.table.name
     }
@@ -89,6 +100,7 @@ impl Schema {
             blocked: self.blocked.clone(),
             functions: self.functions.clone(),
             implied: self.implied.clone(),
+            routines: self.routines.clone(),
             ..Self::default()
         };
         for ShardedView { table, shape, base, can_insert } in views {

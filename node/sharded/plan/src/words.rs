@@ -59,7 +59,19 @@ pub(crate) fn own_effects(body: &str, settings: &mut BTreeSet<String>) -> Effect
             }
         }
     }
-    effects | unnamed_settings(body)
+    effects | unnamed_settings(body) | commands(body)
+}
+
+/// Strings do not count: they need EXECUTE to become DDL, and cannot end a transaction.
+fn commands(body: &str) -> Effects {
+    let of = |pair: &[&str]| match pair {
+        ["create" | "alter" | "drop" | "grant" | "revoke", _]
+        | ["comment", "on"]
+        | ["refresh", "materialized"] => Effects::DEFINES,
+        ["commit" | "rollback", _] => Effects::COMMITS,
+        _ => Effects::default(),
+    };
+    crate::body::spelled(&body.to_lowercase()).windows(2).map(of).collect()
 }
 
 /// Looks for `set_config` with anything but a constant as the name.

@@ -1,8 +1,13 @@
 //! Finds the effects of stored code. Calls are found by their names, so the result errs on the safe side. Pure.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, LazyLock};
+
+use pg_query::NodeEnum;
+use pg_query::protobuf::AStar;
 
 use super::snapshot::{Part, Snapshot, Use};
+use crate::template::Recent;
 use crate::words::{own_effects, words};
 use crate::{Body, Effects, RelationEffects, Schema};
 
@@ -18,27 +23,69 @@ pub(super) struct Code {
     pub(super) settings: BTreeSet<String>,
 }
 
+/// What the text of a function says, whatever else the database has.
+struct Reading {
+    words: BTreeSet<String>,
+    relations: BTreeSet<String>,
+    settings: BTreeSet<String>,
+    effects: Effects,
+    /// Without its syntax trees.
+    body: Body,
+}
+
+impl Reading {
+    /// Remembered, because all functions are looked at after each DDL.
+    fn of(text: &str) -> Arc<Self> {
+        static KNOWN: LazyLock<Recent<Reading, { 512 << 10 }>> = LazyLock::new(Recent::default);
+        KNOWN.get(text).unwrap_or_else(|| {
+            let (mut body, mut settings) = (Body::read(text, None), BTreeSet::new());
+            for statement in &mut body.statements {
+                statement.depth.with_stack(|| statement.node = NodeEnum::AStar(AStar {}));
+            }
+            let (effects, relations) =
+                (own_effects(text, &mut settings), body.relations().cloned().collect());
+            KNOWN.insert(
+                text,
+                Arc::new(Self {
+                    words: BTreeSet::from_iter(words(text)),
+                    relations,
+                    settings,
+                    effects,
+                    body,
+                }),
+            )
+        })
+    }
+}
+
 impl Code {
     /// `sharded`: the names of relations whose rows are on several shards. `tables` has the shapes.
     pub(super) fn new(snapshot: &Snapshot, sharded: &BTreeSet<&str>, tables: &Schema) -> Self {
         let mut code = Self::default();
         let mut bodies = Vec::new();
         for function in &snapshot.opaque {
-            let state = if function.interpreted { Effects::HIDDEN_STATE } else { Effects::default() };
+            let state = if function.interpreted {
+                Effects::HIDDEN_STATE | Effects::COMMITS
+            } else {
+                Effects::default()
+            };
             *code.functions.entry(function.name.clone()).or_default() |= Effects::DYNAMIC | state;
         }
         let sequences: BTreeSet<_> =
             snapshot.relations.iter().filter(|it| it.sequence).map(|it| &it.name).collect();
         for function in &snapshot.functions {
-            let words = words(&function.body);
-            let body = Body::read(&function.body, None);
-            let mut own = own_effects(&function.body, &mut code.settings);
+            let reading = Reading::of(&function.body);
+            let (body, mut own) = (&reading.body, reading.effects);
+            code.settings.extend(reading.settings.iter().cloned());
             if body.uses_central_default(tables) || body.relations().any(|name| sequences.contains(name)) {
                 own |= Effects::SEQUENCE;
             }
+            // The description shows the calls of a parsed body without arguments. Such a body is not rewritten.
+            if ["nextval();", "currval();"].iter().any(|call| function.body.contains(call)) {
+                own |= Effects::SEQUENCE | Effects::UNLENDABLE;
+            }
             *code.functions.entry(function.name.clone()).or_default() |= own;
-            let relations: BTreeSet<String> = body.relations().cloned().collect();
-            bodies.push((function, BTreeSet::from_iter(words), relations, body));
+            bodies.push((function, reading));
         }
         // Repeated, because functions and views use each other.
         loop {
@@ -46,7 +93,8 @@ impl Code {
             code.add_implied(snapshot);
             code.add_relations(snapshot, sharded);
             let named = code.by_word();
-            for (function, words, relations, body) in &bodies {
+            for (function, reading) in &bodies {
+                let Reading { words, relations, body, .. } = &**reading;
                 let mut found: Effects = words.iter().filter_map(|word| named.get(word).copied()).collect();
                 found |= code.of_operators(&function.body);
                 found |= relations.iter().map(|name| code.of_relation(name, sharded)).collect();

@@ -3,9 +3,13 @@
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
 -- that must be rewritten are printed, and defaults, which need no table for it. It also runs in clients' sessions,
 -- whose settings for the planner must not make it slow.
-CREATE OR REPLACE FUNCTION quartet.describe() RETURNS json LANGUAGE plpgsql STABLE
+--
+-- The first row has all but the relations. Each of those has its own, without a description if its stamp is `known`.
+CREATE OR REPLACE FUNCTION quartet.describe_changes(known int8[])
+RETURNS TABLE (subject oid, version int8, owned boolean, description text) LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET max_parallel_workers_per_gather = 0
 SET enable_mergejoin = off SET enable_nestloop = on SET enable_hashjoin = on SET enable_seqscan = on SET enable_indexscan = on
+SET work_mem = '32MB' SET plan_cache_mode = force_generic_plan
 SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
 DECLARE
   -- A node tree that reads the shard's own time.
@@ -13,7 +17,7 @@ DECLARE
     'transaction_timestamp'::regproc::oid);
   -- A function or relation in a node tree.
   named CONSTANT text := ':(funcid|opfuncid|aggfnoid|winfnoid|relid) (\d+)';
-BEGIN RETURN (
+BEGIN RETURN QUERY
 WITH RECURSIVE schemas AS (
   SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('quartet', 'information_schema')
 ), relations AS (
@@ -49,6 +53,11 @@ WITH RECURSIVE schemas AS (
   UNION SELECT typname, called FROM type_code JOIN types ON oid = type
   UNION SELECT proname, p.oid FROM pg_proc AS p JOIN pg_type ON pg_type.oid = proargtypes[0]
     WHERE p.oid >= 16384 AND pronargs - pronargdefaults <= 1 AND typtype IN ('c', 'p')
+), stamped AS MATERIALIZED (
+  SELECT *, stamp IN (SELECT unnest(known)) AS is_known FROM (
+    SELECT relations.*, stamp # (SELECT coalesce(bit_xor(hashtextextended(concat(proname, provolatile, called), type::int8)), 0)
+      FROM type_code JOIN pg_proc ON pg_proc.oid = called) AS stamp
+    FROM relations JOIN quartet.stamps() ON relation = oid) AS own
 ), trees (relation, part, tree) AS (
   SELECT adrelid, CASE attgenerated WHEN '' THEN 'default' ELSE 'check' END, adbin::text
     FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
@@ -69,22 +78,81 @@ WITH RECURSIVE schemas AS (
   FROM (
     SELECT DISTINCT relation, part, coalesce(proname, relname) AS name, proname IS NOT NULL AS function,
            coalesce(provolatile = 'v', false) AS volatile
-    FROM trees CROSS JOIN regexp_matches(tree, named, 'g') AS matched
+    FROM (SELECT * FROM trees WHERE relation = ANY (ARRAY(SELECT oid FROM stamped WHERE NOT is_known)) OFFSET 0) AS changed
+    CROSS JOIN regexp_matches(tree, named, 'g') AS matched
     LEFT JOIN pg_proc ON matched[1] <> 'relid' AND pg_proc.oid = matched[2]::oid
     LEFT JOIN pg_class ON matched[1] = 'relid' AND pg_class.oid = matched[2]::oid
   ) AS used WHERE name IS NOT NULL GROUP BY relation
 )
-SELECT json_build_object(
+SELECT 0::oid, 0::int8, false, json_build_object(
+  'defers_nothing', NOT EXISTS (SELECT FROM pg_trigger JOIN relations ON relations.oid = tgrelid WHERE tgdeferrable),
   'hash', (SELECT hash FROM quartet.state),
   'guarded', (SELECT guarded FROM quartet.state),
   'settings', (SELECT coalesce(json_object_agg(split_part(setting, '=', 1), substr(setting, strpos(setting, '=') + 1)), '{}')
     FROM pg_db_role_setting, unnest(setconfig) AS setting
     WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())),
-  'relations', (SELECT coalesce(json_agg(json_build_object(
+  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8,
+      'arguments', ARRAY(SELECT coalesce(proargnames[at], '') FROM generate_series(1, coalesce(cardinality(proargmodes), pronargs)) AS at
+        WHERE prokind = 'p' OR coalesce(proargmodes[at], 'i') IN ('i', 'b', 'v')),
+      'defaults', pronargdefaults,
+      'body', concat(prosrc, printed, E'\n;',
+      CASE WHEN prosqlbody::text ~ ':commandType [2-5]' THEN 'DELETE;' END, (
+      SELECT string_agg(coalesce(
+        (SELECT format('TABLE %I;', relname) FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
+        (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid
+          AND (printed IS NULL OR proname <> 'set_config'))), ' ')
+      FROM regexp_matches(concat(prosqlbody, proargdefaults), named, 'g') AS matched))) ORDER BY p.oid), '[]')
+    -- Only the printed body shows the name of a setting.
+    FROM functions AS p, LATERAL (SELECT CASE WHEN proargdefaults IS NULL AND prosqlbody::text !~ ':relid [1-9]'
+      AND prosqlbody::text ~ format(':funcid %s ', 'set_config'::regproc::oid) THEN pg_get_function_sqlbody(p.oid) END) AS own (printed)),
+  'opaque', ARRAY(SELECT json_build_object('name', proname, 'interpreted', interpreted) FROM opaque ORDER BY oid),
+  'implied', ARRAY(SELECT json_build_array(name, proname) FROM implied JOIN pg_proc ON oid = called ORDER BY name, proname),
+  'keeps_results', EXISTS (SELECT FROM functions JOIN pg_depend ON refclassid = 'pg_proc'::regclass AND refobjid = functions.oid
+    WHERE provolatile = 'i' AND pronargs = pronargdefaults AND (classid = 'pg_class'::regclass AND objsubid = 0
+      OR classid = 'pg_constraint'::regclass AND objid IN (SELECT oid FROM pg_constraint WHERE contypid <> 0))),
+  'objects', (SELECT coalesce(json_object_agg(name, oid::int8 ORDER BY oid), '{}') FROM (
+      SELECT oid, 'relation ' || oid::regclass FROM pg_class WHERE relnamespace IN (TABLE schemas)
+      UNION ALL SELECT oid, 'function ' || oid::regprocedure FROM pg_proc WHERE pronamespace IN (TABLE schemas)
+      UNION ALL SELECT oid, 'operator ' || oid::regoperator FROM pg_operator
+      UNION ALL SELECT oid, 'schema ' || oid::regnamespace FROM schemas
+      UNION ALL SELECT oid, 'role ' || oid::regrole FROM pg_roles
+      UNION ALL SELECT oid, 'collation ' || oid::regcollation FROM pg_collation
+      UNION ALL SELECT oid, 'configuration ' || oid::regconfig FROM pg_ts_config
+      UNION ALL SELECT oid, 'dictionary ' || oid::regdictionary FROM pg_ts_dict) AS objects (oid, name)
+    WHERE oid >= 16384 AND EXISTS (SELECT FROM (SELECT atttypid FROM pg_attribute WHERE attnum > 0 AND attrelid >= 16384
+        UNION ALL SELECT typbasetype FROM types) AS used
+      WHERE atttypid = ANY (ARRAY(SELECT oid FROM pg_type WHERE oid < 16384 AND typname ~ '^_?reg')))),
+  'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
+    SELECT r.oid::regclass::text AS path, '' AS body,
+           format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, adrelid)) AS sql
+      FROM (SELECT * FROM pg_attrdef WHERE adbin::text ~ clock OFFSET 0) AS defaults
+        JOIN relations AS r ON adrelid = r.oid JOIN pg_attribute ON attrelid = r.oid AND attnum = adnum
+      WHERE relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')
+    UNION ALL SELECT r.oid::regclass::text, '', concat(format('ALTER POLICY %I ON %s', polname, r.oid::regclass),
+           ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')')
+      FROM relations AS r JOIN pg_policy ON polrelid = r.oid
+      WHERE concat(polqual, polwithcheck) ~ clock AND pg_has_role(relowner, 'USAGE')
+    UNION ALL SELECT '', '', format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, pg_get_expr(typdefaultbin, 0))
+      FROM types WHERE typdefaultbin::text ~ clock AND pg_has_role(typowner, 'USAGE')
+    UNION ALL SELECT '', prosrc, pg_get_functiondef(p.oid) FROM functions AS p
+      WHERE (concat(prosqlbody, proargdefaults) ~ clock
+        OR prosrc ~* '(?<!quartet\."?)\m(now|transaction_timestamp|current_(timestamp|time|date)|localtime(stamp)?)\M')
+      AND pg_has_role(proowner, 'USAGE')
+      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')) AS timed),
+  'drawing', ARRAY(SELECT json_build_object('path', '', 'body', prosrc, 'sql', pg_get_functiondef(p.oid)) FROM functions AS p
+    WHERE prosrc ~* '(?<!quartet\.)\m(nextval|currval)\M' AND pg_has_role(proowner, 'USAGE')
+      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e') ORDER BY oid),
+  'types', (SELECT coalesce(json_agg(json_build_object(
+    'oid', oid::int8, 'path', oid::regtype::text, 'category', typcategory, 'base', typbasetype::int8) ORDER BY oid), '[]') FROM types),
+  'arrays', (SELECT json_object_agg(oid, typarray::int8 ORDER BY oid) FROM pg_type
+    WHERE typarray <> 0 AND typdelim = ',' AND typtype IN ('b', 'e', 'r') AND typsend <> 0)
+)::text
+UNION ALL SELECT oid, stamp, pg_has_role(relowner, 'USAGE'), NULL FROM stamped WHERE is_known
+UNION ALL SELECT r.oid, stamp, pg_has_role(relowner, 'USAGE'), json_build_object(
     'oid', r.oid::int8, 'name', relname, 'path', r.oid::regclass::text,
     'table', relkind IN ('r', 'p') AND NOT EXISTS (SELECT FROM pg_depend
       WHERE classid = 'pg_class'::regclass AND objid = r.oid AND deptype = 'e'),
-    'view', relkind = 'v', 'owned', pg_has_role(relowner, 'USAGE'), 'secured', relrowsecurity, 'forced', relforcerowsecurity,
+    'view', relkind = 'v', 'secured', relrowsecurity, 'forced', relforcerowsecurity,
     'partitioned', relkind = 'p', 'sequence', relkind = 'S',
     'watched', EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = r.oid AND stxnamespace = 'quartet'::regnamespace),
     'parents', ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = r.oid),
@@ -131,52 +199,13 @@ SELECT json_build_object(
     'foreign', ARRAY(SELECT json_build_object('name', conname, 'target', confrelid::int8, 'columns', conkey, 'targets', confkey,
         'cascades', confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
       FROM pg_constraint WHERE conrelid = r.oid AND contype = 'f' AND conparentid = 0 ORDER BY conname),
-    'uses', coalesce(uses.list, '[]')) ORDER BY r.oid), '[]')
-    FROM relations AS r LEFT JOIN uses ON uses.relation = r.oid),
-  'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8, 'body', concat(prosrc, printed, E'\n;',
-      CASE WHEN prosqlbody::text ~ ':commandType [2-5]' THEN 'DELETE;' END, (
-      SELECT string_agg(coalesce(
-        (SELECT format('TABLE %I;', relname) FROM pg_class WHERE matched[1] = 'relid' AND oid = matched[2]::oid),
-        (SELECT format('%I();', proname) FROM pg_proc WHERE matched[1] <> 'relid' AND oid = matched[2]::oid
-          AND (printed IS NULL OR proname <> 'set_config'))), ' ')
-      FROM regexp_matches(concat(prosqlbody, proargdefaults), named, 'g') AS matched))) ORDER BY p.oid), '[]')
-    -- Only the printed body shows the name of a setting.
-    FROM functions AS p, LATERAL (SELECT CASE WHEN proargdefaults IS NULL AND prosqlbody::text !~ ':relid [1-9]'
-      AND prosqlbody::text ~ format(':funcid %s ', 'set_config'::regproc::oid) THEN pg_get_function_sqlbody(p.oid) END) AS own (printed)),
-  'opaque', ARRAY(SELECT json_build_object('name', proname, 'interpreted', interpreted) FROM opaque ORDER BY oid),
-  'implied', ARRAY(SELECT json_build_array(name, proname) FROM implied JOIN pg_proc ON oid = called ORDER BY name, proname),
-  'keeps_results', EXISTS (SELECT FROM functions JOIN pg_depend ON refclassid = 'pg_proc'::regclass AND refobjid = functions.oid
-    WHERE provolatile = 'i' AND pronargs = pronargdefaults AND (classid = 'pg_class'::regclass AND objsubid = 0
-      OR classid = 'pg_constraint'::regclass AND objid IN (SELECT oid FROM pg_constraint WHERE contypid <> 0))),
-  'objects', (SELECT coalesce(json_object_agg(name, oid::int8 ORDER BY oid), '{}') FROM (
-      SELECT oid, 'relation ' || oid::regclass FROM pg_class WHERE relnamespace IN (TABLE schemas)
-      UNION ALL SELECT oid, 'function ' || oid::regprocedure FROM pg_proc WHERE pronamespace IN (TABLE schemas)
-      UNION ALL SELECT oid, 'operator ' || oid::regoperator FROM pg_operator
-      UNION ALL SELECT oid, 'schema ' || oid::regnamespace FROM schemas
-      UNION ALL SELECT oid, 'role ' || oid::regrole FROM pg_roles
-      UNION ALL SELECT oid, 'collation ' || oid::regcollation FROM pg_collation
-      UNION ALL SELECT oid, 'configuration ' || oid::regconfig FROM pg_ts_config
-      UNION ALL SELECT oid, 'dictionary ' || oid::regdictionary FROM pg_ts_dict) AS objects (oid, name)
-    WHERE oid >= 16384 AND ARRAY(SELECT oid FROM pg_type WHERE oid < 16384 AND typname ~ '^_?reg')
-        && ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid >= 16384 UNION SELECT typbasetype FROM types)),
-  'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
-    SELECT r.oid::regclass::text AS path, '' AS body,
-           format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, adrelid)) AS sql
-      FROM relations AS r JOIN pg_attrdef ON adrelid = r.oid JOIN pg_attribute ON attrelid = r.oid AND attnum = adnum
-      WHERE adbin::text ~ clock AND relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')
-    UNION ALL SELECT r.oid::regclass::text, '', concat(format('ALTER POLICY %I ON %s', polname, r.oid::regclass),
-           ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')')
-      FROM relations AS r JOIN pg_policy ON polrelid = r.oid
-      WHERE concat(polqual, polwithcheck) ~ clock AND pg_has_role(relowner, 'USAGE')
-    UNION ALL SELECT '', '', format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, pg_get_expr(typdefaultbin, 0))
-      FROM types WHERE typdefaultbin::text ~ clock AND pg_has_role(typowner, 'USAGE')
-    UNION ALL SELECT '', prosrc, pg_get_functiondef(p.oid) FROM functions AS p
-      WHERE (concat(prosqlbody, proargdefaults) ~ clock
-        OR prosrc ~* '(?<!quartet\."?)\m(now|transaction_timestamp|current_(timestamp|time|date)|localtime(stamp)?)\M')
-      AND pg_has_role(proowner, 'USAGE')
-      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')) AS timed),
-  'types', (SELECT coalesce(json_agg(json_build_object(
-    'oid', oid::int8, 'path', oid::regtype::text, 'category', typcategory, 'base', typbasetype::int8) ORDER BY oid), '[]') FROM types),
-  'arrays', (SELECT json_object_agg(oid, typarray::int8 ORDER BY oid) FROM pg_type
-    WHERE typarray <> 0 AND typdelim = ',' AND typtype IN ('b', 'e', 'r') AND typsend <> 0)
-)); END $$;
+    'uses', coalesce(uses.list, '[]'))::text
+  FROM stamped AS r LEFT JOIN uses ON uses.relation = r.oid WHERE NOT is_known
+ORDER BY 1; END $$;
+
+-- All of it as one value, for routers of version 1.
+CREATE OR REPLACE FUNCTION quartet.describe() RETURNS json LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT format('%s, "relations": [%s]}', min(left(description, -1)) FILTER (WHERE subject = 0),
+    string_agg(format('%s, "owned": %s}', left(description, -1), owned::text), ', ' ORDER BY subject) FILTER (WHERE subject <> 0))::json
+  FROM quartet.describe_changes('{}')
+$$;

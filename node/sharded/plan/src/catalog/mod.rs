@@ -14,12 +14,14 @@ use faults::Survey;
 pub use oids::Oids;
 use snapshot::{Part, Relation, Snapshot};
 
+use crate::routines::{Routines, Source};
 use crate::shape::Column;
 use crate::words::words;
 use crate::{Effects, Placement, Schema, Shape, Table};
 
-/// Creates the function that [`snapshot::DESCRIBE`] calls, and one that the defaults in its result call.
-pub const DESCRIBE_SQL: &str = concat!(include_str!("describe.sql"), include_str!("identity.sql"));
+/// Creates the functions that describe a database, and one that the defaults in their result call.
+pub const DESCRIBE_SQL: &str =
+    concat!(include_str!("stamps.sql"), include_str!("describe.sql"), include_str!("identity.sql"));
 
 /// The distributed tables, by their OID on shard 0.
 pub type Placements = BTreeMap<u32, Placement>;
@@ -95,6 +97,14 @@ impl Catalog {
         }
         let Code { functions, implied, relations, settings } = code;
         let timed = reads_time(&snapshot);
+        let with_rows = snapshot.functions.iter().filter(|it| functions[&it.name].has_any(Effects::SHARDED));
+        let routines = with_rows.map(|it| Source {
+            name: &it.name,
+            arguments: &it.arguments,
+            defaults: it.defaults,
+            body: &it.body,
+        });
+        let routines = Arc::new(Routines::new(&tables, routines));
         let oids = (0..shards).map(|_| OnceLock::new()).collect();
         Self {
             snapshot,
@@ -105,6 +115,7 @@ impl Catalog {
                 relations,
                 functions,
                 implied,
+                routines,
                 ..schema
             },
             faults,
@@ -178,6 +189,7 @@ fn shape(relation: &Relation, placement: Option<&Placement>, code: &Code) -> Sha
     Shape {
         path: relation.path.clone(),
         columns: relation.columns.clone(),
+        is_plain: relation.table && !relation.partitioned && !relation.secured,
         primary: columns()
             .filter(|it| relation.primary.contains(&it.number))
             .map(|it| it.name.clone())

@@ -21,6 +21,7 @@ pub struct Snapshot {
     pub guarded: bool,
     /// Set with ALTER DATABASE.
     pub settings: HashMap<String, String>,
+    #[serde(default)]
     pub relations: Vec<Relation>,
     pub functions: Vec<Function>,
     #[serde(default)]
@@ -35,6 +36,12 @@ pub struct Snapshot {
     #[serde(default)]
     pub objects: HashMap<String, u32>,
     pub timed: Vec<Timed>,
+    /// Functions that may call `nextval` or `currval` of PostgreSQL.
+    #[serde(default)]
+    pub drawing: Vec<Timed>,
+    /// No trigger or constraint can run at a commit.
+    #[serde(default)]
+    pub defers_nothing: bool,
     pub types: Vec<Type>,
     /// OIDs of types and their array types.
     pub arrays: HashMap<u32, u32>,
@@ -43,7 +50,7 @@ pub struct Snapshot {
     pub fingerprint: u64,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[allow(clippy::struct_excessive_bools, reason = "columns of pg_class")]
 pub struct Relation {
     pub oid: u32,
@@ -61,6 +68,7 @@ pub struct Relation {
     #[serde(default)]
     pub watched: bool,
     /// The current role can alter it.
+    #[serde(default)]
     pub owned: bool,
     /// Row-level security is enabled, and applies to the owner.
     pub secured: bool,
@@ -79,7 +87,7 @@ pub struct Relation {
 }
 
 /// The constraint `quartet_shard`. Its comment is the table's [`Placement`].
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct Guard {
     comment: Option<String>,
     column: Option<i16>,
@@ -89,7 +97,7 @@ pub struct Guard {
     pub inherited: bool,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct Trigger {
     pub name: String,
     pub enabled: bool,
@@ -98,13 +106,13 @@ pub struct Trigger {
 }
 
 /// A unique index or an exclusion constraint, with the columns that it compares for equality as the router does.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct Index {
     pub name: String,
     pub columns: Vec<i16>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct ForeignKey {
     pub name: String,
     pub target: u32,
@@ -116,7 +124,7 @@ pub struct ForeignKey {
 }
 
 /// A function or relation that a part of a relation's definition refers to.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct Use {
     pub part: Part,
     pub name: String,
@@ -138,6 +146,12 @@ pub enum Part {
 pub struct Function {
     /// The OID of its return type.
     pub result: u32,
+    /// The names of those that a call gives. Some may be empty.
+    #[serde(default)]
+    pub arguments: Vec<String>,
+    /// How many of them have a default.
+    #[serde(default)]
+    pub defaults: usize,
     pub name: String,
     pub body: String,
 }

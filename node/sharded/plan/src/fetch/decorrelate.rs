@@ -141,13 +141,13 @@ fn is_harmless(node: &Node) -> bool {
     !may_fail && parts(node).into_iter().flatten().all(is_harmless)
 }
 
-struct Table<'a> {
-    range: &'a RangeVar,
+pub(super) struct Table<'a> {
+    pub(super) range: &'a RangeVar,
     shape: &'a Shape,
 }
 
 impl<'a> Table<'a> {
-    fn of(schema: &'a Schema, scan: &Scan, item: &'a Node) -> Option<Self> {
+    pub(super) fn of(schema: &'a Schema, scan: &Scan, item: &'a Node) -> Option<Self> {
         let Some(NodeEnum::RangeVar(range)) = &item.node else { return None };
         let is_plain = !scan.query_uses.contains(&range.location)
             && range.inh
@@ -155,7 +155,7 @@ impl<'a> Table<'a> {
         is_plain.then_some(Self { range, shape: schema.shapes.get(&range.relname)? })
     }
 
-    fn alias(&self) -> &'a str {
+    pub(super) fn alias(&self) -> &'a str {
         self.range.alias.as_ref().map_or(&self.range.relname, |alias| &alias.aliasname)
     }
 
@@ -167,7 +167,7 @@ impl<'a> Table<'a> {
             .fold(path, |path, alias| format!("{path} AS {}", escape_identifier(&alias.aliasname)))
     }
 
-    fn column(&self, node: &Node) -> Option<&'a Column> {
+    pub(super) fn column(&self, node: &Node) -> Option<&'a Column> {
         match &column_words(node)?[..] {
             [name] => self.shape.column(name),
             [.., alias, name] if alias == self.alias() => self.shape.column(name),

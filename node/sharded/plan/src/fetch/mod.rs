@@ -5,6 +5,7 @@
 //! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
 
 mod decorrelate;
+mod index;
 mod mentions;
 mod pushdown;
 mod subqueries;
@@ -102,7 +103,7 @@ impl Fetch {
         site: Site<'_>,
     ) -> Result<Self, SqlError> {
         let findings = pushdown::findings(schema, statement);
-        let locks = statement.scan.locks;
+        let (locks, indexes) = (statement.scan.locks, index::indexes(schema, statement));
         if locks && !locks_while_fetching(&statement.node, &mentions, &findings) {
             return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
         }
@@ -115,8 +116,13 @@ impl Fetch {
                 Location::Reference | Location::FirstShard => false,
             };
             let (found, shape) = (findings.get(&table.position), schema.shapes.get(&table.name));
-            let values = replace(&mut mentions, &table, shape, found, self.next_source(site), locks)?;
-            let carriers = vec![Carrier::Rows(shape.map_or(&table.path, |shape| &shape.path).clone())];
+            let (parameter, stored) = self.next_source(site);
+            let indexed =
+                indexes.get(&table.position).and_then(|index| index.table(shape?, parameter, stored));
+            let path = shape.map_or(&table.path, |shape| &shape.path);
+            let rows = indexed.unwrap_or_else(|| stored.table(path, parameter));
+            let values = replace(&mut mentions, &table, shape, found, &rows, locks)?;
+            let carriers = vec![Carrier::Rows(path.clone())];
             self.sources.push(Source { is_sharded, carriers, values, rest: rest(&table, found) });
         }
         if self.next_source(site).0 > usize::from(u16::MAX) {
@@ -170,21 +176,20 @@ fn locks_while_fetching(
         && findings.get(&table.position).is_some_and(|found| !found.first_rows.is_empty())
 }
 
-/// Makes the statement read the table's rows from a parameter. Returns the values to fetch.
+/// Makes the statement read the table's rows from the item `rows`. Returns the values to fetch.
 fn replace(
     mentions: &mut Mentions<'_>,
     table: &Mention,
     shape: Option<&Shape>,
     found: Option<&Findings>,
-    (parameter, stored): (usize, Stored),
+    rows: &str,
     locks: bool,
 ) -> Result<Vec<String>, SqlError> {
     let alias = escape_identifier(table.alias());
     let qualified = |column: &Column| format!("{alias}.{}", escape_identifier(&column.name));
     let named = names(mentions, table)?;
     let Some((shape, found)) = shape.zip(found) else {
-        let path = shape.map_or(&table.path, |shape| &shape.path);
-        mentions.replace(table, &stored.table(path, parameter))?;
+        mentions.replace(table, rows)?;
         return Ok(vec![format!("{alias}.*")]);
     };
     // Any other name after the alias is the whole row, or a function of it.
@@ -201,11 +206,11 @@ fn replace(
     }
     // FOR UPDATE OF can name a subquery, but no function.
     if is_whole && !locks {
-        mentions.replace(table, &stored.table(&shape.path, parameter))?;
+        mentions.replace(table, rows)?;
         return Ok(vec![format!("{alias}.*")]);
     }
     let list = needed().map(|column| escape_identifier(&column.name)).collect::<Vec<_>>().join(", ");
-    mentions.replace(table, &format!("(SELECT {list} FROM {})", shape.rows_in(parameter, stored)))?;
+    mentions.replace(table, &format!("(SELECT {list} FROM {})", shape.named(rows)))?;
     // A domain may reject NULL.
     let value = |it: &Column| if is_needed(it) || it.domain { qualified(it) } else { it.cast_sql("NULL") };
     Ok(shape.columns.iter().map(value).collect())

@@ -95,6 +95,7 @@ fn explain(schema: &Schema, sql: &str) -> Result<Vec<String>, SqlError> {
 fn steps(schema: &Schema, statement: &Statement, strategy: &Strategy) -> Result<Vec<String>, SqlError> {
     Ok(match strategy {
         Strategy::Rows | Strategy::Modify | Strategy::Identical => vec![format!("{strategy:?}")],
+        Strategy::Local(sql) => vec![format!("each: {sql}")],
         Strategy::Split(insert) => vec![format!("first row: {}", insert.with_rows(&[0])?)],
         Strategy::Merged(merge) => {
             let output = columns(&statement.text);

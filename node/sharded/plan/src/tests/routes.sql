@@ -78,5 +78,5 @@ CREATE UNIQUE INDEX CONCURRENTLY ON orders (a)
   -- rejected: a unique index must include the sharding column "k" with an exact comparison
 DO 'BEGIN CREATE TYPE mood AS ENUM (); EXCEPTION WHEN duplicate_object THEN NULL; END'
   -- AllShards(Definition)
-PREPARE TRANSACTION 'x'
+COMMIT PREPARED 'x'
   -- rejected: PREPARE TRANSACTION is not supported by ShardedDatabase

@@ -62,3 +62,14 @@ SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
   -- from each: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
   -- from one: SELECT "h"."k" FROM "home" AS "h"
   -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_groups_0.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY c0) AS merged (c0, c1) ) quartet_groups_0 ON quartet_groups_0.quartet_0 = h.k
+
+INSERT INTO items SELECT * FROM orders WHERE a > 1 OR b > 1
+  -- primary of [0, 1, 2]
+  -- each: INSERT INTO items SELECT * FROM orders WHERE (SELECT quartet.started()) AND (a > 1 OR b > 1)
+INSERT INTO items (a, k) SELECT count(*), k FROM orders GROUP BY k
+  -- primary of [0, 1, 2]
+  -- each: INSERT INTO items (a, k) SELECT count(*), k FROM orders WHERE (SELECT quartet.started()) AND true GROUP BY k
+UPDATE orders SET b = (SELECT max(b) FROM items WHERE a = orders.a)
+  -- primary of [0, 1, 2]
+  -- from each: SELECT "items"."a", "items"."b" FROM "items" AS "items"
+  -- Broadcast: UPDATE orders SET b = (SELECT max(b) FROM  (SELECT "a", "b" FROM pg_catalog.unnest(pg_catalog.jsonb_object_field_text((SELECT pg_catalog.jsonb_object_agg(key, batch) FROM (SELECT "a"::text, quartet.packed(pg_catalog.array_agg(ROW(quartet_rows.*))) FROM pg_catalog.unnest($1::items[]) AS quartet_rows ("k", "a", "b") WHERE "a" IS NOT NULL GROUP BY 1) AS groups (key, batch)), "orders"."a"::text)::items[]) AS quartet_rows ("k", "a", "b")) AS "items"  WHERE a = orders.a)

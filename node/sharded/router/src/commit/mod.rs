@@ -14,9 +14,9 @@ pub(crate) mod prepared;
 
 use std::time::Instant;
 
-use quartet_pgwire::SqlState;
+use quartet_pgwire::{Backend, SqlState};
 
-use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost, value_on_each};
+use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost};
 use crate::metrics::Counted;
 use crate::shards::{RETRY_INTERVAL, Shards};
 use prepared::Prepared;
@@ -27,6 +27,10 @@ pub(crate) const DURABLE: &str = "SELECT pg_catalog.set_config('synchronous_comm
     CASE WHEN pg_catalog.current_setting('client_min_messages') = 'error' \
     THEN pg_catalog.set_config('client_min_messages', 'warning', true) END";
 
+/// Like [`DURABLE`], without a plan. It would hide the notices of deferred triggers, so those must have run.
+const DURABLE_AFTER_TRIGGERS: &str =
+    "SET LOCAL synchronous_commit = on; SET LOCAL client_min_messages = warning";
+const AWAIT_REPLICA: &str = "SELECT quartet.await_replica()";
 /// A transaction can be made read-only after its writes. Only a reset, without a value, lets it write its decision.
 /// Newer servers do not allow that, and such a transaction fails.
 const HAS_WRITTEN: &str = "SET CONSTRAINTS ALL IMMEDIATE; \
@@ -53,7 +57,10 @@ impl Committer<'_> {
     ) -> Result<(), QueryError> {
         let mut written = match instances.len() {
             0 | 1 => vec![true],
-            _ => value_on_each(instances, HAS_WRITTEN).await?.iter().map(|it| it == "t").collect(),
+            _ => {
+                let answers = futures::future::join_all(instances.iter_mut().map(|it| has_written(it))).await;
+                answers.into_iter().collect::<Result<_, _>>()?
+            }
         };
         if serializable && instances.len() > 1 && written.contains(&true) {
             // A shard cannot see a cycle of dependencies that runs through another one. So all such transactions that
@@ -73,7 +80,8 @@ impl Committer<'_> {
             writers.into_iter().map(|(instance, _)| &mut **instance).collect();
         match &mut writers[..] {
             [] => {}
-            [only] => decide(only, is_sync(only)).await?,
+            [only] if is_sync(only) => drop(decide(only, &format!("{DURABLE}; COMMIT")).await?),
+            [only] => drop(decide(only, "COMMIT").await?),
             [decider, others @ ..] => self.in_two_phases(decider, others).await?,
         }
         // Last, because they hold locks that the client expects to last until its writes are visible.
@@ -107,10 +115,12 @@ impl Committer<'_> {
                 count += 1;
             }
             check_alive(decider).await?;
-            decide(decider, true).await
+            let sql = with_replica(decider, format!("{DURABLE_AFTER_TRIGGERS}; COMMIT"));
+            decide(decider, &sql).await
         };
         let outcome = steps.await;
         decider.interrupts.take();
+        let is_passed_on = matches!(outcome, Ok(true));
         if let Err(error) = outcome {
             for other in others[..count]
                 .iter_mut()
@@ -120,7 +130,11 @@ impl Committer<'_> {
             }
             return Err(error);
         }
-        await_replica(decider).await.map_err(|error| outcome_unknown(prepared.decider, &error.describe()))?;
+        if !is_passed_on {
+            await_replica(decider)
+                .await
+                .map_err(|error| outcome_unknown(prepared.decider, &error.describe()))?;
+        }
         let finished =
             futures::future::join_all(others.iter_mut().map(|other| self.finish(other, prepared))).await;
         finished.into_iter().collect()
@@ -148,6 +162,11 @@ impl Committer<'_> {
     }
 }
 
+/// Also runs the deferred triggers, which must not wait for locks while the gate is held.
+async fn has_written(instance: &mut Instance) -> Result<bool, QueryError> {
+    Ok(instance.has_written || instance.value(HAS_WRITTEN).await? == "t")
+}
+
 async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
     if !instance.is_open() || !instance.is_still_primary().await {
         return Err(transaction_lost(&format!("shard {} has lost its primary", instance.target.shard)).into());
@@ -156,7 +175,11 @@ async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
 }
 
 async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
-    match instance.query(&format!("{ENTER}; {DURABLE}; PREPARE TRANSACTION '{prepared}'")).await {
+    let sql = with_replica(
+        instance,
+        format!("{ENTER}; {DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"),
+    );
+    match instance.query(&sql).await {
         // Nothing is decided yet, so the outcome is known.
         Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
             instance.interrupts.check()?;
@@ -164,16 +187,30 @@ async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), Quer
         }
         other => other?,
     };
-    await_replica(instance).await?;
     check_alive(instance).await
 }
 
 /// Commits one shard's transaction. Every error but an unknown outcome means that it was rolled back.
-async fn decide(instance: &mut Instance, durable: bool) -> Result<(), QueryError> {
-    let sql = if durable { format!("{DURABLE}; COMMIT") } else { "COMMIT".to_owned() };
-    let committed = instance.command(&sql).await;
-    match confirmed(instance, committed).await? {
-        tag if tag == "COMMIT" => Ok(()),
+/// Returns whether `sql` has waited for a replica after its COMMIT.
+async fn decide(instance: &mut Instance, sql: &str) -> Result<bool, QueryError> {
+    let mut is_committed = false;
+    let response = async {
+        instance.begin_query(sql).await?;
+        while let Some(frame) = instance.next_message().await? {
+            match frame.tag {
+                Backend::CommandComplete => is_committed |= frame.body == b"COMMIT\0"[..],
+                Backend::NoticeResponse => instance.keep_notice(frame),
+                _ => {}
+            }
+        }
+        Ok(sql.ends_with(AWAIT_REPLICA))
+    };
+    let has_waited = match response.await {
+        Err(QueryError::Postgres(_)) if is_committed => Ok(false),
+        other => other,
+    };
+    match confirmed(instance, has_waited).await? {
+        has_waited if is_committed => Ok(has_waited),
         _ => Err(transaction_lost(&format!("shard {} has rolled it back", instance.target.shard)).into()),
     }
 }
@@ -200,8 +237,17 @@ pub(crate) fn is_sync(instance: &Instance) -> bool {
 
 /// With `mode: async`, a promoted replica has only what it has received. So a step is passed on before the next begins.
 pub(crate) async fn await_replica(instance: &mut Instance) -> Result<(), QueryError> {
-    if instance.topology.shard(instance.target.shard, |shard| !shard.sync && !shard.replicas.is_empty()) {
-        instance.query("SELECT quartet.await_replica()").await?;
+    if has_async_replica(instance) {
+        instance.query(AWAIT_REPLICA).await?;
     }
     Ok(())
+}
+
+/// Makes [`await_replica`] a part of a request.
+fn with_replica(instance: &Instance, sql: String) -> String {
+    if has_async_replica(instance) { format!("{sql}; {AWAIT_REPLICA}") } else { sql }
+}
+
+fn has_async_replica(instance: &Instance) -> bool {
+    instance.topology.shard(instance.target.shard, |shard| !shard.sync && !shard.replicas.is_empty())
 }

@@ -7,14 +7,16 @@
 --
 -- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
 
--- Waits up to a second until a connected replica has all WAL written so far.
+-- Waits up to a second until a connected replica has all WAL written so far. Logical subscribers do not count.
 CREATE OR REPLACE FUNCTION quartet.await_replica() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   written pg_lsn := pg_current_wal_flush_lsn();
   deadline timestamptz := clock_timestamp() + interval '1 s';
 BEGIN
-  WHILE (SELECT max(flush_lsn) FROM pg_stat_get_wal_senders()) < written AND clock_timestamp() < deadline LOOP
+  WHILE (SELECT max(flush_lsn) FROM pg_stat_get_wal_senders() AS sender WHERE NOT EXISTS (
+           SELECT FROM pg_get_replication_slots() WHERE active_pid = sender.pid AND slot_type = 'logical')) < written
+    AND clock_timestamp() < deadline LOOP
     PERFORM pg_sleep(0.001);
   END LOOP;
 END $$;
@@ -75,10 +77,19 @@ BEGIN
   RETURN NULL;
 END $$;
 
+-- Those that decide what a command means.
+CREATE OR REPLACE FUNCTION quartet.definition_settings() RETURNS jsonb STABLE
+RETURN (SELECT jsonb_object_agg(name, current_setting(name)) FROM unnest(
+    '{search_path,timezone,datestyle,intervalstyle,check_function_bodies,row_security}'::text[]) AS name)
+  || jsonb_build_object('role', CASE WHEN current_user = session_user THEN 'none' ELSE current_user END);
+
 CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
   callers text;
   session text := coalesce(current_setting('quartet.session', true), '');
+  -- A JSON array while the router will repeat the DDL of stored code on the other shards. A rollback shortens it.
+  journal text := coalesce(current_setting('quartet.journal', true), '');
+  command text;
 BEGIN
   GET DIAGNOSTICS callers = PG_CONTEXT;
   IF TG_EVENT = 'ddl_command_end' AND session <> 'whole' THEN
@@ -95,6 +106,16 @@ BEGIN
   IF FOUND AND session = 'whole' THEN
     -- Tells the router to read the catalog again. No setting holds back INFO.
     RAISE INFO 'defined' USING SCHEMA = 'quartet';
+  ELSIF session = 'whole' OR journal <> '' AND TG_TAG = 'REFRESH MATERIALIZED VIEW' THEN
+    RETURN;
+  ELSIF journal <> '' AND length(journal) < 1048576 AND callers ~ '^[^\n]*\nSQL statement "' THEN
+    command := split_part(substr(callers, strpos(callers, E'\n') + 16), E'"\nPL/pgSQL function ', 1);
+    -- Of a text with several commands, the router must count all.
+    IF FOUND OR TG_EVENT <> 'sql_drop' AND (command ~ ';\s*\S' OR journal::jsonb #> '{-1,ends}' = 'false') THEN
+      PERFORM set_config('quartet.journal', (journal::jsonb || jsonb_build_object(
+        'text', command, 'lasts', FOUND, 'ends', TG_EVENT <> 'sql_drop', 'settings', quartet.definition_settings()))::text, true);
+      RAISE INFO 'defined' USING SCHEMA = 'quartet';
+    END IF;
   ELSIF FOUND THEN
     RAISE assert_failure USING SCHEMA = 'quartet',
       MESSAGE = format('%s in a function would run on only one shard', TG_TAG),

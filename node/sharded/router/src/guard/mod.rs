@@ -10,6 +10,7 @@
 //! The constraint's comment says how the table is distributed. The spec only decides for tables that have none.
 
 mod align;
+mod describe;
 mod hide;
 mod new_database;
 mod statements;
@@ -17,11 +18,12 @@ mod statements;
 use std::sync::Arc;
 
 pub(crate) use align::{Effort, align};
+pub(crate) use describe::snapshot;
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
 use quartet_plan::Placement;
-use quartet_plan::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
+use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Oids, Placements};
 pub(crate) use statements::add_constraint;
 use statements::{CONSTRAINT, Wanted};
@@ -167,14 +169,10 @@ fn refused(name: &str, why: &str) -> SqlError {
     )
 }
 
-pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryError> {
-    Ok(Snapshot::parse(&instance.value(DESCRIBE).await?)?)
-}
-
 /// At least one, in the order of the instances.
 async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc<Snapshot>>, QueryError> {
-    let texts = value_on_each(instances, DESCRIBE).await?;
-    texts.iter().map(|text| Ok(Arc::new(Snapshot::parse(text)?))).collect()
+    let all = futures::future::join_all(instances.iter_mut().map(|instance| snapshot(instance))).await;
+    all.into_iter().map(|snapshot| snapshot.map(Arc::new)).collect()
 }
 
 /// The caller must keep others from changing the table.

@@ -14,8 +14,13 @@ use crate::instance::{Instance, QueryError};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.
-const FUNCTIONS: [&str; 4] =
-    [include_str!("code.sql"), include_str!("functions.sql"), DESCRIBE_SQL, quartet_plan::MOVED_SQL];
+const FUNCTIONS: [&str; 5] = [
+    include_str!("lending.sql"),
+    include_str!("code.sql"),
+    include_str!("functions.sql"),
+    DESCRIBE_SQL,
+    quartet_plan::MOVED_SQL,
+];
 /// The comment of the schema. Version 1 has none.
 const VERSION: u32 = 2;
 

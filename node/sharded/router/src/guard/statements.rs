@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot, Timed};
 use quartet_plan::catalog::{Placements, relatives};
-use quartet_plan::{Placement, Sharding, shared_time};
+use quartet_plan::{Placement, Sharding, shared_time, with_lent_values};
 
 /// The name of the constraint that every distributed table has.
 pub(super) const CONSTRAINT: &str = "quartet_shard";
+
+/// Triggers fire in the order of their names, and all others must see the final value.
+const IDENTITIES: &str = "!quartet_identities";
 
 pub(super) struct Wanted<'a> {
     /// Shard 0.
@@ -29,8 +32,14 @@ impl Wanted<'_> {
         let mut all: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for timed in &own.timed {
             let table = self.first.relations.iter().find(|relation| relation.path == timed.path);
-            all.entry(table.map_or(0, |table| table.oid)).or_default().extend(with_shared_time(timed));
+            all.entry(table.map_or(0, |table| table.oid))
+                .or_default()
+                .extend(rewritten(timed, with_shared_time));
         }
+        let drawing = own.drawing.iter().filter(|_| shard > 0 && !sharded.is_empty());
+        all.entry(0)
+            .or_default()
+            .extend(drawing.filter_map(|it| rewritten(it, |sql| with_lent_values(&with_shared_time(sql)))));
         for first in self.first.relations.iter().filter(|it| it.table && it.owned) {
             let Some(table) = by_path.get(&first.path[..]) else { continue };
             let (placement, statements) =
@@ -41,6 +50,7 @@ impl Wanted<'_> {
                 statements.extend(guard(table, placement, shard, self.unchecked.contains(&first.oid)));
                 statements.extend(policies(table, first, is_elsewhere));
             }
+            statements.extend(lending(table, shard > 0 && sharded.contains_key(&first.oid)));
             let lacks_rows =
                 is_elsewhere || sharded.contains_key(&first.oid) || partitions.contains(&first.oid);
             if table.watched != lacks_rows {
@@ -126,10 +136,40 @@ fn policies(table: &Relation, first: &Relation, is_elsewhere: bool) -> Vec<Strin
     statements
 }
 
-/// `None` if nothing in it reads the clock.
-fn with_shared_time(timed: &Timed) -> Option<String> {
-    let shared = |sql: &str| shared_time(sql, None).unwrap_or_else(|| sql.to_owned());
+/// Makes the table's columns take the values that shard 0 lends. See `lending.sql`.
+fn lending(table: &Relation, is_wanted: bool) -> Vec<String> {
+    let (path, mut statements) = (&table.path, Vec::new());
+    for column in table.columns.iter().filter(|it| is_wanted && !it.identity && !it.domain) {
+        let lent =
+            column.default.as_deref().map(with_lent_values).filter(|it| column.default.as_ref() != Some(it));
+        let name = escape_identifier(&column.name);
+        statements.extend(
+            lent.map(|it| {
+                format!("ALTER TABLE ONLY {path} ALTER {name} SET DEFAULT {}", with_shared_time(&it))
+            }),
+        );
+    }
+    let is_needed = is_wanted
+        && !table.partitioned
+        && table.parents.is_empty()
+        && table.columns.iter().any(|it| it.identity);
+    match table.triggers.iter().find(|it| it.name == IDENTITIES).map(|it| it.enabled) {
+Some(_) if !is_needed => statements.push(format!("DROP TRIGGER \"{IDENTITIES}\" ON {path}")),
+None | Some(false) if is_needed => statements.push(format!(
+            "CREATE OR REPLACE TRIGGER \"{IDENTITIES}\" BEFORE INSERT OR UPDATE ON {path} FOR EACH ROW \
+             WHEN (pg_catalog.current_setting('quartet.lending', true) = 'on') EXECUTE FUNCTION quartet.lend_identities()"
+)),
+_ => {} }
+    statements
+}
+
+fn with_shared_time(sql: &str) -> String {
+    shared_time(sql, None).unwrap_or_else(|| sql.to_owned())
+}
+
+/// `None` if it stays as it is.
+fn rewritten(timed: &Timed, rewrite: impl Fn(&str) -> String) -> Option<String> {
     let (before, after) = timed.sql.rsplit_once(&timed.body)?;
-    let sql = shared(&format!("{before}{}{after}", shared(&timed.body)));
+    let sql = rewrite(&format!("{before}{}{after}", rewrite(&timed.body)));
     (sql != timed.sql).then_some(sql)
 }

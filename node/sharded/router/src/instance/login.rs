@@ -36,14 +36,16 @@ pub(crate) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&probes.with_retries(5))
 }
 
-fn is_unavailable(code: &SqlState) -> bool {
-    matches!(
-        *code,
-        SqlState::ADMIN_SHUTDOWN
-            | SqlState::CRASH_SHUTDOWN
-            | SqlState::CANNOT_CONNECT_NOW
-            | SqlState::DATABASE_DROPPED
-    )
+/// A manager rejects clients while it checks or rebuilds indexes.
+fn is_unavailable(code: &SqlState, message: &str) -> bool {
+    message.starts_with("pg_hba.conf rejects")
+        || matches!(
+            *code,
+            SqlState::ADMIN_SHUTDOWN
+                | SqlState::CRASH_SHUTDOWN
+                | SqlState::CANNOT_CONNECT_NOW
+                | SqlState::DATABASE_DROPPED
+        )
 }
 
 impl Instance {
@@ -86,6 +88,9 @@ impl Instance {
             unread: 0,
             failure: None,
             in_transaction: false,
+            begin: None,
+            watch: Box::pin(tokio::time::sleep(super::WATCH_INTERVAL)),
+            has_written: false,
             broken: false,
             has_defined: false,
         };
@@ -103,7 +108,9 @@ impl Instance {
                 Backend::Authentication => instance.authenticate(&frame.body, &mut scram).await?,
                 Backend::ParameterStatus => instance.set_parameter(frame.body)?,
                 Backend::KeyData => instance.process = (body.u32()?, body.u32()?),
-                Backend::ErrorResponse if is_unavailable(&code_of(&frame.body)) => {
+                Backend::ErrorResponse
+                    if is_unavailable(&code_of(&frame.body), &field_of(&frame.body, Field::Message)) =>
+                {
                     return Err(io::Error::other(field_of(&frame.body, Field::Message)).into());
                 }
                 Backend::ErrorResponse => return Err(QueryError::Postgres(frame.body)),

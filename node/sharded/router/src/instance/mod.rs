@@ -2,15 +2,18 @@
 //!
 //! No wait is without end: it ends when the instance loses its role, and passes on a client's request to cancel.
 
+mod begin;
 mod copy;
 mod error;
 mod login;
 
 use std::collections::HashSet;
 use std::io;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use begin::Begin;
 use bytes::{Bytes, BytesMut};
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
 pub(crate) use login::{Credentials, keep_alive};
@@ -19,7 +22,7 @@ use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, 
 use quartet_security::{Mode, Peer, ReadHalf, WriteHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::frames::Frames;
 use crate::interrupts::Interrupts;
@@ -31,6 +34,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 const PREPARED_LIMIT: usize = 500;
 const NOTICES_LIMIT: usize = 1000;
 
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Instance {
     pub(crate) target: Target,
     pub(crate) topology: Topology,
@@ -60,14 +64,21 @@ pub(crate) struct Instance {
     /// The error of the response that is being read.
     failure: Option<QueryError>,
     in_transaction: bool,
+    /// A BEGIN that PostgreSQL has not confirmed yet.
+    begin: Option<Begin>,
+    /// When a wait next checks the topology. One timer for all waits, because most are much shorter.
+    watch: Pin<Box<Sleep>>,
+    /// Its transaction is known to have changed rows, and to have no deferred triggers.
+    pub(crate) has_written: bool,
     broken: bool,
-    /// The only shard has reported DDL since this was last cleared.
+    /// The shard has reported DDL of stored code, or any DDL if it is the only one, since this was last cleared.
     pub(crate) has_defined: bool,
 }
 
 impl Instance {
     /// Sends a request that ends with Sync or is a Query. Unread responses to earlier ones are skipped.
     pub(crate) async fn send(&mut self, request: &[u8]) -> io::Result<()> {
+        self.confirm_sent_begin().await?;
         self.unread += 1;
         for (name, _) in self.portals.extract_if(.., |(_, user)| user.strong_count() == 0) {
             frontend::close(Subject::Portal.into(), &name, &mut self.queued)?;
@@ -147,6 +158,7 @@ impl Instance {
     /// Reads the responses to all requests so far. PostgreSQL takes no large request while it sends one.
     pub(crate) async fn skip_responses(&mut self) -> Result<(), QueryError> {
         if self.unread > 0 {
+            self.confirm_sent_begin().await?;
             let queued = self.queued.split();
             self.write(&queued).await?;
             while self.next_message().await?.is_some() {}
@@ -175,7 +187,11 @@ impl Instance {
         if let Some(frame) = self.frames.buffered()? {
             return Ok(frame);
         }
-        let lost = self.topology.until_lost(&self.target, WATCH_INTERVAL);
+        let lost = async {
+            self.watch.as_mut().await;
+            self.watch.as_mut().reset((Instant::now() + WATCH_INTERVAL).into());
+            self.topology.until_lost(&self.target, WATCH_INTERVAL).await
+        };
         tokio::pin!(lost);
         loop {
             let is_canceled = self.interrupts.reason().is_some();
@@ -199,6 +215,9 @@ impl Instance {
     /// Returns the next message of the last response, `None` at its end. An error of PostgreSQL is returned only at the
     /// end, so that no messages are left for the next response.
     pub(crate) async fn next_message(&mut self) -> Result<Option<Frame>, QueryError> {
+        if self.begin.is_some() {
+            Box::pin(self.confirm_begin()).await?;
+        }
         loop {
             let frame = self.next().await?;
             match frame.tag {
@@ -209,6 +228,7 @@ impl Instance {
                 Backend::ReadyForQuery => {
                     let status = TransactionStatus::from(Reader::new(frame.body).u8()?);
                     self.in_transaction = status != TransactionStatus::Idle;
+                    self.has_written &= self.in_transaction;
                     self.unread = self.unread.saturating_sub(1);
                     if self.unread == 0 {
                         return self.failure.take().map_or(Ok(None), Err);
@@ -301,6 +321,12 @@ impl Instance {
         self.send(&out).await
     }
 
+    pub(crate) fn keep_notice(&mut self, notice: Frame) {
+        if self.notices.len() < NOTICES_LIMIT {
+            self.notices.push(notice);
+        }
+    }
+
     /// The rows of the response and its last command tag.
     pub(crate) async fn rows(&mut self) -> Result<(Vec<Vec<String>>, String), QueryError> {
         let text = |value: Option<Bytes>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
@@ -311,7 +337,7 @@ impl Instance {
                     rows.push(Reader::new(frame.body).list(Reader::value)?.into_iter().map(text).collect());
                 }
                 Backend::CommandComplete => tag = Reader::new(frame.body).text()?,
-                Backend::NoticeResponse if self.notices.len() < NOTICES_LIMIT => self.notices.push(frame),
+                Backend::NoticeResponse => self.keep_notice(frame),
                 _ => {}
             }
         }

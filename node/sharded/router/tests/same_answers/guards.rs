@@ -107,8 +107,8 @@ fn code_in_the_server_cannot_change_or_see_only_one_shard() {
             "SELECT count(*) FROM data",
             "TRUNCATE data",
             "INSERT INTO countries VALUES (''x'')",
-            "DROP TABLE log",
-            "CREATE TABLE more ()",
+            "ALTER TABLE data ADD more int",
+            "CREATE TABLE more (LIKE data)",
         ] {
             assert_eq!(refused(&client, &format!("SELECT run('{what}')")).await, "0A000", "{what}");
         }

@@ -8,7 +8,9 @@ use crate::fixture::{Cluster, Server, shared};
 use crate::sessions::run;
 use crate::{Answer, simple};
 
-const SCHEMA: &str = "CREATE TABLE items (customer int, sku text); CREATE TABLE people (name text, age int)";
+const SCHEMA: &str = "CREATE TABLE items (customer int, sku text); CREATE TABLE people (name text, age int);
+    CREATE TABLE orders (customer smallint, code char(2), PRIMARY KEY (customer, code));
+    INSERT INTO orders SELECT n, unnest('{1,07,a,b,ü,ab}'::text[]) FROM generate_series(-1, 7) n";
 
 const FORMS: &[&str] = &[
     "INSERT INTO items VALUES (#, @)",
@@ -19,6 +21,9 @@ const FORMS: &[&str] = &[
     "SELECT * FROM items WHERE customer = # OR sku = @::text",
     "SELECT * FROM items WHERE customer=#::bigint",
     "SELECT *, interval '1 day', #::varchar(2) FROM people WHERE name = @",
+    "SELECT * FROM orders WHERE customer = # AND code = @",
+    "SELECT code FROM orders WHERE # = code AND customer = 7",
+    "SELECT o.code AS c FROM orders o WHERE (o.customer = # AND code = 'a') LIMIT @;",
     "UPDATE people SET age = age + 1 WHERE name = # RETURNING *",
     "DELETE FROM items WHERE customer = # AND sku = @; SELECT #",
 ];

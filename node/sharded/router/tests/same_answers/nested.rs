@@ -44,10 +44,11 @@ const CONDITIONS: [&str; 10] = [
     "{c} NOT IN (SELECT customer FROM ({query}) q)",
     "{c} <= {value}",
 ];
-const VALUES: [&str; 5] = [
+const VALUES: [&str; 6] = [
     "{c}",
     "(SELECT count(*) FROM {table} s WHERE s.{column} = {c})",
     "(SELECT max(n) + 1 FROM {table} s WHERE {column} = {c} AND id > 2)",
+    "(SELECT s.n FROM {table} s WHERE {c} = s.{column} ORDER BY s.id, 1 LIMIT 1)",
     "(SELECT min(n) FROM ({query}) q)",
     "({c} IN (SELECT customer FROM ({query}) q))::int",
 ];
@@ -90,7 +91,7 @@ impl Generator {
             "table" => self.pick(&["tickets", "data", "plain", "turned", "summed"]).into(),
             "join" => self.pick(&["JOIN", "JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]).into(),
             "aggregate" => self.pick(&AGGREGATES).into(),
-            "value" => self.pick(&VALUES[..if depth == 0 { 3 } else { VALUES.len() }]).into(),
+            "value" => self.pick(&VALUES[..if depth == 0 { 4 } else { VALUES.len() }]).into(),
             "query" => self.query(depth - 1, own),
             _ => self.from(depth, own, outer),
         };
@@ -139,6 +140,7 @@ impl Generator {
             ),
             1 => self.fill(&format!("DELETE FROM turned target WHERE {condition} RETURNING *"), 1, &own, &[]),
             2 => format!("WITH new AS ({}) INSERT INTO items TABLE new RETURNING *", self.query(depth, &[])),
+            3 => format!("INSERT INTO items {}; TABLE items", self.query(0, &[])),
             _ => self.query(depth, &[]),
         }
     }

@@ -12,6 +12,7 @@
 = TABLE mail
 = CREATE RULE keep AS ON DELETE TO data DO INSTEAD NOTHING
 = DELETE FROM data
+= SELECT count(*) FROM pg_cursors
 = PREPARE one (int) AS SELECT * FROM data WHERE id = $1
 = CREATE TEMP TABLE picked AS EXECUTE one (2)
 = TABLE picked
@@ -23,4 +24,7 @@
 ! ALTER DATABASE postgres CONNECTION LIMIT 0
 ! ALTER DATABASE postgres RENAME TO other
 ! ALTER ROLE app PASSWORD 'x'
+> BEGIN
+> CREATE TABLE undone ()
 ! PREPARE TRANSACTION 'x'
+= TABLE undone

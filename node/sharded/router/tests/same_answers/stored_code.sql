@@ -62,3 +62,22 @@
 = CREATE VIEW columns AS TABLE data
 = WITH columns AS (SELECT 1) TABLE columns
 = SELECT column_name FROM information_schema.columns WHERE table_name = 'data'
+
+-- DDL in code. A later ALTER TABLE fails unless all shards have followed.
+= CREATE SCHEMA work
+= CREATE TABLE work.jobs (queue text, id serial) PARTITION BY LIST (queue)
+= CREATE FUNCTION add_queue(name text) RETURNS int LANGUAGE plpgsql SET search_path = work AS $$ BEGIN EXECUTE format('CREATE TABLE %I (LIKE jobs); CREATE INDEX ON %1$I (id); ALTER TABLE jobs ATTACH PARTITION %1$I FOR VALUES IN (%1$L)', name); INSERT INTO jobs VALUES (name); RETURN 1; END $$
+= SELECT add_queue(name) FROM unnest('{mail,print}'::text[]) name
+= SELECT add_queue('mail')
+= ALTER TABLE work.jobs DETACH PARTITION work.mail
+= DO $$ BEGIN PERFORM add_queue('undone'); RAISE 'no'; EXCEPTION WHEN OTHERS THEN CREATE TABLE kept AS TABLE work.mail; DROP TABLE work.mail; DROP TABLE IF EXISTS missing; CREATE TEMP TABLE own (); END $$
+= SELECT add_queue('undone'), add_queue('mail')
+= ALTER TABLE kept ADD note text
+= SELECT * FROM kept, work.jobs j JOIN data ON data.id = j.id + 5
+= CREATE MATERIALIZED VIEW queues AS SELECT queue FROM work.jobs WITH NO DATA
+= DO 'BEGIN REFRESH MATERIALIZED VIEW queues; END'
+= TABLE queues
+! DO 'BEGIN CREATE TABLE early (); COMMIT; END'
+! DO $$ BEGIN EXECUTE 'CREATE TABLE early ()'; RESET ALL; END $$
+! DO $$ BEGIN EXECUTE 'ALTER TABLE data ADD more int'; END $$
+= TABLE early

@@ -14,7 +14,9 @@
 = SAVEPOINT s
 ! CALL put(0 + 1)
 = ROLLBACK TO s
-! CALL draw(12)
+= CALL draw(12)
+= SELECT value_of(12)
+! SELECT value_of(2)
 = ROLLBACK TO s
 ! UPDATE data SET value = '' WHERE id = 1
 = ROLLBACK TO s
@@ -57,6 +59,14 @@
 = DELETE FROM first_tickets WHERE owner = 3 OR id = 2 RETURNING *
 = CREATE VIEW owners AS SELECT id FROM tickets
 ! INSERT INTO owners VALUES (1)
+= CREATE VIEW odd AS SELECT owner AS who, id FROM first_tickets WHERE owner % 2 = 1
+= CREATE VIEW odder AS TABLE odd
+= INSERT INTO odder (who) VALUES (9), (11), (13), (14) RETURNING *
+= INSERT INTO odder VALUES (21, 1)
+= UPDATE odder SET id = -id WHERE who > 5 RETURNING *
+= DELETE FROM odd WHERE who = 11 OR id = 1100 RETURNING *
+= CREATE VIEW all_owners AS TABLE owners
+! INSERT INTO all_owners VALUES (1)
 = SELECT * FROM tickets
 
 -- Objects that involve no distributed table

@@ -41,8 +41,7 @@ pub(in crate::session) struct SessionSettings {
     version: u64,
     /// Increases whenever a setting may have changed, also inside a transaction.
     epoch: u64,
-    /// The value of `epoch` when the default isolation level was last found to be READ COMMITTED.
-    pub(in crate::session) read_committed_at: Option<u64>,
+
     /// It holds advisory locks that last until the end of the session.
     pub(in crate::session) holds_locks: bool,
 }
@@ -220,7 +219,10 @@ impl Connections {
             // One shard's default must not replace another shard's change.
             let defaults =
                 if others.is_empty() { Vec::new() } else { instance.query(DEFAULTS).await?.concat() };
-            for (name, value) in settings.read(instance, &changes).await? {
+            let read = settings.read(instance, &changes).await?;
+            // A library that is loaded removes unknown settings with its prefix, and rejects them from then on.
+            values.retain(|name, _| read.contains_key(name) || !others.is_empty());
+            for (name, value) in read {
                 let is_default = defaults.contains(&name) || matches!(&value[..], "" | "none");
                 let is_change = self.settings.values.get(&name).map_or(!is_default, |known| *known != value);
                 if decided.contains(&name)
@@ -237,6 +239,7 @@ impl Connections {
             }
         }
         self.settings.note_change();
+        let version = self.settings.version;
         let was_reset = values.get(APPLICATION_NAME).is_some_and(String::is_empty);
         let first_name = self.settings.application_name.clone().filter(|_| was_reset);
         values.extend(first_name.clone().map(|name| (APPLICATION_NAME.to_owned(), name)));
@@ -246,6 +249,8 @@ impl Connections {
         let (instance, settings) = self.with_settings(*last)?;
         if !others.is_empty() || first_name.is_some() {
             settings.apply(instance).await?;
+        } else if instance.settings == version {
+            instance.settings = settings.version;
         }
         client.report(&instance.parameters);
         Ok(())

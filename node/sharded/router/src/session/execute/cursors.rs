@@ -63,6 +63,7 @@ impl Executor<'_> {
         let timed = statement.scan.timed || catalog.timed;
         let reads_catalog = self.reads_catalog(statement).await?;
         let cursor = Cursor {
+            name: name.clone(),
             binary: options & BINARY != 0,
             scroll: options & SCROLL != 0,
             hold: options & HOLD != 0,
@@ -104,6 +105,26 @@ impl Executor<'_> {
         gate.open().await?;
         opened.into_iter().collect::<Result<(), _>>()?;
         Ok("DECLARE CURSOR".into())
+    }
+
+    /// For a cursor WITH HOLD that reads stored rows. Those end with the transaction, so its result is computed at once.
+    pub(super) async fn open_computed_cursor(
+        &mut self,
+        catalog: &Catalog,
+        query: Request<'_>,
+        home: Connection,
+    ) -> Result<String, QueryError> {
+        let Some((start, cursor)) = &mut self.opening else { return Ok(String::new()) };
+        let name = escape_identifier(&cursor.name);
+        *start = format!("DECLARE {name} SCROLL CURSOR WITH HOLD FOR ");
+        let sql = &format!("WITH quartet_held AS MATERIALIZED ({}\n) TABLE quartet_held", query.sql);
+        let tag = self.open_cursor(catalog, Request { sql, ..query }, &[home]).await?;
+        self.transaction
+            .connections
+            .get(home)?
+            .query(&format!("MOVE ALL {name}; MOVE ABSOLUTE 0 {name}"))
+            .await?;
+        Ok(tag)
     }
 
     /// A cursor that the router does not know may come from a function.

@@ -20,10 +20,10 @@ use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
 
 /// The guards accept the statement, because it runs on all shards.
-const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
-const END_SCOPE: &str = "SET LOCAL quartet.scope = ''; SET LOCAL quartet.repeated = ''";
+pub(super) const BEGIN_SCOPE: &str = "SET LOCAL quartet.scope = 'definition'";
+pub(super) const END_SCOPE: &str = "SET LOCAL quartet.scope = ''; SET LOCAL quartet.repeated = ''";
 /// Code may use the shard's empty unsharded tables.
-const REPEATED: &str = "SET LOCAL quartet.repeated = on";
+pub(super) const REPEATED: &str = "SET LOCAL quartet.repeated = on";
 /// What a trigger inserts into unsharded tables counts only on shard 0.
 const REPEATED_INSERTS: &str = "SET LOCAL quartet.repeated = inserts";
 /// A restore turns `row_security` off. The guards' policies would then fail the check of a new foreign key.
@@ -32,7 +32,7 @@ const ALLOW_POLICIES: &str = "SELECT pg_catalog.set_config('quartet.row_security
 const RESTORE_POLICIES: &str =
     "SELECT pg_catalog.set_config('row_security', pg_catalog.current_setting('quartet.row_security'), true)";
 /// Keeps routers from updating the guards at the same time.
-const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
+pub(super) const LOCK_DEFINITIONS: &str = "LOCK quartet.definitions IN ROW EXCLUSIVE MODE";
 
 impl Executor<'_> {
     pub(in crate::session) async fn run_command(

@@ -31,7 +31,7 @@ impl Executor<'_> {
             None => "",
             Some(Strategy::Rows) => "each returns its rows",
             Some(Strategy::Merged(_)) => "each sorts or groups its rows, and the results are merged",
-            Some(Strategy::Modify | Strategy::Split(_)) => "each changes its rows",
+            Some(Strategy::Modify | Strategy::Split(_) | Strategy::Local(_)) => "each changes its rows",
             Some(Strategy::Identical) => "each makes the same change",
             Some(Strategy::Fetched) => "rows are fetched, and shard 0 runs the statement",
             Some(Strategy::Broadcast) => "rows are fetched, and each shard changes its rows",

@@ -68,7 +68,10 @@ impl Executor<'_> {
             (self.fetch_to_home(planned, &sql, types, connections).await?, &connections[..1]);
         self.secure_sequences(planned.plan.effects, home[0])?;
         let restore = self.avoid_loops(planned, &filled, home[0]).await?;
-        let tag = if self.opening.is_some() {
+        let is_held = self.opening.as_ref().is_some_and(|(_, cursor)| cursor.hold);
+        let tag = if is_held && !filled.cursors.is_empty() {
+            self.open_computed_cursor(planned.catalog, filled.request(), home[0]).await
+        } else if self.opening.is_some() {
             self.transaction.keep(&filled.cursors);
             self.open_cursor(planned.catalog, filled.request(), home).await
         } else if self.is_in_parts(planned) {

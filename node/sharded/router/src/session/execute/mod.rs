@@ -10,7 +10,10 @@ mod fetch;
 mod gather;
 mod insert;
 mod introspect;
+mod journal;
 mod large_objects;
+mod lending;
+mod lookup;
 mod modify;
 mod now;
 pub(super) mod parts;
@@ -20,10 +23,11 @@ mod spool;
 mod temporary;
 mod views;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use pg_query::NodeEnum;
-use quartet_pgwire::{Bind, SqlState};
+use quartet_pgwire::{Bind, Delivery, SqlState};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{
     self as plan, Action, Effects, Parameters, Plan, Route, Schema, Statement, Strategy, shared_time,
@@ -211,6 +215,9 @@ impl<'a> Executor<'a> {
             self.transaction.begin(Kind::Statement);
         }
         let (keys, needs_first) = match &plan.route {
+            Route::FirstShard if self.keeps_journal(planned) => {
+                return Box::pin(self.run_with_journal(planned)).await;
+            }
             Route::FirstShard => return self.on_one_shard(planned, self.context.home()).await,
             Route::Views => return Box::pin(self.through_views(planned)).await,
             Route::AllShards(strategy) => {
@@ -253,7 +260,10 @@ impl<'a> Executor<'a> {
             Strategy::Rows | Strategy::Merged(_) | Strategy::Fetched => {
                 Box::pin(self.gather(planned, strategy, shards)).await
             }
-            Strategy::Evaluated => Box::pin(self.insert_evaluated(planned)).await,
+            Strategy::Local(sql) if !planned.plan.effects.changes_session() => {
+                Box::pin(self.insert_locally(planned, sql, shards)).await
+            }
+            Strategy::Evaluated | Strategy::Local(_) => Box::pin(self.insert_evaluated(planned)).await,
             Strategy::Modify | Strategy::Identical | Strategy::Split(_) | Strategy::Broadcast => {
                 Box::pin(self.modify(planned, strategy, shards)).await
             }
@@ -265,6 +275,12 @@ impl<'a> Executor<'a> {
         let Planned { execution, catalog, plan } = planned;
         if execution.statement.adds_data() {
             self.context.check_space(&[shard])?;
+        }
+        if shard > 0 && self.transaction.is_confined_to(shard) {
+            let code = plan::effects_for_key(&catalog.schema, execution.statement);
+            if code.has_any(Effects::SEQUENCE | Effects::DYNAMIC) {
+                return Box::pin(self.run_with_loans(planned, shard, code)).await;
+            }
         }
         let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
         let mut needs = planned.needs();
@@ -308,6 +324,11 @@ impl<'a> Executor<'a> {
 
     async fn run_at(&mut self, planned: Planned<'_>, connection: Connection) -> Result<String, QueryError> {
         let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
+        if let Some(lookup) = statement.lookup.as_ref().filter(|_| !self.transaction.is_open())
+            && let Some(tag) = Box::pin(self.look_up(planned, lookup, connection)).await?
+        {
+            return Ok(tag);
+        }
         let is_late = statement.scan.timed && !self.transaction.has_own_time(connection);
         let rewritten = is_late.then(|| shared_time(&statement.text, None)).flatten();
         let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
@@ -319,6 +340,19 @@ impl<'a> Executor<'a> {
             self.describe(prepared).await?;
         }
         let (oids, types) = (self.context.oids(catalog, connection.shard).await?, prepared.types());
+        // Only a Query returns the rows of a rule's SELECT, and leaves no entry in `pg_cursors`.
+        let is_query = catalog.schema.shards == 1
+            && describe == Describe::RowsOnly
+            && !prepared.named
+            && types.is_empty()
+            && bind.delivery == Delivery::Whole
+            && bind.results.is_empty()
+            && !statement.text.contains('\\');
+        let mut bind = Cow::Borrowed(bind);
+        if is_query {
+            bind.to_mut().delivery = Delivery::Simple;
+        }
+        let bind = &*bind;
         let request =
             Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
         if self.opening.is_some() {
@@ -328,13 +362,15 @@ impl<'a> Executor<'a> {
             return Box::pin(self.open_parts(planned, request, &[connection])).await;
         }
         let commits = !plan.reads && !self.transaction.is_open();
-        let is_free = may_commit(statement) && self.transaction.is_single_statement();
+        let is_free =
+            may_commit(statement) && self.transaction.is_single_statement() && !self.keeps_journal(planned);
         let instance = self.transaction.connections.get(connection)?;
         if is_free {
             instance.queue("COMMIT")?;
         }
         request.send(instance, &oids, commits && is_sync(instance)).await?;
         let mut tag = relay(self.client, instance, &oids, number, describe).await;
+        response::note_tag(instance, catalog, tag.as_deref().unwrap_or_default());
         if commits || is_free {
             tag = confirmed(instance, tag).await;
         }

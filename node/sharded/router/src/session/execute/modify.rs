@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use quartet_pgwire::{Backend, Frame, SqlError, SqlState};
+use quartet_pgwire::{Backend, Field, Frame, Reader, SqlError, SqlState, field_of};
+use quartet_plan::catalog::Oids;
 use quartet_plan::{Route, Strategy};
 
 use super::fetch::{Filled, not_rewritable};
-use super::response::{BUFFER_LIMIT, Buffered, buffer, rows_of, with_rows, without_position};
+use super::response::{
+    BUFFER_LIMIT, Buffered, Request, buffer, note_tag, rows_of, with_rows, without_position,
+};
 use super::{Execution, Executor, Planned};
-use crate::instance::{QueryError, on_each};
+use crate::instance::{Instance, QueryError, on_each};
 use crate::session::connections::Access;
 use crate::session::transaction::Kind;
 
@@ -91,6 +94,40 @@ impl Executor<'_> {
         self.change_each(planned, &filled, shards).await
     }
 
+    /// The shards work at the same time. The gate stays closed until all have their snapshots.
+    pub(super) async fn insert_locally(
+        &mut self,
+        planned: Planned<'_>,
+        sql: &str,
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
+        let types = &self.describe_to_client(planned.execution).await?.parameters;
+        self.context.check_space(shards)?;
+        self.transaction.begin(Kind::Statement);
+        let filled = Filled::new(self.with_shared_time(statement)(sql.to_owned()), types, bind);
+        let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
+        self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
+        let (router, requests) = (self.context.router.clone(), vec![filled.request(); shards.len()]);
+        let (gate, oids) = self
+            .parse_and_close_gate(&router, catalog, &requests, &connections)
+            .await
+            .map_err(without_position)?;
+        let mut instances = self.transaction.connections.several(&connections);
+        let starts =
+            instances.iter_mut().zip(&oids).map(|(instance, oids)| start(instance, requests[0], oids));
+        let started = futures::future::join_all(starts.collect::<Vec<_>>()).await;
+        gate.open().await?;
+        let (mut space_left, mut responses) = (BUFFER_LIMIT, Vec::new());
+        for ((instance, oids), ended) in instances.into_iter().zip(&oids).zip(started) {
+            responses.push(match ended? {
+                Some(response) => response,
+                None => buffer(&mut self.client.out, instance, oids, &mut space_left).await?,
+            });
+        }
+        Ok(self.send_rows(responses, Vec::new()))
+    }
+
     async fn change_each(
         &mut self,
         planned: Planned<'_>,
@@ -141,6 +178,7 @@ impl Executor<'_> {
             part.filled.request().send(instance, &oids, false).await?;
             let response =
                 buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
+            note_tag(instance, catalog, &response.tag);
             if is_copied {
                 digests.push((response.tag.clone(), instance.value(END_COPIES).await?));
             }
@@ -170,6 +208,26 @@ impl Executor<'_> {
         }
         tag
     }
+}
+
+/// Returns when `quartet.started` has run. With the response, if the statement has ended without it.
+async fn start(
+    instance: &mut Instance,
+    request: Request<'_>,
+    oids: &Oids,
+) -> Result<Option<Buffered>, QueryError> {
+    request.send(instance, oids, false).await?;
+    let mut response = Buffered::default();
+    while let Some(frame) = instance.next_message().await? {
+        match frame.tag {
+            Backend::NoticeResponse if field_of(&frame.body, Field::Constraint) == "quartet_started" => {
+                return Ok(None);
+            }
+            Backend::CommandComplete => response.tag = Reader::new(frame.body).text()?,
+            _ => {}
+        }
+    }
+    Ok(Some(response))
 }
 
 /// Another number of rows comes from a concurrent transaction, other values from the statement itself.

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Bind, Delivery, Reader, SqlError, SqlState, Subject, put_text, with_position};
 use quartet_plan::Column;
-use quartet_plan::catalog::Oids;
+use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::commit::DURABLE;
 use crate::instance::{Instance, QueryError};
@@ -212,6 +212,13 @@ pub(in crate::session) fn without_position(error: QueryError) -> QueryError {
 /// The row count at the end of a tag such as `INSERT 0 5`.
 pub(super) fn rows_of(tag: &str) -> u64 {
     tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// Spares the commit from asking whether the transaction has written.
+pub(super) fn note_tag(instance: &mut Instance, catalog: &Catalog, tag: &str) {
+    let changes = ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| tag.starts_with(word));
+    instance.has_written |=
+        changes && rows_of(tag) > 0 && instance.is_busy() && catalog.snapshot.defers_nothing;
 }
 
 /// The tag with another row count, if it has one.

@@ -21,9 +21,6 @@ pub(super) const HELD_BYTES_MAX: usize = 4 << 20;
 /// What all shards together send for one request, besides one long row each.
 const REQUESTED_BYTES: usize = 8 << 20;
 
-/// For a cursor WITH HOLD. Its commit brings the batches into the memory of PostgreSQL.
-const BATCHES_WITH_HOLD_MAX: usize = 16;
-
 /// The rows of one source on their way.
 pub(super) struct Spool {
     arrays: Vec<(Carrier, Array)>,
@@ -87,24 +84,14 @@ impl Executor<'_> {
             return Ok(());
         }
         spool.stored.batches += 1;
-        let is_held = self.opening.as_ref().is_some_and(|(_, cursor)| cursor.hold);
-        if is_held && spool.stored.batches > BATCHES_WITH_HOLD_MAX {
-            let why = format!(
-                "a cursor WITH HOLD cannot use more than {} MiB of rows from other shards",
-                (BATCHES_WITH_HOLD_MAX * HELD_BYTES_MAX) >> 20
-            );
-            return Err(SqlError::unsupported(why, "Declare it in a transaction, without WITH HOLD.").into());
-        }
-        // The commit may close other cursors before it reads the rest of the client's.
-        let hold = if is_held { "WITH" } else { "WITHOUT" };
+
         for (at, (carrier, array)) in spool.arrays.iter_mut().enumerate() {
             let cursor: Arc<str> = format!("{}{}", spool.stored.prefix(at), spool.stored.batches).into();
             let ((oid, value), rows) =
                 (parameter(carrier), in_portal(Bind::default().and(vec![Some(array.take())])));
             let (select, source) = (format!("SELECT {value}"), rows.server_portal());
-            let declare = format!(
-                "DECLARE {cursor} SCROLL CURSOR {hold} HOLD FOR SELECT * FROM quartet.keep({value}, '{source}')"
-            );
+            let declare =
+                format!("DECLARE {cursor} SCROLL CURSOR FOR SELECT * FROM quartet.keep({value}, '{source}')");
             let request = Request { number: None, sql: &select, types: &[oid], bind: &rows };
             for reader in readers {
                 let oids = self.context.oids(catalog, reader.shard).await?;

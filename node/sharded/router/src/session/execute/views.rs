@@ -20,6 +20,13 @@ use crate::session::transaction::Kind;
 const LEVELS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
+struct View {
+    query: Statement,
+    may_read: bool,
+    has_same_rights: bool,
+    sharded: Option<ShardedView>,
+}
+
 enum Use {
     Table(Box<ShardedView>),
     Query(String),
@@ -71,13 +78,14 @@ impl Executor<'_> {
         Err(SqlError::unsupported(why, "Query the tables themselves.").into())
     }
 
-    async fn query_of(
+    /// `levels`: how many views below it are read, too.
+    async fn view(
         &mut self,
         catalog: &Catalog,
-        statement: &Statement,
         schema: &str,
         name: &str,
-    ) -> Result<Use, QueryError> {
+        levels: usize,
+    ) -> Result<View, QueryError> {
         let parts = [schema, name].into_iter().filter(|part| !part.is_empty()).map(escape_identifier);
         let view = format!("{}::regclass", escape_literal(&parts.collect::<Vec<_>>().join(".")));
         // Printed with this connection's search path and settings, so it is read back with the same meaning.
@@ -98,7 +106,28 @@ impl Executor<'_> {
             .into());
         };
         let query = plan::read_one(query)?;
-        if let Some(view) = ShardedView::new(&catalog.schema, name, &query, is_plain == "t") {
+        let sharded = match &query.scan.relations[..] {
+            [(space, inner)] if levels > 0 && catalog.schema.is_view(space, inner) => {
+                let inner = Box::pin(self.view(catalog, space, inner, levels - 1)).await?.sharded;
+                inner.and_then(|inner| {
+                    ShardedView::over(inner, &catalog.schema, name, &query, is_plain == "t")
+                })
+            }
+            _ => ShardedView::new(&catalog.schema, name, &query, is_plain == "t"),
+        };
+        Ok(View { query, may_read: may_read == "t", has_same_rights: has_same_rights == "t", sharded })
+    }
+
+    async fn query_of(
+        &mut self,
+        catalog: &Catalog,
+        statement: &Statement,
+        schema: &str,
+        name: &str,
+    ) -> Result<Use, QueryError> {
+        let View { query, may_read, has_same_rights, sharded } =
+            self.view(catalog, schema, name, LEVELS_MAX).await?;
+        if let Some(view) = sharded {
             return Ok(Use::Table(Box::new(view)));
         }
         if statement.scan.targets.iter().any(|target| target == name) {
@@ -107,14 +136,14 @@ impl Executor<'_> {
             );
             return Err(SqlError::unsupported(why, "Change the table itself.").into());
         }
-        if may_read != "t" {
+        if !may_read {
             let why = format!("permission denied for view {name}");
             return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, why).into());
         }
         let used = || query.scan.relations.iter().map(|(_, name)| name);
         let is_secured =
             catalog.snapshot.relations.iter().any(|it| it.secured && used().any(|name| *name == it.name));
-        if is_secured && has_same_rights != "t" {
+        if is_secured && !has_same_rights {
             let why =
                 format!("view \"{name}\" needs rows of several shards, and the row security of its owner");
             return Err(SqlError::unsupported(why, "Create the view WITH (security_invoker).").into());

@@ -145,7 +145,7 @@ impl Session {
 
     /// Portals end with their transaction or savepoint.
     async fn run_step(&mut self, step: &Step, statement: &Statement) -> Result<String, QueryError> {
-        if matches!(step, Step::Commit | Step::Rollback) {
+        if matches!(step, Step::Commit | Step::Rollback | Step::Prepare) {
             self.portals.clear();
         }
         let tag = self.transaction.step(&mut self.client, step, statement).await?;

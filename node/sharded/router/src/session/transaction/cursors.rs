@@ -12,6 +12,7 @@ pub(in crate::session) struct Cursors {
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent options")]
 pub(in crate::session) struct Cursor {
+    pub(in crate::session) name: String,
     pub(in crate::session) shards: Vec<u16>,
     /// Those before it have no more rows.
     pub(in crate::session) position: usize,

@@ -47,6 +47,7 @@ pub(super) struct Transaction {
     /// Of the current statement.
     pub(super) reach: Reach,
     open: Option<Open>,
+    last_begin: Option<participants::KnownBegin>,
     /// The number of the session's last savepoint.
     counter: u64,
     /// The session has lost a part of its state, and ends with this error.
@@ -123,6 +124,7 @@ impl Transaction {
             listening: Listening::default(),
             reach: Reach::default(),
             open: None,
+            last_begin: None,
             counter: 0,
             fatal_error: None,
         }
@@ -201,6 +203,7 @@ impl Transaction {
                 self.chain(next);
                 if commits { "COMMIT" } else { "ROLLBACK" }
             }
+            Step::Prepare => self.refuse_to_prepare(client).await?,
             Step::Savepoint(_) | Step::Release(_) | Step::RollbackTo(_) if !in_block => {
                 return Err(SqlError::new(
                     SqlState::NO_ACTIVE_SQL_TRANSACTION,
@@ -235,6 +238,16 @@ impl Transaction {
             }
         };
         Ok(tag.to_owned())
+    }
+
+    /// As in PostgreSQL, a transaction that cannot be prepared is rolled back.
+    async fn refuse_to_prepare(&mut self, client: &mut Client) -> Result<&'static str, SqlError> {
+        let has_failed = self.check_usable().is_err();
+        self.roll_back(client).await;
+        let why = "PREPARE TRANSACTION is not supported by ShardedDatabase";
+        has_failed.then_some("ROLLBACK").ok_or_else(|| {
+            SqlError::unsupported(why, "The transaction was rolled back. COMMIT is atomic over all shards.")
+        })
     }
 
     /// The BEGIN of a transaction with the options of the open one.
@@ -350,6 +363,10 @@ impl Transaction {
         if !matches!(transaction.kind, Kind::Read(_)) {
             for instance in &mut instances {
                 instance.notices.clear();
+                // It may have been made read-only, or have got deferred triggers.
+                instance.has_written &= transaction.changes.is_empty()
+                    && transaction.steps.iter().all(|it| it.savepoint.is_some())
+                    && transaction.catalog.is_none();
             }
             let committer =
                 Committer { shards: &self.context.router.shards, database: &self.context.database };

@@ -34,6 +34,13 @@ impl Isolation {
     }
 }
 
+/// The isolation level that a BEGIN has given, with the epoch of the session's settings.
+pub(super) struct KnownBegin {
+    sql: String,
+    epoch: u64,
+    isolation: Isolation,
+}
+
 /// What a statement needs from its transaction.
 #[derive(Clone, Copy)]
 pub(in crate::session) struct Needs {
@@ -121,9 +128,12 @@ impl Transaction {
         let Some(transaction) = &mut self.open else { return Ok(connection) };
         transaction.participants.push(Participant { connection, is_used: false, has_time: false });
         let (instance, settings) = self.connections.with_settings(connection)?;
-        let is_read = matches!(transaction.kind, Kind::Read(_));
-        if is_read && settings.read_committed_at == Some(settings.epoch()) {
-            instance.queue(&transaction.begin)?;
+        let (epoch, is_unchanged) =
+            (settings.epoch(), transaction.steps.is_empty() && transaction.changes.is_empty());
+        let known = self.last_begin.as_ref().filter(|it| it.epoch == epoch && it.sql == transaction.begin);
+        if let Some(known) = known.filter(|_| is_unchanged && !instance.is_busy()) {
+            transaction.isolation = known.isolation;
+            instance.queue_begin(&known.sql)?;
             return Ok(connection);
         }
         // A statement may end with a comment.
@@ -138,8 +148,9 @@ impl Transaction {
                 return Err(error);
             }
         }
-        if is_read && transaction.isolation == Isolation::ReadCommitted {
-            self.connections.settings.read_committed_at = Some(self.connections.settings.epoch());
+        if is_unchanged {
+            self.last_begin =
+                Some(KnownBegin { sql: transaction.begin.clone(), epoch, isolation: transaction.isolation });
         }
         Ok(connection)
     }

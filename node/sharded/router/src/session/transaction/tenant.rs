@@ -41,7 +41,7 @@ impl Transaction {
     }
 
     /// As last read.
-    pub(super) fn is_confined_to(&self, shard: u16) -> bool {
+    pub(in crate::session) fn is_confined_to(&self, shard: u16) -> bool {
         self.open.as_ref().and_then(|open| open.tenant?.0) == Some(shard)
     }
 }

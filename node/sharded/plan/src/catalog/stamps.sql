@@ -1,0 +1,61 @@
+-- For each relation, a number that changes whenever its description in `describe.sql` may have changed.
+--
+-- It combines the versions of the relation's rows in the system catalog, and of the objects that those refer to. So it
+-- needs no record of DDL, and is right in every transaction and after every rollback.
+CREATE OR REPLACE FUNCTION quartet.stamps() RETURNS TABLE (relation oid, stamp int8) LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp SET enable_nestloop = off SET jit = off AS $$
+BEGIN RETURN QUERY
+WITH parts (owner, part, place, made) AS (
+  SELECT oid, oid, ctid, xmin FROM pg_class WHERE oid >= 16384 AND relkind NOT IN ('i', 't')
+  UNION ALL SELECT adrelid, oid, ctid, xmin FROM pg_attrdef
+  UNION ALL SELECT conrelid, oid, ctid, xmin FROM pg_constraint WHERE conrelid >= 16384
+  UNION ALL SELECT indrelid, oid, pg_class.ctid, pg_class.xmin FROM pg_index JOIN pg_class ON oid = indexrelid
+    WHERE oid >= 16384 AND relnamespace <> 'pg_toast'::regnamespace
+  UNION ALL SELECT tgrelid, oid, ctid, xmin FROM pg_trigger WHERE NOT tgisinternal
+  UNION ALL SELECT polrelid, oid, ctid, xmin FROM pg_policy
+  UNION ALL SELECT ev_class, oid, ctid, xmin FROM pg_rewrite WHERE oid >= 16384
+  UNION ALL SELECT stxrelid, oid, ctid, xmin FROM pg_statistic_ext
+), named (object, hash) AS (
+  SELECT oid, hashtextextended(concat(nspname, '.', name), detail) FROM (
+    SELECT oid, relnamespace, relname, 0::int8 FROM pg_class WHERE oid >= 16384 AND relkind NOT IN ('i', 't')
+    UNION ALL SELECT oid, pronamespace, proname, ascii(provolatile::text) FROM pg_proc WHERE oid >= 16384
+    UNION ALL SELECT oid, typnamespace, typname, 0 FROM pg_type WHERE oid >= 16384
+    UNION ALL SELECT oid, oid, nspname, 0 FROM pg_namespace
+  ) AS objects (oid, space, name, detail) JOIN (SELECT oid, nspname FROM pg_namespace) AS spaces (space) USING (space)
+  UNION ALL SELECT unnest(ARRAY[enumtypid, typarray]), hashnameextended(enumlabel, pg_enum.oid::int8)
+    FROM pg_enum JOIN pg_type ON pg_type.oid = enumtypid
+), hashes (owner, hash) AS (
+  SELECT owner, hashtidextended(place, hashtextextended(made::text, part::int8)) FROM parts
+  UNION ALL SELECT attrelid, hashtidextended(ctid, xmin::text::int8) FROM pg_attribute WHERE attrelid >= 16384 AND attnum > 0
+  UNION ALL SELECT owner, hashoidextended(refobjid, coalesce(hash, 0))
+    FROM pg_depend JOIN parts ON part = objid LEFT JOIN named ON object = refobjid WHERE refobjid <> owner
+  -- The sequence of an identity column, and the columns of a row type.
+  UNION ALL SELECT refobjid, hash FROM pg_depend JOIN named ON object = objid WHERE deptype = 'i' AND refobjsubid > 0
+  UNION ALL SELECT refobjid, hashtidextended(field.ctid, field.xmin::text::int8) FROM (
+      SELECT objid, coalesce(nullif(own.typrelid, 0), item.typrelid) FROM pg_depend JOIN pg_type AS own ON own.oid = refobjid
+        LEFT JOIN pg_type AS item ON item.oid = greatest(own.typelem, own.typbasetype)
+      WHERE refclassid = 'pg_type'::regclass AND objsubid > 0) AS columns (refobjid, fields)
+    JOIN pg_attribute AS field ON attrelid = fields
+), shared (hash) AS (
+  -- What changes seldom counts for all relations. After a failover, transaction IDs may be used again.
+  SELECT hashtextextended(concat(extract(epoch FROM pg_postmaster_start_time()), current_setting('lc_monetary'),
+    (SELECT oid FROM pg_database WHERE datname = current_database()), (
+    SELECT sum(hashtextextended(fact, 0)) FROM (
+      SELECT concat(ctid, xmin, typbasetype::regtype, pg_get_expr(typdefaultbin, 0)) FROM pg_type WHERE oid >= 16384 AND typtype = 'd'
+      UNION ALL SELECT concat(hash) FROM named WHERE object IN (
+        SELECT refobjid FROM pg_depend WHERE classid IN ('pg_type'::regclass, 'pg_operator'::regclass) AND refclassid = 'pg_proc'::regclass)
+      UNION ALL SELECT concat(ARRAY(SELECT atttypmod FROM pg_attribute WHERE attrelid = pg_class.oid)) FROM pg_class WHERE relkind = 'c'
+      UNION ALL SELECT oid::regoperator::text FROM pg_operator WHERE oid >= 16384
+      UNION ALL SELECT oid::regcollation::text FROM pg_collation WHERE oid >= 16384
+      UNION ALL SELECT oid::regconfig::text FROM pg_ts_config WHERE oid >= 16384
+      UNION ALL SELECT oid::regdictionary::text FROM pg_ts_dict WHERE oid >= 16384) AS facts (fact))), 0)
+)
+SELECT owner, hashoidextended(owner, hash_numeric_extended(sum(hash), 0) # (TABLE shared)) FROM (
+  TABLE hashes
+  -- A partition has the rule of its table.
+  UNION ALL SELECT unnest(conrelid || ARRAY(SELECT conrelid FROM pg_constraint WHERE conname = 'quartet_shard' AND NOT conislocal
+      AND relkind = 'p')), hashtextextended(description, objoid::int8)
+    FROM pg_constraint JOIN pg_class ON pg_class.oid = conrelid JOIN pg_description ON objoid = pg_constraint.oid
+    WHERE conname = 'quartet_shard' AND objoid >= 16384
+) AS every GROUP BY owner; END $$;
+

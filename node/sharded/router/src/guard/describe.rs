@@ -1,0 +1,72 @@
+//! Reads a shard's description of a database. Only relations that have changed since the last time are described again.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quartet_pgwire::{SqlError, SqlState};
+use quartet_plan::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
+
+use crate::instance::{Instance, QueryError};
+
+/// Of all instances and databases together.
+const RELATIONS_MAX: usize = 20_000;
+/// No row if the schema `quartet` has version 1.
+const DATABASE: &str = "SELECT pg_catalog.current_database() \
+    WHERE pg_catalog.to_regproc('quartet.describe_changes') IS NOT NULL";
+
+/// Relations with the hashes of their descriptions, by their stamps.
+type Relations = HashMap<String, Arc<(Relation, u64)>>;
+
+/// By address and database, the most recently used last. A stamp stands for one description, so no entry is ever wrong.
+static KNOWN: Mutex<Vec<([String; 2], Arc<Relations>)>> = Mutex::new(Vec::new());
+
+pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryError> {
+    let database = instance.value(DATABASE).await?;
+    if database.is_empty() {
+        return Ok(Snapshot::parse(&instance.value(DESCRIBE).await?)?);
+    }
+    let source = [instance.target.address.clone(), database];
+    let known = recall(&source);
+    let stamps = known.keys().map(String::as_str).collect::<Vec<_>>().join(",");
+    let sql = format!("SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')");
+    let mut rows = instance.query(&sql).await?.into_iter();
+    let mut snapshot = Snapshot::parse(&rows.next().and_then(|mut row| row.pop()).unwrap_or_default())?;
+    let mut current = Relations::with_capacity(rows.len());
+    for row in rows {
+        let [stamp, owned, text] = <[String; 3]>::try_from(row).unwrap_or_default();
+        let described = match known.get(&stamp) {
+            Some(described) => described.clone(),
+            None => Arc::new((parse(&text)?, hash(&text))),
+        };
+        snapshot.relations.push(Relation { owned: owned == "t", ..described.0.clone() });
+        snapshot.fingerprint = hash((snapshot.fingerprint, described.1));
+        current.insert(stamp, described);
+    }
+    remember(source, current);
+    Ok(snapshot)
+}
+
+fn parse(text: &str) -> Result<Relation, SqlError> {
+    serde_json::from_str(text).map_err(|error| {
+        SqlError::new(SqlState::INTERNAL_ERROR, format!("cannot read the description of a relation: {error}"))
+    })
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+fn recall(source: &[String; 2]) -> Arc<Relations> {
+    let known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.iter().find(|(it, _)| it == source).map(|(_, relations)| relations.clone()).unwrap_or_default()
+}
+
+fn remember(source: [String; 2], relations: Relations) {
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.retain(|(it, relations)| *it != source && !relations.is_empty());
+    known.push((source, Arc::new(relations)));
+    while known.len() > 1 && known.iter().map(|(_, it)| it.len()).sum::<usize>() > RELATIONS_MAX {
+        known.remove(0);
+    }
+}

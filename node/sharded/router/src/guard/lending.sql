@@ -1,0 +1,98 @@
+
+-- Sequences for code that `quartet.key` has sent to another shard than 0. After a change, increase `VERSION`.
+--
+-- On those shards, defaults and functions call `quartet.nextval`. It takes its values from a cursor, which no exception
+-- handler rewinds. Without one, it fails: the router takes a value on shard 0, and runs the statement again.
+CREATE OR REPLACE FUNCTION quartet.ask_for(sequence regclass) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RAISE assert_failure USING SCHEMA = 'quartet', CONSTRAINT = 'quartet_lent_' || sequence::oid, HINT = sequence::text,
+    MESSAGE = 'with quartet.key, this code cannot get a value of a sequence';
+END $$;
+
+-- NULL if there is none.
+CREATE OR REPLACE FUNCTION quartet.lent(sequence regclass, step int) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  loan refcursor := 'quartet_lent_' || sequence::oid;
+  value bigint;
+BEGIN
+  IF EXISTS (SELECT FROM pg_cursors WHERE name = loan::text) THEN
+    FETCH RELATIVE step FROM loan INTO value;
+  END IF;
+  RETURN value;
+END $$;
+
+CREATE OR REPLACE FUNCTION quartet.nextval(sequence regclass) RETURNS bigint STRICT
+RETURN CASE WHEN current_setting('quartet.confined', true) = 'on' AND has_sequence_privilege(sequence, 'USAGE, UPDATE')
+  THEN coalesce(quartet.lent(sequence, 1), quartet.ask_for(sequence)) ELSE nextval(sequence) END;
+
+CREATE OR REPLACE FUNCTION quartet.currval(sequence regclass) RETURNS bigint STRICT LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF current_setting('quartet.confined', true) IS DISTINCT FROM 'on' OR NOT has_sequence_privilege(sequence, 'USAGE, SELECT') THEN
+    RETURN currval(sequence);
+  ELSIF quartet.lent(sequence, 0) IS NULL THEN
+    RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Pass the value to the code.',
+      MESSAGE = format('with quartet.key, currval of %s must follow nextval in the same statement', sequence);
+  END IF;
+  RETURN quartet.lent(sequence, 0);
+END $$;
+
+-- An identity column has no default that could be changed. The shard's own sequence, which does not count, is kept just
+-- above `mark`, so that its values can be told from given ones. Returns the value for the row.
+CREATE OR REPLACE FUNCTION quartet.lent_identity(sequence regclass, value bigint) RETURNS bigint LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  mark CONSTANT bigint := 2147400000;
+  is_marked boolean := value BETWEEN mark + 1 AND mark + 1000;
+  is_drawn boolean := false;
+BEGIN
+  -- Only the table's owner can make this true on shard 0.
+  PERFORM FROM pg_depend JOIN pg_trigger ON tgrelid = refobjid JOIN pg_sequence ON seqrelid = objid
+    WHERE classid = 'pg_class'::regclass AND objid = sequence AND deptype = 'i' AND tgfoid = 'quartet.lend_identities'::regproc
+      AND seqmin <= mark AND seqmax > mark + 1000 AND seqincrement BETWEEN 1 AND 100;
+  BEGIN
+    is_drawn := value = currval(sequence) AND value <> mark;
+  EXCEPTION WHEN object_not_in_prerequisite_state THEN NULL;
+  END;
+  IF (is_drawn OR is_marked) IS NOT TRUE THEN
+    RETURN value;
+  ELSIF NOT FOUND OR NOT is_drawn THEN
+    RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Insert the row with a statement of its own.',
+      MESSAGE = format('with quartet.key, this code cannot get a value of %s', sequence);
+  END IF;
+  PERFORM setval(sequence, mark);
+  RETURN coalesce(CASE WHEN is_marked THEN quartet.lent(sequence, 1) END, quartet.ask_for(sequence));
+END $$;
+
+CREATE OR REPLACE FUNCTION quartet.lend_identities() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  field name;
+  sequence oid;
+  value bigint;
+BEGIN
+  FOR field, sequence IN SELECT attname, objid FROM pg_depend JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+    WHERE refclassid = 'pg_class'::regclass AND refobjid = TG_RELID AND classid = refclassid AND deptype = 'i' AND attidentity <> ''
+  LOOP
+    EXECUTE format('SELECT ($1).%I', field) INTO value USING NEW;
+    NEW := jsonb_populate_record(NEW, jsonb_build_object(field, quartet.lent_identity(sequence, value)));
+  END LOOP;
+  RETURN NEW;
+END $$;
+
+-- After the statement. Its locks show whether it has used what counts only on shard 0.
+CREATE OR REPLACE FUNCTION quartet.check_lending() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  used text;
+BEGIN
+  SELECT coalesce(relation::regclass::text, 'an advisory lock') INTO used FROM pg_locks
+  WHERE pid = pg_backend_pid() AND (locktype = 'advisory' OR relation = 'pg_largeobject'::regclass
+    OR mode IN ('AccessShareLock', 'RowExclusiveLock')
+      AND (SELECT relkind = 'S' AND relpersistence <> 't' FROM pg_class WHERE oid = relation)
+      AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_trigger ON tgrelid = refobjid
+        WHERE classid = 'pg_class'::regclass AND objid = relation AND deptype = 'i' AND tgenabled = 'O'
+          AND tgfoid = 'quartet.lend_identities'::regproc AND current_setting('quartet.lending') = 'on' OFFSET 0));
+  IF FOUND THEN
+    PERFORM pg_advisory_unlock_all();
+    RAISE assert_failure USING SCHEMA = 'quartet', MESSAGE = format('with quartet.key, this code cannot use %s', used),
+      HINT = 'It needs shard 0. Take the value or the lock in a statement before, and pass it on.';
+  END IF;
+END $$;
