@@ -32,8 +32,8 @@ pub(super) enum Work {
     Deliver,
     /// Writes and reads the client's own value.
     Cache,
-    /// Reads this number of cached values in a pipeline, with the protocol of Redis.
-    Get(usize),
+    /// Sends this number of commands in a pipeline, with the protocol of Redis.
+    Redis(super::redis::Test, usize),
 }
 
 pub(super) struct Client {

@@ -12,6 +12,7 @@ use super::super::{data, settings};
 use super::clients::{BODY_BYTES, Work};
 use super::members::System::{Etcd, JetStream, Quartet, QuartetTls, Redis};
 use super::members::{Members, Program, System};
+use super::redis::Test;
 use super::side::Side;
 use crate::paths::Paths;
 use crate::progress::Progress;
@@ -40,14 +41,17 @@ const fn table(
     Table { name, unit, work, length, systems }
 }
 
-const TABLES: [Table; 7] = [
+const TABLES: [Table; 10] = [
     table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
     table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
     table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
     table("publish-100", "message", Work::Publish(100), TIMED, &[Quartet, JetStream]),
     table("consume-100", "message", Work::Consume(100), BACKLOG, &[Quartet, JetStream]),
-    table("get", "hit", Work::Get(1), TIMED, &[Quartet, QuartetTls, Redis]),
-    table("get-16", "hit", Work::Get(16), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("get-16", "hit", Work::Redis(Test::Get, 16), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("set", "write", Work::Redis(Test::Set, 1), TIMED, &[Quartet, Redis]),
+    table("set-16", "write", Work::Redis(Test::Set, 16), TIMED, &[Quartet, Redis]),
+    table("incr-durable", "write", Work::Redis(Test::Incr, 1), TIMED, &[Quartet, Redis]),
 ];
 
 pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
@@ -73,7 +77,7 @@ pub(in crate::bench) async fn run(paths: &Paths, progress: &Progress) -> Result<
         "method": "three members each, and one Redis without persistence; members and clients on this machine; \
             closed-loop clients with a connection each; medians of alternating rounds; etcd through its JSON gateway; \
             one queue, or one work-queue stream with three replicas, sync_interval always, a pull consumer and \
-            confirmed acknowledgements; cache hits with redis-benchmark on one member",
+            confirmed acknowledgements; the cache with redis-benchmark on one member",
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "body_bytes": BODY_BYTES,
         "throughput": tables,
@@ -102,7 +106,11 @@ impl Table {
                 sides.push(Side::new("etcd put if absent", members, Work::PutIfAbsent, redis_tools));
             }
         }
-        let clients = [if self.work == Work::HandOver { 2 } else { 1 }, 64];
+        let clients = match self.work {
+            Work::HandOver => [2, 64],
+            Work::Redis(..) => [1, 50],
+            _ => [1, 64],
+        };
         let plan = Plan { operation: self.unit, clients: &clients, rounds: ROUNDS, length: self.length };
         rates::compare(&sides, &plan, progress).await
     }

@@ -1,4 +1,4 @@
-//! Cache hits, measured with `redis-benchmark`: a client in this unoptimized program would be slower than the servers.
+//! The cache, measured with `redis-benchmark`: a client in this unoptimized program would be slower than the servers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,12 +10,24 @@ use super::clients::BODY_BYTES;
 use super::members::Members;
 use crate::command::Command;
 
-const KEYS: u32 = 100;
+const KEYS: u32 = 100_000;
+const KEYS_PER_COMMAND: usize = 2000;
+/// As `redis-benchmark` names it.
+const COUNTER: &str = "counter:__rand_int__";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Test {
+    Get,
+    Set,
+    /// Of one durable key.
+    Incr,
+}
 
 /// All clients connect to the first member. `tools` is the folder with the programs of Redis.
-pub(super) async fn gets(
+pub(super) async fn measure(
     tools: &Path,
     members: &Members,
+    test: Test,
     clients: usize,
     pipeline: usize,
     duration: Duration,
@@ -24,10 +36,26 @@ pub(super) async fn gets(
     // As `redis-benchmark` names them.
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key:{number:012}")).collect();
     let value = "x".repeat(BODY_BYTES);
-    tool("redis-cli").arg("MSET").args(keys.iter().flat_map(|key| [key, &value])).text().await?;
-
+    let has_all_keys =
+        async || anyhow::Ok(tool("redis-cli").arg("DBSIZE").text().await?.trim() == KEYS.to_string());
+    if test == Test::Incr {
+        tool("redis-cli").args(["SET", COUNTER, "0", "NX"]).text().await?;
+    } else if !has_all_keys().await? {
+        for some in keys.chunks(KEYS_PER_COMMAND) {
+            tool("redis-cli").arg("MSET").args(some.iter().flat_map(|key| [key, &value])).text().await?;
+        }
+    }
+    // A round is too short to read each key once.
+    for some in keys.chunks(KEYS_PER_COMMAND).filter(|_| test == Test::Get) {
+        tool("redis-cli").arg("EXISTS").args(some).text().await?;
+    }
+    let chosen = match test {
+        Test::Get => format!("get -r {KEYS}"),
+        Test::Set => format!("set -r {KEYS} -d {BODY_BYTES}"),
+        Test::Incr => "incr".into(),
+    };
     let measure = async |requests: f64| {
-        let options = format!("--csv -t get -r {KEYS} -c {clients} -P {pipeline} -n {requests:.0}");
+        let options = format!("--csv -t {chosen} -c {clients} -P {pipeline} -n {requests:.0}");
         let cpu = members.cpu_seconds()?;
         let report = tool("redis-benchmark").args(options.split(' ')).text().await?;
         let cpu_us = (members.cpu_seconds()? - cpu) * 1e6 / requests;
@@ -38,16 +66,15 @@ pub(super) async fn gets(
     let first = measure(batch * 30.0 + 1000.0).await?;
     let run = measure((duration.as_secs_f64() * 1e3 / first.median_ms.max(0.01)).ceil() * batch).await?;
     // The tool does not tell hits from misses.
-    let found = tool("redis-cli").arg("EXISTS").args(&keys).text().await?;
-    ensure!(found.trim() == KEYS.to_string(), "{} of {KEYS} keys exist", found.trim());
+    ensure!(test == Test::Incr || has_all_keys().await?, "not all of the {KEYS} keys exist");
     Ok(run)
 }
 
 fn parse(report: &str, cpu_us: f64) -> Result<Run> {
-    let row = report.lines().find(|line| line.starts_with("\"GET\"")).context("no row for GET")?;
+    let row = report.lines().rfind(|line| line.starts_with('"')).context("no row")?;
     let figures = row.split(',').skip(1).map(|figure| figure.trim_matches('"').parse());
     let [per_second, _, _, median_ms, _, p99_ms, _] = figures.collect::<Result<Vec<f64>, _>>()?[..] else {
-        bail!("the row for GET does not have seven figures")
+        bail!("the row does not have seven figures")
     };
     Ok(Run { per_second, cpu_us, client_cpu_us: f64::NAN, median_ms, p99_ms })
 }

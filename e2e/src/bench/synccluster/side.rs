@@ -77,8 +77,8 @@ impl rates::Peer for Side<'_> {
 
     async fn measure(&self, clients: usize, length: Length) -> Result<Run> {
         match (self.work, length) {
-            (Work::Get(pipeline), Length::Time(duration)) => {
-                redis::gets(self.redis_tools, self.members, clients, pipeline, duration).await
+            (Work::Redis(test, pipeline), Length::Time(duration)) => {
+                redis::measure(self.redis_tools, self.members, test, clients, pipeline, duration).await
             }
             (Work::Publish(batch), _) => {
                 let run = rates::run(self, clients, length).await?;
@@ -91,7 +91,7 @@ impl rates::Peer for Side<'_> {
                 self.wait_empty().await?;
                 run.of_items(batch)
             }
-            (Work::Get(_) | Work::Consume(_), _) => bail!("{:?} cannot run for {length:?}", self.work),
+            (Work::Redis(..) | Work::Consume(_), _) => bail!("{:?} cannot run for {length:?}", self.work),
             _ => rates::run(self, clients, length).await,
         }
     }
