@@ -1,5 +1,7 @@
 //! Parameters, extensions and locales of the spec.
 
+mod collations;
+
 use quartet_client::database::{Database, InstanceState, Settings};
 use quartet_test_support::{Signal, until};
 

@@ -16,9 +16,11 @@
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
 //! | `schema`, `passwords` | databases and users |
+//! | `collations` | indexes after a change of ICU or the C library |
 //! | `service` | HTTP for probes, metrics and the operator |
 
 mod archive;
+mod collations;
 pub mod config;
 mod control;
 pub mod decide;
@@ -42,6 +44,7 @@ mod tools;
 mod volume;
 mod wal;
 
+pub use collations::REBUILDING;
 pub use inputs::Inputs;
 pub use run::{AdminOptions, Options, RunError, Supervisor, run};
 pub use tools::{Programs, ToolError};

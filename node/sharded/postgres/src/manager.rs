@@ -16,6 +16,7 @@ use quartet_supervise::Children;
 use quartet_topology::message::{Assignment, Duty, Id, Role, Upstream};
 use tokio::sync::watch;
 
+use crate::collations::{self, Collations};
 use crate::config::{self, Config};
 use crate::decide::{self, Situation, Step};
 use crate::fence::Fence;
@@ -99,6 +100,7 @@ pub(crate) struct Manager {
     running_step: Option<Step>,
     message: Option<String>,
     jobs: Jobs,
+    collations: Collations,
     parameters: Parameters,
     /// The value of `drain_until` when the primary last changed. That request is fulfilled.
     drained: Option<Instant>,
@@ -133,6 +135,7 @@ impl Manager {
             running_step: None,
             message: None,
             jobs: Jobs::default(),
+            collations: Collations::default(),
             parameters: Parameters::default(),
             drained: None,
         };
@@ -167,6 +170,8 @@ impl Manager {
         self.configure(&status)?;
         self.update_facts();
         self.run_jobs(&status);
+        let Parts { local, programs, volume, .. } = &self.parts;
+        self.collations.follow(self.current_server(), local, programs, volume.pgdata());
         let step = decide::decide(&self.situation(&status));
         if step != Step::Wait {
             tracing::info!(?step, term = status.assignment.term, "next step");
@@ -309,12 +314,13 @@ impl Manager {
         }
         .text();
         let password = config::password_file(inputs.internal_password());
+        let (access, data) = (config::access(security.mode), self.parts.volume.pgdata());
         let mut files = Vec::new();
         if let Some(pem) = &security.pem {
             files.extend([(config::CA_FILE, pem.ca.clone()), (config::CERTIFICATE_FILE, pem.member.clone())]);
         }
         files.extend([
-            (config::ACCESS_FILE, config::access(security.mode)),
+            (config::ACCESS_FILE, collations::restrict(access, &self.parts.programs, &data)),
             (config::PASSWORD_FILE, password),
             (config::FILE, text),
         ]);

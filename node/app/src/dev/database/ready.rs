@@ -56,7 +56,7 @@ async fn has_databases(shard: &[Options], spec: &Spec) -> anyhow::Result<()> {
                 InstanceState::Primary if are_initialised(&spec.logins(&instance.address)).await => {
                     return Ok(());
                 }
-                InstanceState::Primary => report.schema_error,
+                InstanceState::Primary => report.schema_error.filter(|it| it != quartet_postgres::REBUILDING),
                 _ => report.message.and_then(|_| start_error(instance)),
             };
             if let Some(error) = error

@@ -67,6 +67,8 @@ impl Manager {
         let made = self.parts.programs.run(&self.parts.children, "initdb", &arguments).await;
         let _ = std::fs::remove_file(&password);
         made?;
+        let unwritten = |source| StepError::Write { path: new.display().to_string(), source };
+        crate::collations::trust(&self.parts.programs, &new).map_err(unwritten)?;
         self.parts.volume.flush().await?;
         self.parts.volume.activate_new()?;
         tracing::info!("initialized the shard's first instance");

@@ -13,6 +13,7 @@ impl Manager {
         let reason = Some(status.assignment.reason.clone()).filter(|reason| !reason.is_empty());
         let unreadable = self.parts.volume.inspect().err().map(|error| error.to_string());
         let refused = self.parameters.error.clone().or_else(|| self.jobs.schema_error.clone());
+        let refused = self.collations.problem().or(refused);
         let report = InstanceReport {
             shard: options.shard,
             ordinal: options.ordinal,
