@@ -52,6 +52,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
     "router" = router::run:
         "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients";
+    "router-tpch" = router::tpch::run:
+        "the 22 queries of TPC-H on two shards, compared with one server; highest memory of the router (QUARTET_TPCH_SCALE)";
     "storage" = storage::run:
         "puts and gets through S3, with and without TLS, compared with MinIO, Garage and SeaweedFS";
     "storage-files" = storage::files:

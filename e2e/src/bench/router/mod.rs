@@ -1,9 +1,11 @@
 //! The router of a ShardedDatabase, with and without TLS, compared with PgBouncer and with direct connections, as
 //! processes on this machine.
 //!
+//! Each shard has an asynchronous replica.
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
 mod servers;
+pub(super) mod tpch;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -19,7 +21,7 @@ use crate::machine::{packages, rust};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::wait::until;
-use servers::{Database, Process, start_pgbouncer};
+use servers::{Database, Layout, Process, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
 const PARTS: [&str; 5] = ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows"];
@@ -29,6 +31,8 @@ const COPIED_ROWS: u32 = 300_000;
 const START_DEADLINE: Duration = Duration::from_mins(2);
 
 const CREATE_DATA: &str = "CREATE TABLE IF NOT EXISTS data (id bigint PRIMARY KEY, value text)";
+const CREATE_REPLICAS: &str = "CREATE OR REPLACE FUNCTION replicas() RETURNS bigint LANGUAGE sql AS
+    'SELECT count(*) FROM pg_stat_replication WHERE NOT EXISTS (TABLE pg_stat_progress_basebackup)'";
 const FILL_DATA: &str = "INSERT INTO data SELECT id, md5(id::text) FROM generate_series(1, 100000) AS id";
 
 /// `@` is `sharded` or `plain`.
@@ -75,28 +79,35 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let wanted = settings::selected(settings::TABLES, &PARTS)?;
     packages::install(paths, PROGRAMS).await?;
     let node = settings::node(progress, rust::installed_node(paths)).await?;
+    in_folder(async |folder| measure(&node, folder, &wanted, progress).await).await
+}
+
+/// The folder is kept after an error.
+async fn in_folder(measure: impl AsyncFnOnce(&Path) -> Result<Value>) -> Result<Value> {
     // The servers do not run as root, and may have no access to the checkout.
     let folder = std::env::temp_dir().join(format!("quartet-bench-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let result = measure(&node, &folder, &wanted, progress).await;
+    let result = measure(&folder).await;
     let result = result.with_context(|| format!("the logs are in {}", folder.display()))?;
     std::fs::remove_dir_all(&folder)?;
     Ok(result)
 }
 
 async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progress) -> Result<Value> {
-    let plain = Database::start(node, &folder.join("plain"), false)?;
+    let layout = Layout { shards: 2, instances: 2, is_secured: false };
+    let plain = Database::start(node, &folder.join("plain"), layout)?;
     let router = System::router("router", &plain);
-    let port = until("the database", START_DEADLINE, async || router.sql("SHOW port").await).await?;
-    let direct =
-        System { name: "directly", port: port.trim().parse()?, tables: "plain", proxy: None, ca: None };
+    let direct = router.direct().await?;
     let (pgbouncer, port) = start_pgbouncer(direct.port, folder)?;
     let bouncer = System { name: "PgBouncer", port, proxy: Some(&pgbouncer), ..direct };
     until("PgBouncer", START_DEADLINE, async || bouncer.sql("SELECT 1").await).await?;
-    let secured = Database::start(node, &folder.join("tls"), true)?;
+    let secured = Database::start(node, &folder.join("tls"), Layout { is_secured: true, ..layout })?;
     let secured = System::router("router with TLS", &secured);
-    for system in [&router, &secured] {
-        until("both shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;
+    let whole = Database::start(node, &folder.join("whole"), Layout { shards: 1, ..layout })?;
+    let whole = System::router("router with one shard", &whole);
+    for system in [&router, &secured, &whole] {
+        until("all shards", START_DEADLINE, async || system.sql(CREATE_DATA).await).await?;
+        until("the replicas", START_DEADLINE, async || system.check_replicas().await).await?;
     }
     let encrypted = secured.sql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").await?;
     ensure!(encrypted.trim() == "t", "the router's connection to a shard has no TLS: {encrypted}");
@@ -108,12 +119,12 @@ async fn measure(node: &Path, folder: &Path, wanted: &[&str], progress: &Progres
         progress.note(&result.to_string());
     }
     router.sql(&TABLES.replace('@', "plain")).await?;
-    for system in [&router, &secured] {
+    for system in [&router, &secured, &whole] {
         for sql in [FILL_DATA, &TABLES.replace('@', "sharded"), "VACUUM ANALYZE"] {
             system.sql(sql).await?;
         }
     }
-    let systems = [direct, bouncer, router, secured];
+    let systems = [direct, bouncer, whole, router, secured];
     for (name, script, protocol) in WORKLOADS.into_iter().filter(|(name, ..)| wanted.contains(name)) {
         result[name] = compare(&systems, async |it| it.pgbench(script, protocol, folder).await).await?;
         progress.note(&format!("{name}: {}", result[name]));
@@ -165,6 +176,23 @@ impl<'a> System<'a> {
     fn router(name: &'static str, database: &'a Database) -> Self {
         let (proxy, ca) = (Some(&database.router), database.ca.as_deref());
         Self { name, port: database.port, tables: "sharded", proxy, ca }
+    }
+
+    /// The primary of shard 0. Waits for it.
+    async fn direct(&self) -> Result<Self> {
+        let port = until("the database", START_DEADLINE, async || self.sql("SHOW port").await).await?;
+        Ok(Self { name: "directly", port: port.trim().parse()?, tables: "plain", proxy: None, ca: None })
+    }
+
+    async fn check_replicas(&self) -> Result<()> {
+        self.sql(CREATE_REPLICAS).await?;
+        // A key of each shard.
+        for id in [1, 100_001] {
+            let count = self.sql(&format!("SELECT count(*) + replicas() FROM data WHERE id = {id}")).await?;
+            ensure!(count.trim() == "1", "the shard of key {id} has no replica");
+        }
+        // A database without code is the usual case for the pool.
+        self.sql("DROP FUNCTION replicas").await.map(drop)
     }
 
     fn uri(&self) -> String {

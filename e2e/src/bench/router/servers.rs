@@ -17,7 +17,16 @@ use super::{number_after, write};
 /// Stopped when it is dropped.
 pub(super) struct Process(Child);
 
-/// One router and two shards without replicas. The user, password and database are `app`.
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    pub(super) shards: usize,
+    /// Of each shard, with its primary.
+    pub(super) instances: usize,
+    /// TLS is required of clients, and is mutual between the router and the shards.
+    pub(super) is_secured: bool,
+}
+
+/// One router and up to four instances. The user, password and database are `app`.
 pub(super) struct Database {
     /// Stopped first, because a primary needs its lease to shut down cleanly.
     _shards: Vec<Process>,
@@ -28,12 +37,11 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// With `is_secured`, TLS is required of clients, and is mutual between the router and the shards.
-    pub(super) fn start(node: &Path, folder: &Path, is_secured: bool) -> Result<Self> {
-        let [port, http, peer, instances @ ..] = free_ports::<9>()?;
-        write_settings(folder, &format!("127.0.0.1:{http}"))?;
+    pub(super) fn start(node: &Path, folder: &Path, layout: Layout) -> Result<Self> {
+        let [port, http, peer, instances @ ..] = free_ports::<15>()?;
+        write_settings(folder, layout, &format!("127.0.0.1:{http}"))?;
         let mut common = "--passwords passwords --drain-timeout 1s".to_owned();
-        if is_secured {
+        if layout.is_secured {
             tls::certificates(folder)?;
             std::fs::set_permissions(folder.join(KEY), Permissions::from_mode(0o600))?;
             common += " --tls . --tls-mode required";
@@ -54,33 +62,37 @@ impl Database {
                  --postgres 127.0.0.1:{port} --settings router.json --topology-token-file token"
             ),
         )?;
-        let shards = instances.chunks(3).enumerate().map(|(shard, ports)| {
+        let shards = instances.chunks(3).take(layout.shards * layout.instances).enumerate().map(|(at, ports)| { let (shard, id) = (at / layout.instances, at % layout.instances);
             let [sql, http, admin] = [0, 1, 2].map(|at| format!("127.0.0.1:{}", ports[at]));
             let words = format!(
-                "postgres --shard {shard} --id 0 --address {sql} --listen {sql} --http {http} --admin {admin} \
+                "postgres --shard {shard} --id {id} --address {sql} --listen {sql} --http {http} --admin {admin} \
                  --settings instances.json --admin-token-file token"
             );
-            start(&format!("shard-{shard}"), words)
+            start(&format!("shard-{shard}-{id}"), words)
         });
         Ok(Self {
             _shards: shards.collect::<Result<_>>()?,
             router,
             port,
-            ca: is_secured.then(|| folder.join(CA)),
+            ca: layout.is_secured.then(|| folder.join(CA)),
         })
     }
 }
 
 /// The files that the operator would write.
-fn write_settings(folder: &Path, topology: &str) -> Result<()> {
+fn write_settings(folder: &Path, layout: Layout, topology: &str) -> Result<()> {
     let hashed = |table: &str, column: &str| json!({"table": table, "column": column, "hash": {}});
-    let router = json!({"shards": 2, "routers": 1, "topology": [topology], "users": ["app"], "tables": [
+    let mut router = json!({"shards": layout.shards, "routers": 1, "topology": [topology], "users": ["app"], "tables": [
         {"table": "data", "column": "id", "range": [{"shard": 0, "to": 100_001}, {"shard": 1, "from": 100_001}]},
         hashed("sharded_accounts", "id"), hashed("sharded_tellers", "id"), hashed("sharded_branches", "id"),
         hashed("sharded_history", "account"), hashed("sharded_copied", "id"),
-    ]});
+        hashed("orders", "o_orderkey"), hashed("lineitem", "l_orderkey"),
+    ], "referenceTables": ["customer", "part", "partsupp", "supplier", "nation", "region"]});
+    if layout.shards == 1 {
+        (router["tables"], router["referenceTables"]) = (json!([]), json!([]));
+    }
     let instances = json!({
-        "name": "bench", "instances": 1, "mode": "async", "topology": [topology],
+        "name": "bench", "instances": layout.instances, "mode": "async", "topology": [topology],
         "databases": [{"name": "app"}], "users": [{"name": "app", "database": "app"}],
     });
     std::fs::create_dir_all(folder.join("passwords"))?;
