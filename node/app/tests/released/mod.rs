@@ -55,13 +55,13 @@ impl Volumes {
         serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
     }
 
-    fn serve(&self) -> Process {
+    fn serve(&self, manifest: &Path) -> Process {
         let mut dev = Process::dev(self.0.path());
         dev.command
             .args(["--partitions", "1", "--console", "off", "--database", DATABASE])
             .args(["--http-base", SYNC_PORT, "--storage-base", STORAGE_PORT])
             .args(["--postgres-bin", "/usr/lib/postgresql/15/bin", "--database-spec"])
-            .arg(here().join("database.yaml"));
+            .arg(manifest);
         assert!(dev.start_until("Ready."), "it has ended");
         dev
     }
@@ -71,12 +71,27 @@ impl Volumes {
 async fn volumes_of_the_last_release_have_all_that_it_acknowledged() {
     let volumes = Volumes::unpack();
     galera_identity(&volumes);
-    let _dev = volumes.serve();
+    let mut dev = volumes.serve(&here().join("database.yaml"));
     let sync = SyncClient::new(&format!("http://127.0.0.1:{SYNC_PORT}")).unwrap();
     locks(&volumes, &sync).await;
     messages(&volumes, &sync).await;
     files(&volumes).await;
     rows(&volumes).await;
+    if cfg!(feature = "long") {
+        dev.signal(quartet_test_support::Signal::TERM);
+        dev.ended().await;
+        rows_move(&volumes).await;
+    }
+}
+
+/// From the hash of that release to today's.
+async fn rows_move(volumes: &Volumes) {
+    let (manifest, text) =
+        (volumes.0.path().join("moved.yaml"), std::fs::read_to_string(here().join("database.yaml")).unwrap());
+    std::fs::write(&manifest, text.replace("shards: 2", "shards: 3\n  moves: {enabled: true}")).unwrap();
+    let dev = volumes.serve(&manifest);
+    assert!(dev.output().contains("3 shards"), "{}", dev.output());
+    rows(volumes).await;
 }
 
 fn galera_identity(volumes: &Volumes) {
@@ -149,6 +164,11 @@ async fn rows(volumes: &Volumes) {
     // Both shards have each row of the reference table, and no row is on two shards.
     let joined = "SELECT count(*) FROM by_uuid JOIN copied USING (number)";
     assert_eq!(values(&client, joined).await, [(2 * ITEMS).to_string()]);
+    for table in
+        rows.lines().filter_map(|row| row.split('|').next()).collect::<std::collections::BTreeSet<_>>()
+    {
+        client.simple_query(&format!("DELETE FROM {table} WHERE number < 0")).await.unwrap();
+    }
 }
 
 async fn values(client: &Client, query: &str) -> Vec<String> {

@@ -22,14 +22,14 @@ use super::instance::Instance;
 use super::space::Small;
 use crate::bucket::{Server, back_up, checked, choose, set_restore, set_target, start_backup};
 
-const KIND: &str = "shardeddatabase";
+pub(super) const KIND: &str = "shardeddatabase";
 
-async fn archive(cluster: &Cluster) -> Archive {
+pub(super) async fn archive(cluster: &Cluster) -> Archive {
     until("the router answers", async || cluster.routers[0].admin().backups().await.ok()).await.archive
 }
 
 /// Waits for a point that has all writes so far.
-async fn next_point(cluster: &Cluster) -> Timestamp {
+pub(super) async fn next_point(cluster: &Cluster) -> Timestamp {
     let mut last = Timestamp::now();
     // The first may have been begun earlier.
     for _ in 0..2 {
@@ -44,7 +44,7 @@ async fn objects(folder: &Folder) -> BTreeMap<String, u64> {
 }
 
 /// Starts a new cluster, which waits for the choice of a backup.
-fn waiting(layout: &Layout, restore: &Restore, version: &str) -> Cluster {
+pub(super) fn waiting(layout: &Layout, restore: &Restore, version: &str) -> Cluster {
     let mut cluster = Cluster::new(layout);
     set_restore(cluster.folder.path(), restore);
     std::fs::write(cluster.folder.path().join("passwords/app"), "new").unwrap();
@@ -53,13 +53,13 @@ fn waiting(layout: &Layout, restore: &Restore, version: &str) -> Cluster {
     cluster
 }
 
-async fn begin(cluster: &mut Cluster, restore: &Restore) -> Result<Chosen, String> {
+pub(super) async fn begin(cluster: &mut Cluster, restore: &Restore) -> Result<Chosen, String> {
     let chosen = choose(&cluster.routers[0].admin(), cluster.folder.path(), restore).await?;
     cluster.shards.iter_mut().flatten().for_each(Instance::start);
     Ok(chosen)
 }
 
-async fn version(cluster: &Cluster) -> String {
+pub(super) async fn version(cluster: &Cluster) -> String {
     let major = "SELECT (current_setting('server_version_num')::int / 10000)::text";
     cluster.session().await.query_one(major, &[]).await.unwrap().get(0)
 }

@@ -143,6 +143,17 @@ impl Bank {
         .await;
     }
 
+    /// What the transfers that were not confirmed got instead.
+    pub(crate) fn errors(&self) -> Vec<String> {
+        let records = self.shared.records.lock().unwrap();
+        records
+            .transfers
+            .iter()
+            .filter(|(_, it)| *it != Outcome::Confirmed)
+            .map(|it| format!("{it:?}"))
+            .collect()
+    }
+
     pub(crate) async fn close(&mut self) {
         self.shared.closing.store(true, Ordering::Relaxed);
         std::mem::take(&mut self.clients).join_all().await;

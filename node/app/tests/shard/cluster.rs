@@ -115,7 +115,13 @@ impl Cluster {
 
     /// None while the topology does not answer.
     pub(crate) async fn overview(&self, shard: usize) -> Option<ShardOverview> {
-        self.client.overview(&self.access).await.ok()?.shards.remove(&shard.try_into().unwrap())
+        let all = self.all_shards().await?;
+        all.of(all.serving).find(|(number, _)| *number as usize == shard).map(|(_, shard)| shard.clone())
+    }
+
+    /// Of all generations.
+    pub(crate) async fn all_shards(&self) -> Option<quartet_topology::message::Overview> {
+        self.client.overview(&self.access).await.ok()
     }
 
     /// `what` describes the failure.

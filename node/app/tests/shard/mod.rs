@@ -9,6 +9,7 @@ mod commits;
 mod elections;
 mod faults;
 mod instance;
+mod moves;
 mod operation;
 #[cfg(feature = "long")]
 mod parameters;

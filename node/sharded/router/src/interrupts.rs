@@ -71,6 +71,8 @@ pub(crate) struct Handle {
 pub(crate) struct Activity {
     /// When the client's current message arrived.
     pub(crate) busy_since: Option<Instant>,
+    /// Since when it has not been between two transactions.
+    pub(crate) working_since: Option<Instant>,
     /// When its transaction began, in microseconds of Unix time.
     pub(crate) began_us: i64,
     /// Its connections to primaries.
@@ -110,6 +112,12 @@ impl Sessions {
     pub(crate) fn cancel(&self, key: CancelKey) -> bool {
         let handle = self.all().get(&key).and_then(Weak::upgrade);
         handle.inspect(|handle| handle.interrupts.raise(Interrupt::Canceled)).is_some()
+    }
+
+    /// Whether a session is still in a transaction or statement from before this time.
+    pub(crate) fn any_from_before(&self, time: Instant) -> bool {
+        let handles: Vec<Arc<Handle>> = self.all().values().filter_map(Weak::upgrade).collect();
+        handles.iter().any(|handle| handle.activity().working_since.is_some_and(|since| since < time))
     }
 
     /// Sessions on several shards that have been working on one message for this long.

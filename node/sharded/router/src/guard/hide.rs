@@ -118,6 +118,18 @@ pub(crate) fn without_guards(statement: &Statement) -> Option<String> {
         if three[1] == "." && hidden.contains(&(&three[0][..], &three[2][..])) {
             sql.push_str(text.get(copied..place(&tokens[at]).start)?);
             copied = place(&tokens[at + 2]).start;
+        } else if three[1..] == [".", "attoptions"]
+            && words[..at].ends_with(&["array_to_string".into(), "(".into()])
+        {
+            // Some servers store this option for themselves. The pg_dump of another version would write it, and no server takes it.
+            let column = place(&tokens[at]).start..place(&tokens[at + 2]).end;
+            let parts = [
+                "ARRAY(SELECT item FROM pg_catalog.unnest(",
+                text.get(column.clone())?,
+                ") AS item WHERE item !~ '^pg_attver=')",
+            ];
+            sql.extend([text.get(copied..column.start)?].into_iter().chain(parts));
+            copied = column.end;
         }
     }
     Some(sql + text.get(copied..)?)

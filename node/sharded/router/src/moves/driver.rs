@@ -107,7 +107,11 @@ impl Run<'_> {
 
     async fn check_all(&self) -> Result<(), Stop> {
         let began = Instant::now();
-        let obstacles = self.obstacles().await?;
+        let obstacles = match self.obstacles().await {
+            // For example, a table was dropped meanwhile.
+            Err(Stop::Blocked(why, _)) => vec![why],
+            found => found?,
+        };
         // A check that reads large tables is repeated less often.
         let pause = CHECK_PAUSE.max(10 * began.elapsed().saturating_sub(CHECK_PAUSE));
         if obstacles.is_empty() { Ok(()) } else { Err(Stop::Blocked(obstacles.join(" "), pause)) }

@@ -30,7 +30,7 @@ impl Mover {
     /// Runs as long as the router.
     pub(super) async fn hold_sessions(self: Arc<Self>) {
         let (mut seen, door) = (self.seen.subscribe(), self.router.shared().door.clone());
-        let (mut lock, mut last) = (None, None);
+        let (mut lock, mut last, mut failed_at) = (None, None, None);
         loop {
             let moves = self.moves();
             let mut closed = None;
@@ -45,8 +45,14 @@ impl Mover {
                     () = close => {}
                     _ = timeout(HOLD_MAX, seen.wait_for(has_ended)) => {}
                 }
+                failed_at = closed.is_none().then(Instant::now);
             } else {
-                self.lock_after(moves.holds, &mut lock).await;
+                // Another hold would stop clients in vain while the same transaction is open.
+                failed_at = failed_at
+                    .filter(|at| moves.may_hold() && self.router.shared().sessions.any_from_before(*at));
+                if failed_at.is_none() {
+                    self.lock_after(moves.holds, &mut lock).await;
+                }
                 let _ = timeout(INTERVAL, seen.wait_for(|it| it.moves.holds != moves.holds)).await;
             }
             drop(closed);
@@ -83,9 +89,15 @@ impl Run<'_> {
         let (mut lock, mut limit) = (self.connect(&self.old, "postgres", 0).await?, DRAIN_FIRST);
         loop {
             self.catch_up(databases).await?;
-            if let Some(database) = databases.first_mut()
-                && self.reports_transaction(&mut database.old, limit + INTERVAL).await?
-            {
+            let last = format!("SELECT pg_try_advisory_xact_lock({LOCK}, {})", self.mover.moves().holds);
+            let mut must_wait = lock.value(&last).await? != "t";
+            if must_wait {
+                self.say("Waiting for the end of a long transaction.".into());
+            }
+            if let Some(database) = databases.first_mut() {
+                must_wait |= self.reports_transaction(&mut database.old, limit + INTERVAL).await?;
+            }
+            if must_wait {
                 sleep(INTERVAL).await;
                 continue;
             }

@@ -38,7 +38,7 @@ use crate::session::Shared;
 use crate::shards::Shards;
 
 /// Less than the operator waits for a report.
-const REPORT_WITHIN: Duration = Duration::from_millis(500);
+const REPORT_WITHIN: Duration = Duration::from_millis(1500);
 
 /// The tables that are not distributed, and may have rows.
 const FILLED: &str = "SELECT DISTINCT coalesce(pg_partition_root(oid)::oid, oid) FROM pg_class WHERE oid >= 16384 AND relkind = 'r' \
@@ -106,13 +106,12 @@ impl Mover {
     pub async fn report(&self) -> Option<Report> {
         self.seen.borrow().asked?;
         let (Moves { serving, generation, progress, .. }, shared) = (self.moves(), self.router.shared());
-        let tables = tokio::time::timeout(REPORT_WITHIN, tables(&shared)).await.ok().and_then(Result::ok);
-        Some(Report {
-            serving,
-            generation,
-            progress,
-            tables: tables.filter(|_| shared.shards.generation == serving),
-        })
+        let mut report = Report { serving, generation, progress, tables: None };
+        if shared.shards.generation == serving && !self.moves().may_hold() {
+            report.tables =
+                tokio::time::timeout(REPORT_WITHIN, tables(&shared)).await.ok().and_then(Result::ok);
+        }
+        Some(report)
     }
 
     /// Of the shards that serve.

@@ -94,7 +94,8 @@ impl Run<'_> {
         }
         // The managers set the passwords.
         let roles = self.program(&mut source, "pg_dumpall --roles-only --no-role-passwords", "").await?;
-        let psql = format!("grep -vxE 'CREATE ROLE \"?{INTERNAL_USER}\"?;' | psql -X -v ON_ERROR_STOP=1");
+        let psql =
+            format!("grep -vxE 'CREATE ROLE \"?{INTERNAL_USER}\"?;' | psql -X -v ON_ERROR_STOP=1 -1 -f -");
         try_join_all(servers.iter_mut().map(|server| self.program(server, &psql, &roles))).await?;
         for name in names(&mut source).await? {
             let mut old = self.connect(&self.old, &name, 0).await?;

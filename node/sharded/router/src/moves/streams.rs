@@ -141,7 +141,9 @@ impl Run<'_> {
                 }
             }
             self.measure(databases, is_copied).await?;
-            self.say(message.trim_end().to_owned());
+            if self.phase() == quartet_client::moves::Phase::Copying {
+                self.say(message.trim_end().to_owned());
+            }
             // Marks also wake the subscriptions, which then start to copy the next table.
             if flush(databases, LAG_MAX).await? && is_copied {
                 return Ok(());

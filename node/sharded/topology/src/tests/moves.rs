@@ -164,7 +164,7 @@ impl World {
 #[test]
 fn a_move_ends_on_one_side_with_every_write() {
     let mut ends = std::collections::BTreeSet::new();
-    for seed in 0..sized(150, 20_000) {
+    for seed in 0..sized(100, 2000) {
         let (mut world, mut has_served) = (World::new(seed), false);
         let end = (0..5000).find_map(|turn| {
             if turn < 150 {

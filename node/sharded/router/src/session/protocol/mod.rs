@@ -100,9 +100,7 @@ impl Session {
             let (is_idle, holds_locks) =
                 (!self.transaction.is_open(), self.transaction.connections.settings.holds_locks);
             let can_give_way = is_idle && self.transaction.connections.become_idle();
-            if is_idle && !can_give_way && self.portals.is_empty() {
-                self.pass = None;
-            }
+            self.leave(can_give_way);
             let (context, may_end) = (&self.context, is_idle && self.may_end_with_move());
             let (home, kept_until) =
                 (self.context.home(), self.transaction.connections.kept_for_currval_until());

@@ -24,10 +24,19 @@ impl Session {
         if self.pass.is_none() {
             self.pass = Some(self.context.router.door.pass().await);
         }
+        self.context.handle.activity().working_since.get_or_insert_with(std::time::Instant::now);
         if self.context.router.successor.initialized() && !self.transaction.is_open() {
             Box::pin(self.follow_move()).await?;
         }
         Ok(())
+    }
+
+    /// After each request. A session that `can_give_way` does not know yet whether it has state on its connections.
+    pub(super) fn leave(&mut self, can_give_way: bool) {
+        if !self.transaction.is_open() && self.portals.is_empty() {
+            self.context.handle.activity().working_since = None;
+            self.pass.take_if(|_| !can_give_way);
+        }
     }
 
     /// Such a session does not wait for its client's next statement, so that a pool can replace it in time.

@@ -1,0 +1,27 @@
+CREATE TABLE log (number bigint PRIMARY KEY);
+CREATE TYPE mood AS ENUM ('sad', 'glad');
+CREATE FUNCTION is_small(int) RETURNS boolean IMMUTABLE LANGUAGE sql AS 'SELECT $1 < 1000000';
+REVOKE ALL ON FUNCTION is_small FROM PUBLIC;
+CREATE TABLE countries (code int PRIMARY KEY, name text);
+INSERT INTO countries SELECT n, 'c' || n FROM generate_series(0, 9) AS n;
+CREATE TABLE items (id bigint PRIMARY KEY, gone int, amount int CHECK (is_small(amount)), country int REFERENCES countries,
+    twice int GENERATED ALWAYS AS (amount * 2) STORED, mood mood, more json, share float8);
+ALTER TABLE items DROP gone;
+CREATE TABLE docs (owner int, kind text, number int, body text, PRIMARY KEY (owner, kind, number));
+ALTER TABLE docs ALTER body SET STORAGE EXTERNAL;
+CREATE SCHEMA "Odd's";
+CREATE TABLE "Odd's"."no key" (id uuid, tags text[], at timestamptz);
+CREATE TABLE pairs (a text NOT NULL, b int NOT NULL, UNIQUE (a, b));
+CREATE TABLE parts (tenant int, day int, hits int, PRIMARY KEY (tenant, day)) PARTITION BY RANGE (day);
+CREATE TABLE early PARTITION OF parts FOR VALUES FROM (0) TO (5);
+CREATE TABLE late PARTITION OF parts DEFAULT;
+CREATE TABLE tickets (id bigserial PRIMARY KEY, number int, made timestamptz DEFAULT now());
+CREATE FUNCTION add_one() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.number := NEW.number + 1; RETURN NEW; END';
+CREATE TRIGGER add_one BEFORE INSERT ON tickets FOR EACH ROW EXECUTE FUNCTION add_one();
+CREATE TABLE secrets (id int PRIMARY KEY DEFERRABLE, value int);
+ALTER TABLE secrets ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON secrets USING (current_user = 'app');
+CREATE VIEW large AS SELECT id, amount FROM items WHERE amount > 5;
+GRANT SELECT ON large TO PUBLIC;
+CREATE MATERIALIZED VIEW squares AS SELECT n * n AS square FROM generate_series(1, 5) AS n;
+COMMENT ON TABLE items IS E'one\n\\connect postgres\ntwo';
