@@ -81,6 +81,10 @@ impl Scanner {
             }
             let mut events = Events::open(&logs::path(data, file), self.next.offset)?;
             while let Some(event) = events.read()? {
+                if self.next.offset == FIRST_OFFSET && !matches!(event, Event::Format(_)) {
+                    // Each piece of this file would begin with it.
+                    self.series.clear();
+                }
                 self.next.offset = events.offset;
                 pieces.extend(self.follow(event));
             }
