@@ -10,6 +10,8 @@ mod guards;
 #[cfg(test)]
 mod isolation;
 #[cfg(test)]
+mod keys;
+#[cfg(test)]
 mod literals;
 #[cfg(test)]
 mod nested;
@@ -18,7 +20,11 @@ mod parts;
 #[cfg(test)]
 mod pool;
 #[cfg(test)]
+mod requests;
+#[cfg(test)]
 mod sessions;
+#[cfg(test)]
+mod stamps;
 
 use std::fmt::Write;
 

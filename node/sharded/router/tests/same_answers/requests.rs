@@ -1,0 +1,83 @@
+//! The requests that the shards get for a transaction.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use memchr::memmem::find;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::fixture::Cluster;
+use crate::sessions::{ids, refused, run, test};
+
+/// Sees the connections of the user `app`.
+#[derive(Default)]
+struct Relay {
+    requests: AtomicUsize,
+    spoils_begin: AtomicBool,
+}
+
+impl Relay {
+    async fn before(cluster: &Cluster) -> Arc<Self> {
+        let relay = Arc::new(Self::default());
+        for (shard, server) in cluster.shards.iter().enumerate() {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (address, server, relay) =
+                (listener.local_addr().unwrap().to_string(), server.address(), relay.clone());
+            cluster.view.send_modify(|view| view.shards[shard].primary.as_mut().unwrap().address = address);
+            tokio::spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(relay.clone().pass_on(client, server.clone()));
+                }
+            });
+        }
+        relay
+    }
+
+    async fn pass_on(self: Arc<Self>, client: TcpStream, server: String) -> std::io::Result<()> {
+        let ((mut requests, mut client), (mut responses, mut server)) =
+            (client.into_split(), TcpStream::connect(server).await?.into_split());
+        tokio::spawn(async move { tokio::io::copy(&mut responses, &mut client).await });
+        let (mut buffer, mut is_user) = (vec![0; 1 << 16], false);
+        while let count @ 1.. = requests.read(&mut buffer).await? {
+            let request = &mut buffer[..count];
+            is_user |= find(request, b"user\0app\0").is_some();
+            self.requests.fetch_add(is_user.into(), SeqCst);
+            if let Some(at) =
+                find(request, b"BEGIN\0").filter(|_| is_user && self.spoils_begin.swap(false, SeqCst))
+            {
+                request[at] = b'X';
+            }
+            server.write_all(request).await?;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn begin_needs_no_request_of_its_own_and_nothing_runs_if_it_fails() {
+    test(async |cluster| {
+        let (relay, client) = (Relay::before(&cluster).await, cluster.client().await);
+        run(&client, "INSERT INTO data VALUES (1), (9)").await;
+        for (keys, expected) in [(&[2][..], 2), (&[3, 8], 6)] {
+            relay.requests.store(0, SeqCst);
+            run(&client, "BEGIN").await;
+            for key in keys {
+                run(&client, &format!("INSERT INTO data VALUES ({key})")).await;
+            }
+            run(&client, "COMMIT").await;
+            assert_eq!(relay.requests.load(SeqCst), expected);
+        }
+
+        for write in
+            ["DELETE FROM data WHERE id = 1", "DELETE FROM data", "INSERT INTO data VALUES (7, now())"]
+        {
+            run(&client, "BEGIN").await;
+            relay.spoils_begin.store(true, SeqCst);
+            assert_eq!(refused(&client, write).await, "40001", "{write}");
+            run(&client, "COMMIT").await;
+            assert_eq!(ids(&client).await, [1, 2, 3, 8, 9], "{write}");
+        }
+    });
+}
