@@ -209,7 +209,7 @@ impl Leadership {
                 refuse(request.from, request.id, Refusal::Full, step.out);
             }
             None if request.write.as_ref().is_some_and(|write| write.without_line) => {
-                self.execute(step, request)
+                self.execute(step, request);
             }
             _ => self.begin(step, request),
         }
