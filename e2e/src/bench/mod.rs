@@ -48,6 +48,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "time to back up 1 GiB of each kind to MinIO, and to restore it (QUARTET_BACKUP_KINDS, QUARTET_BACKUP_MIB)";
     "galeracluster" = galeracluster::run:
         "inserts per second, with and without TLS and Galera; time without writes after servers are killed";
+    "move" = router::moves::run:
+        "a move of 1 GiB to two shards under TPC-B: its time beside a dump and restore, and the longest wait (QUARTET_MOVE_MIB)";
     "operator" = operator::run:
         "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
     "router" = router::run:

@@ -127,10 +127,14 @@ pub(super) fn start_pgbouncer(server_port: u16, folder: &Path) -> Result<(Proces
 }
 
 impl Process {
-    fn start(command: &mut Command, log: &Path) -> Result<Self> {
+    pub(super) fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let log = std::fs::File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
         child.map(Self).with_context(|| format!("start {}", command.get_program().display()))
+    }
+
+    pub(super) fn id(&self) -> u32 {
+        self.0.id()
     }
 
     pub(super) fn folder(&self) -> PathBuf {
@@ -151,7 +155,7 @@ impl Drop for Process {
 }
 
 /// All stay bound until all are chosen, so that they differ.
-fn free_ports<const N: usize>() -> Result<[u16; N]> {
+pub(super) fn free_ports<const N: usize>() -> Result<[u16; N]> {
     let held = (0..N).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let all = held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
     Ok(std::array::from_fn(|at| all[at].port()))

@@ -89,7 +89,10 @@ async fn whole<S: Saved>(stage: Stage, kills_operator: bool) -> Result<()> {
 }
 
 /// Boxes the work, which keeps the future of the scenario small.
-fn step<T>(name: &'static str, work: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
+pub(super) fn step<T>(
+    name: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> impl Future<Output = Result<T>> {
     Box::pin(async move {
         let started = Instant::now();
         let result = work.await.with_context(|| format!("step \"{name}\""))?;

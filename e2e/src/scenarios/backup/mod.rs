@@ -5,6 +5,7 @@
 mod bucket;
 mod galera_cluster;
 mod life;
+mod moves;
 mod refusals;
 mod sharded_database;
 pub(super) mod short;
@@ -37,6 +38,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "pods killed during a backup over HTTPS and a restore to a time amid transfers: the balances add up";
     "backup-sharded-17" = life::run::<vectors::Vectors>, server(POSTGRES_17), on_kind, within_mins(25):
         "the same with PostgreSQL 17 and pgvector: the nearest neighbors are found again";
+    "sharded-move" = moves::run, server(POSTGRES_17), on_kind, exclusive, within_mins(25):
+        "a blocked and canceled move; then more shards and version 17 amid transfers, with the operator killed";
     "backup-refusals" = refusals::run:
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };

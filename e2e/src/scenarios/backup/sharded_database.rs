@@ -27,7 +27,7 @@ const BATCH: usize = 256;
 /// Between two looks at the status.
 const TRANSFERS: usize = 25;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Transfers {
     last: u64,
     /// A restore has these, and none after `last_before_time`.

@@ -1,0 +1,120 @@
+//! A ShardedDatabase with TLS and backups moves to more shards and a newer version, amid transfers.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::life::step;
+use super::sharded_database::{Transfers, client};
+use super::{Bucket, NAME, SOON, Saved, spec, steps, with};
+use crate::faults::{operator, process};
+use crate::sharded_database::Cluster;
+use crate::stage::Stage;
+use crate::subject::is;
+use crate::wait::until;
+
+const DEADLINE: Duration = Duration::from_mins(8);
+
+pub(super) async fn run(stage: Stage) -> Result<()> {
+    let (bucket, server) = Bucket::beside(&stage, true).await?;
+    bucket.publish(&stage).await?;
+    let first =
+        with(&with(&spec::<Transfers>(3, 8), "version", json!("15")), "replication", json!({"mode": "sync"}));
+    let created =
+        Cluster::create_within(&stage, NAME, with(&first, "backup", json!({"s3": bucket.s3()})), DEADLINE);
+    let (cluster, mut saved) = (step("created", created).await?, Transfers::default());
+    step("written", saved.write(&cluster, 8)).await?;
+    let (backup, before) = (step("backed up", steps::back_up(&cluster)).await?, saved.clone());
+
+    step("canceled", cancel(&cluster)).await?;
+    let routers = router_pods(&cluster).await?;
+    cluster.change(json!({"shards": 3, "version": "17", "moves": {"enabled": true}})).await?;
+    step("moved", with_operator_killed(&cluster, &mut saved)).await?;
+    ensure!(router_pods(&cluster).await? == routers, "the move has restarted a router");
+    saved.check(&cluster).await?;
+    let third =
+        async || cluster.client("demo-shard-2").await?.rows("SELECT version() FROM noise LIMIT 1").await;
+    let version = until("the new shard's Service", SOON, third).await?.concat();
+    ensure!(version.starts_with("PostgreSQL 17"), "shard 2 has {version:?}");
+    step("old volumes deleted", until_removed(&cluster, "-shard-")).await?;
+    let backups = cluster.status().await?.backup.backups;
+    ensure!(
+        backups.iter().any(|it| it.started_at > backup.started_at && it.verified.is_some()),
+        "only {backups:?}"
+    );
+
+    steps::lose(&cluster).await?;
+    bucket.publish(&stage).await?;
+    let earlier = with(&first, "restore", json!({"s3": bucket.s3(), "backup": backup.name}));
+    before
+        .check(
+            &step("earlier backup restored", Cluster::create_within(&stage, NAME, earlier, DEADLINE)).await?,
+        )
+        .await?;
+    tokio::try_join!(stage.clear(), server.stage.clear()).map(drop)
+}
+
+/// An open transaction keeps the move from its switch.
+async fn cancel(cluster: &Cluster) -> Result<()> {
+    let mut client = client(cluster).await?;
+    client.rows("CREATE UNLOGGED TABLE scratch AS SELECT 1 AS id").await?;
+    cluster.change(json!({"referenceTables": ["scratch"], "moves": {"enabled": true}})).await?;
+    steps::refused(cluster, ("Ready", "MoveBlocked"), &["scratch", "SET LOGGED"]).await?;
+    client.rows("ALTER TABLE scratch SET LOGGED; COMMIT; BEGIN").await?;
+    let copied = cluster.wait_status("the copy", DEADLINE, |status| {
+        let message = is(status, "Moving", "True", "Moving")?.message;
+        status
+            .moves
+            .r#move
+            .as_ref()
+            .filter(|it| it.phase == "Comparing" && it.copied_bytes > 0)
+            .map(drop)
+            .context(message)
+    });
+    copied.await?;
+    cluster.change(json!({"referenceTables": null, "moves": null})).await?;
+    cluster.ready(SOON).await?;
+    client.rows("COMMIT; DROP TABLE scratch").await?;
+    until_removed(cluster, "-g1-").await
+}
+
+/// Once in each phase that the status shows.
+async fn with_operator_killed(cluster: &Cluster, saved: &mut Transfers) -> Result<()> {
+    let mut phases = std::collections::BTreeSet::new();
+    until("the new shards to serve", DEADLINE, async || {
+        saved.write(cluster, 0).await?;
+        let status = cluster.status().await?;
+        if let Some(moving) =
+            status.moves.r#move.as_ref().filter(|it| !it.phase.is_empty() && phases.insert(it.phase.clone()))
+        {
+            println!("    {}", moving.summary);
+            process::kill(&operator::leader(&cluster.stage.client).await?).await?;
+        }
+        is(&status, "Ready", "True", "AllMembersReady")?;
+        ensure!(status.shards.len() == 3, "the old shards serve");
+        Ok(())
+    })
+    .await
+}
+
+async fn router_pods(cluster: &Cluster) -> Result<Vec<Option<String>>> {
+    let pods = cluster.pods().await?.into_iter().map(|pod| pod.metadata);
+    Ok(pods
+        .filter(|it| it.name.as_ref().is_some_and(|name| name.contains("router")))
+        .map(|it| it.uid)
+        .collect())
+}
+
+/// `part`: of the names of the claims.
+async fn until_removed(cluster: &Cluster, part: &str) -> Result<()> {
+    until("the retired shards to be removed", DEADLINE, async || {
+        let (claims, retired) = (cluster.claims().await?, cluster.status().await?.moves.retired);
+        ensure!(
+            retired.is_empty() && !claims.keys().any(|name| name.contains(part)),
+            "{retired:?} and {claims:?} are left"
+        );
+        Ok(())
+    })
+    .await
+}
