@@ -38,7 +38,7 @@ pub enum Command {
     /// Prints the CRDs, or writes or checks their files
     Crds(Crds),
     /// Prints what the operator would do for a resource, without doing it
-    Plan(Plan),
+    Plan(Box<Plan>),
     /// Serves the web console
     Console(Box<Console>),
 }

@@ -49,7 +49,7 @@ pub async fn main(arguments: Arguments) -> anyhow::Result<()> {
             stop_on_signal(stop.clone())?;
             console::run(*options, client().await?, stop).await
         }
-        Command::Plan(options) => Box::pin(plan(options)).await,
+        Command::Plan(options) => Box::pin(plan(*options)).await,
     }
 }
 

@@ -83,8 +83,8 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let drain = member.drain_timeout;
     let stops = stops()?;
     // Other routers are only clients of the topology.
-    let voters = inputs.borrow().settings.topology.len();
-    let (votes, is_alone) = (usize::from(member.ordinal) < voters, voters == 1);
+    let count = inputs.borrow().settings.topology.len();
+    let (votes, is_alone) = (usize::from(member.ordinal) < count, count == 1);
     let mover = Mover::start(options, inputs.clone(), votes)?;
     let (proxy, late_stops) = (mover.router.clone(), delayed(stops.clone()));
     let measured = proxy.clone();

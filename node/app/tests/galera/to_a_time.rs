@@ -282,7 +282,7 @@ async fn write(mut connection: Conn, mut random: fastrand::Rng, is_over: Arc<Ato
         let statement = random.choice(WRITES).unwrap().replace('#', &random.u8(..100).to_string());
         match connection.query_drop(&statement).await {
             Ok(()) if statement.starts_with("INSERT INTO journal") => {
-                acknowledged.extend(connection.last_insert_id())
+                acknowledged.extend(connection.last_insert_id());
             }
             Ok(()) => pause().await,
             // Conflicts between the clients.

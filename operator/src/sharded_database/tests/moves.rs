@@ -91,7 +91,7 @@ impl Store {
 #[test]
 fn a_move_changes_no_pod_that_serves_and_creates_its_own_after_the_check() {
     let sets = |plan: Plan| {
-        Vec::from_iter(plan.apply.into_iter().filter(|it| it.object.kind() == ObjectKind::StatefulSet))
+        plan.apply.into_iter().filter(|it| it.object.kind() == ObjectKind::StatefulSet).collect::<Vec<_>>()
     };
     let (before, mut store) = (sets(Store::new().reconcile()), Store::moving());
     let blocked = store.reports(1, Phase::Blocked).reconcile();
@@ -166,5 +166,8 @@ fn a_resource_that_is_created_again_finds_its_move_on_the_claims() {
         _ => None,
     });
     let again = ShardedDatabase { status: None, ..store.obj };
-    assert_eq!(recover(&again, &Parent::of(&again, LABEL), &Vec::from_iter(claims)), store.seen.moves.record);
+    assert_eq!(
+        recover(&again, &Parent::of(&again, LABEL), &claims.collect::<Vec<_>>()),
+        store.seen.moves.record
+    );
 }

@@ -183,7 +183,7 @@ impl Shards {
                 Some(_) if !self.spec.moves.enabled => {}
                 Some(_) => {
                     record.next =
-                        Some(Layout { generation: report.generation.max(report.serving) + 1, ..wanted })
+                        Some(Layout { generation: report.generation.max(report.serving) + 1, ..wanted });
                 }
                 None => record.serving = Layout { generation: record.serving.generation, ..wanted },
             }
@@ -194,7 +194,7 @@ impl Shards {
         if *record != before {
             record.save(&self.instances.data)?;
             self.inputs.send_modify(|inputs| {
-                *inputs = record.inputs(&self.spec, &self.wanted, inputs.access.clone())
+                *inputs = record.inputs(&self.spec, &self.wanted, inputs.access.clone());
             });
             let serving = record.serving.generation;
             self.instances.stop(move |generation| generation != serving).await?;

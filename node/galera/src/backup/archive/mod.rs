@@ -183,8 +183,8 @@ impl Archiver {
 
     async fn scan(&self, span: Span, scanner: &mut Scanner) -> io::Result<Vec<Piece>> {
         let (mut moved, data) = (std::mem::take(scanner), self.volume.data().to_owned());
-        let scan = move || moved.scan(&data, &logs::files(&data, span)?).map(|pieces| (moved, pieces));
-        let (moved, pieces) = tokio::task::spawn_blocking(scan).await??;
+        let read = move || moved.scan(&data, &logs::files(&data, span)?).map(|pieces| (moved, pieces));
+        let (moved, pieces) = tokio::task::spawn_blocking(read).await??;
         *scanner = moved;
         Ok(pieces)
     }

@@ -105,7 +105,7 @@ impl Scanner {
                 self.series = series;
             }
             (Event::Begin { is_single }, None) => {
-                self.open = Some(Transaction { is_single, ..Transaction::default() })
+                self.open = Some(Transaction { is_single, ..Transaction::default() });
             }
             (Event::Table { is_points }, Some(open)) => open.is_points = is_points,
             (Event::Update(value), Some(open)) => open.value = open.is_points.then_some(value),

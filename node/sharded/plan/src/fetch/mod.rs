@@ -117,10 +117,10 @@ impl Fetch {
             };
             let (found, shape) = (findings.get(&table.position), schema.shapes.get(&table.name));
             let (parameter, stored) = self.next_source(site);
-            let indexed =
+            let by_key =
                 indexes.get(&table.position).and_then(|index| index.table(shape?, parameter, stored));
             let path = shape.map_or(&table.path, |shape| &shape.path);
-            let rows = indexed.unwrap_or_else(|| stored.table(path, parameter));
+            let rows = by_key.unwrap_or_else(|| stored.table(path, parameter));
             let values = replace(&mut mentions, &table, shape, found, &rows, locks)?;
             let carriers = vec![Carrier::Rows(path.clone())];
             self.sources.push(Source { is_sharded, carriers, values, rest: rest(&table, found) });

@@ -124,11 +124,11 @@ impl Mover {
     }
 
     async fn follow(&self, mut current: Generation) {
-        let mut changes = self.inputs.clone();
-        let access = watch::Sender::new(changes.borrow().access.clone());
+        let mut files = self.inputs.clone();
+        let access = watch::Sender::new(files.borrow().access.clone());
         let mut answers = follow_all(self.client.clone(), access.subscribe());
         loop {
-            let (seen, inputs) = (answers.borrow_and_update().clone(), changes.borrow_and_update().clone());
+            let (seen, inputs) = (answers.borrow_and_update().clone(), files.borrow_and_update().clone());
             let serving =
                 seen.moves.serving.max(inputs.generations.generation).max(current.shards.generation);
             let settings = inputs.settings_of(serving);
@@ -152,7 +152,7 @@ impl Mover {
             self.seen.send_replace(seen);
             let changed = tokio::select! {
                 changed = answers.changed() => changed,
-                changed = changes.changed() => changed,
+                changed = files.changed() => changed,
             };
             if changed.is_err() {
                 return;

@@ -159,7 +159,7 @@ impl Run<'_> {
                     .await?;
                 return Err(Stop::error(format!(
                     "Cannot copy the schema: {}",
-                    Vec::from_iter(why.split_whitespace()).join(" ")
+                    why.split_whitespace().collect::<Vec<_>>().join(" ")
                 )));
             }
             ran => ran?,

@@ -162,7 +162,7 @@ impl Run<'_> {
         }
         let total = if is_copied { copied } else { total.max(copied) };
         self.note(|it| {
-            (it.copied_bytes, it.total_bytes, it.lag_ms) = (copied, total, is_copied.then_some(lag))
+            (it.copied_bytes, it.total_bytes, it.lag_ms) = (copied, total, is_copied.then_some(lag));
         });
         Ok(())
     }

@@ -67,6 +67,6 @@ fn a_stamp_stands_for_one_description() {
         }
 
         run(&client, "ALTER TABLE filled ADD c int; CREATE FUNCTION g() RETURNS int RETURN 1").await;
-        assert_eq!(client.query(describe, &[&Vec::from_iter(known.into_keys())]).await.unwrap().len(), 1);
+        assert_eq!(client.query(describe, &[&known.into_keys().collect::<Vec<_>>()]).await.unwrap().len(), 1);
     });
 }

@@ -129,7 +129,7 @@ impl World {
             18 if at == 0 => self.cancels = true,
             19..25 => self.fixture.topology.restore(self.fixture.topology.snapshot()).unwrap(),
             25..40 if !self.network.is_empty() => {
-                self.network.push(self.rng.choice(&self.network).unwrap().clone())
+                self.network.push(self.rng.choice(&self.network).unwrap().clone());
             }
             _ => {}
         }
