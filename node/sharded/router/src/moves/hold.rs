@@ -38,7 +38,7 @@ impl Mover {
                 let close = async {
                     closed = Some(door.close().await);
                     self.lock_after(moves.holds, &mut lock).await;
-                    std::future::pending().await;
+                    std::future::pending::<()>().await;
                 };
                 let has_ended = |it: &Seen| !it.moves.held || it.moves.holds != moves.holds;
                 tokio::select! {
