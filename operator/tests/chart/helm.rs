@@ -57,7 +57,8 @@ pub(crate) fn render(set: &[&str]) -> Chart {
 /// Inputs of an operator with default settings.
 pub(crate) fn inputs() -> Inputs {
     let arguments = ["quartet-operator", "plan", "synccluster/demo", "--node-image", "quartet-node:0.1.0"];
-    let Subcommand::Plan(Plan { settings, .. }) = Arguments::parse_from(arguments).command else { panic!() };
+    let Subcommand::Plan(plan) = Arguments::parse_from(arguments).command else { panic!() };
+    let Plan { settings, .. } = *plan;
     Inputs { settings, now: Timestamp::UNIX_EPOCH, ids: [Uuid::nil(); 2], secret: String::new() }
 }
 
