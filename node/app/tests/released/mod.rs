@@ -78,6 +78,7 @@ async fn volumes_of_the_last_release_have_all_that_it_acknowledged() {
     files(&volumes).await;
     rows(&volumes).await;
     if cfg!(feature = "long") {
+        connect().await.batch_execute("ALTER TABLE by_text RENAME TO unlisted").await.unwrap();
         dev.signal(quartet_test_support::Signal::TERM);
         dev.ended().await;
         rows_move(&volumes).await;
@@ -91,7 +92,15 @@ async fn rows_move(volumes: &Volumes) {
     std::fs::write(&manifest, text.replace("shards: 2", "shards: 3\n  moves: {enabled: true}")).unwrap();
     let dev = volumes.serve(&manifest);
     assert!(dev.output().contains("3 shards"), "{}", dev.output());
+    connect().await.batch_execute("ALTER TABLE unlisted RENAME TO by_text").await.unwrap();
     rows(volumes).await;
+}
+
+async fn connect() -> Client {
+    let (client, connection) =
+        tokio_postgres::connect(&format!("postgresql://app:app@{DATABASE}/app"), NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
 }
 
 fn galera_identity(volumes: &Volumes) {
@@ -145,9 +154,7 @@ async fn files(volumes: &Volumes) {
 
 /// A statement with a key goes to one shard, so it finds the row only where the released router has put it.
 async fn rows(volumes: &Volumes) {
-    let (client, connection) =
-        tokio_postgres::connect(&format!("postgresql://app:app@{DATABASE}/app"), NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let client = connect().await;
     let rows = volumes.text("acknowledged/rows");
     assert_eq!(rows.lines().count(), 7 * ITEMS);
     for row in rows.lines() {

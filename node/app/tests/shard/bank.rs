@@ -253,7 +253,8 @@ impl Shared {
     /// The client with the last number reads sums.
     async fn run(mut self, client: i64) {
         let mut session: Option<Client> = None;
-        self.ports.rotate_left(usize::try_from(client % 3).unwrap());
+        let first = usize::try_from(client).unwrap() % self.ports.len();
+        self.ports.rotate_left(first);
         let mut next = client;
         while !self.closing.load(Ordering::Relaxed) {
             // Leaves processor time to the servers.

@@ -140,7 +140,7 @@ impl Relay<'_> {
         }
         drop(requests);
         for subscription in relay.channels.values().flatten().filter_map(Weak::upgrade) {
-            subscription.0.content().gap = Some("a shard has lost its primary");
+            subscription.0.content().gap = Some("a shard has lost its primary, or has moved");
             subscription.0.filled.notify_one();
         }
     }

@@ -133,12 +133,13 @@ impl Shards {
                 self.instances.check()?;
                 let mut is_stuck = false;
                 if may_move && let Some(report) = self.mover.report().await {
-                    may_move = self.step(&report).await?;
                     let is_current =
                         self.record.next.as_ref().is_some_and(|it| it.generation == report.generation);
+                    may_move = self.step(&report).await?;
                     let phase = report.progress.phase;
-                    is_stuck =
-                        is_current && phase <= Phase::Blocked && !self.inputs.borrow().generations.canceled;
+                    is_stuck = is_current
+                        && matches!(phase, Phase::Blocked | Phase::Failed)
+                        && !self.inputs.borrow().generations.canceled;
                     let line = format!("{phase:?}. {}", if is_stuck { &report.progress.message } else { "" });
                     if is_current && said != line {
                         eprintln!("Moving the ShardedDatabase: {}", line.trim_end());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::STREAMS;
-use quartet_client::sharding::Settings;
+use quartet_client::sharding::{self, Settings};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Method};
@@ -56,6 +56,30 @@ impl Run<'_> {
     }
 }
 
+/// The new settings, with the rules of distributed tables that no spec lists: renamed ones, and detached partitions.
+pub(super) fn with_unlisted(first: &Snapshot, old: &Settings, new: &Settings) -> Settings {
+    let mut all = new.clone();
+    for table in first.relations.iter().filter(|it| !it.inherits_rule() && first.listed(it, old).is_none()) {
+        let Some(placement) = table.placement() else { continue };
+        let (mut more, table) = (all.clone(), table.name.clone());
+        if let Some(quartet_plan::Sharding { column, method, .. }) = placement.sharding {
+            let (range, list, hash) = match method {
+                Method::Range(ranges) => (Some(ranges), None, None),
+                Method::List(lists) | Method::TrimmedList(lists) => (None, Some(lists), None),
+                Method::Hash(_) => (None, None, Some(sharding::Hash {})),
+            };
+            more.tables.push(sharding::Table { table, column, range, list, hash });
+        } else {
+            more.reference_tables.push(table);
+        }
+        // Unless the new spec has a rule for it, or lacks a shard of its rule.
+        if more.check().is_ok() {
+            all = more;
+        }
+    }
+    all
+}
+
 /// Of one database.
 struct Check {
     shards: Vec<Instance>,
@@ -75,12 +99,20 @@ impl Check {
             }
         };
         first.hash = Some(Hash::Md5);
-        let first = Arc::new(first);
+        let (new, first) = (&with_unlisted(&first, old, new), Arc::new(first));
         let catalog = Catalog::new(first.clone(), self.placements(&first, old, new), new.shards);
         for fault in &catalog.faults {
-            let path = first.relation(fault.relation).map_or("", |it| &it.path);
+            let Some(relation) = first.relation(fault.relation) else { continue };
+            let (path, remedy) = (
+                &relation.path,
+                if relation.table || relation.view {
+                    "Change it"
+                } else {
+                    "Use a view that is not materialized"
+                },
+            );
             self.found.insert(format!(
-                "{path} would not work on the new shards: {}. Change it, or change spec.sharding.",
+                "{path} would not work on the new shards: {}. {remedy}, or change spec.sharding.",
                 fault.why
             ));
         }
@@ -123,7 +155,7 @@ impl Check {
                 }
                 None if stored.is_some() && new.shards > 1 && first.listed(root, old).is_none() => {
                     self.found.insert(format!(
-                        "Table {} is distributed, but the spec does not list it by this name. Add it.",
+                        "Table {} has a rule for more shards. Give it a new one in spec.sharding.",
                         root.path
                     ));
                 }

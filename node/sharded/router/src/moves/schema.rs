@@ -102,15 +102,18 @@ impl Run<'_> {
             let dump = self.program(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
             let restore = "pg_restore --create --exit-on-error --dbname=postgres";
             try_join_all(servers.iter_mut().map(|server| self.program(server, restore, &dump))).await?;
-            self.guard(&name, &old.query(EXTENSION_OWNERS).await?.concat().join(";")).await?;
+            self.guard(&name, &mut old).await?;
         }
         Ok(())
     }
 
     /// Replaces the guards of the old shard 0 in the restored database.
-    async fn guard(&self, name: &str, owners: &str) -> Result<(), Stop> {
-        let (mut shards, settings) =
-            (self.connect_all(&self.new, name).await?, self.new.settings.borrow().clone());
+    async fn guard(&self, name: &str, old: &mut Instance) -> Result<(), Stop> {
+        let (first, owners) =
+            (guard::snapshot(old).await?, old.query(EXTENSION_OWNERS).await?.concat().join(";"));
+        let settings =
+            super::check::with_unlisted(&first, &self.old.settings.borrow(), &self.new.settings.borrow());
+        let mut shards = self.connect_all(&self.new, name).await?;
         let unguard = shards[0].query(UNGUARD).await?.concat().join(";");
         let reset = format!("ALTER DATABASE {} RESET {PROBLEM}", escape_identifier(name));
         on_all(&mut shards, &format!("{START}; {THAW}; {unguard}; {owners}; {reset}")).await?;
