@@ -85,7 +85,11 @@ pub(super) async fn refused<K: Kind>(
     Ok(())
 }
 
-pub(super) async fn event<K: Kind>(cluster: &Subject<K>, reason: &str, part: &str) -> Result<()> {
+pub(in crate::scenarios) async fn event<K: Kind>(
+    cluster: &Subject<K>,
+    reason: &str,
+    part: &str,
+) -> Result<()> {
     until(&format!("an event {reason} with \"{part}\""), SOON, async || {
         let events = cluster.stage.api::<Event>().list(&ListParams::default()).await?.items;
         let with_reason = events.into_iter().filter(|event| event.reason.as_deref() == Some(reason));

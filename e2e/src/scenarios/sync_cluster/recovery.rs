@@ -62,7 +62,11 @@ async fn one_wiped(cluster: &Cluster) -> Result<()> {
     let (old, target) = (before[&victim], cluster.target(victim).await?);
     let started = Instant::now();
     cluster.volume(victim).await?.wipe_in_use(&target).await?;
-    ensure!(wait_voter(cluster, victim, old).await?, "the member was never a learner");
+    if !wait_voter(cluster, victim, old).await? {
+        // One query of the restarting member can outlast that phase.
+        crate::scenarios::backup::steps::event(cluster, "ReplacingMember", "promoting learners to voters")
+            .await?;
+    }
     cluster.ready(RECOVERY_DEADLINE).await?;
     println!("    one wiped: a voter again after {:.1?}", started.elapsed());
     let after = incarnations(cluster).await?;

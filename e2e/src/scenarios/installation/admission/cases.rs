@@ -264,7 +264,7 @@ pub(super) fn sharded_database() -> Cases {
             (json!({"version": "17"}), "version is immutable"),
             (json!({"databases": [{"name": "app", "locale": "de"}]}), "databases: locale is immutable"),
             (json!({"shards": 4}), "shards is immutable"),
-            (json!({"sharding": []}), "sharding: a table cannot be removed from the list"),
+            (json!({"sharding": []}), "the table cannot be removed from the list"),
             (by(&json!({"range": [{"shard": 0}]})), "sharding: the rule of a table is immutable"),
         ],
         accepted_changes: vec![json!({"replicasPerShard": 2})],
