@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use postgres_protocol::escape::escape_literal;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -39,11 +40,17 @@ const INDEXES: &str = "SELECT indexrelid::regclass::text FROM pg_index JOIN pg_c
       AND (indexprs IS NOT NULL OR indpred IS NOT NULL OR NOT indcollation::oid[] <@ '{0,950,951}' OR EXISTS (
         SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = indrelid AND attnum = ANY (indkey)
           AND (typcategory IN ('A', 'C', 'R') OR typtype = 'd' OR typname = 'jsonb')))";
-const PARTITIONS: &str =
-    "SELECT oid::regclass::text, coalesce(pg_get_partition_constraintdef(oid), 'true') FROM pg_class c
+const PARTITIONS: &str = "SELECT oid::regclass::text, relowner::regrole::text FROM pg_class c
     WHERE relispartition AND relkind = 'r' AND relpersistence <> 't' AND (
       SELECT bool_or(partstrat = 'r' AND NOT partcollation::oid[] <@ '{0,950,951}')
       FROM pg_partition_ancestors(c.oid) JOIN pg_partitioned_table ON partrelid = relid)";
+
+/// Divides by zero at a misplaced row. Even reading the bounds may run a user's code, so it runs as the table's owner.
+/// Unlike a query, an index sees the rows that a policy hides.
+const CHECK_BOUNDS: &str =
+    "CREATE FUNCTION pg_temp.check_bounds(name regclass) RETURNS void SECURITY DEFINER LANGUAGE plpgsql AS $$
+    BEGIN EXECUTE format('CREATE INDEX ON %s ((1)) WHERE 1 / (%s)::int = 0', name,
+        coalesce(pg_get_partition_constraintdef(name), 'true')); END $$";
 
 /// Checks each server of the manager.
 #[derive(Default)]
@@ -256,9 +263,12 @@ async fn rebuild(database: &Session, name: &str) -> Result<(), CheckError> {
         rebuilt.map_err(failed)?;
     }
     for row in database.query(PARTITIONS, &[]).await? {
-        let (table, bounds): (String, String) = (row.try_get(0)?, row.try_get(1)?);
-        // Unlike a query, an index runs users' functions as the table's owner. It divides by zero at a misplaced row.
-        let check = format!("BEGIN; CREATE INDEX ON {table} ((1)) WHERE 1 / ({bounds})::int = 0; ROLLBACK");
+        let (table, owner): (String, String) = (row.try_get(0)?, row.try_get(1)?);
+        let check = format!(
+            "BEGIN; {CHECK_BOUNDS}; ALTER FUNCTION pg_temp.check_bounds OWNER TO {owner}; \
+             SELECT pg_temp.check_bounds({}); ROLLBACK",
+            escape_literal(&table)
+        );
         if let Err(error) = database.batch_execute(&check).await {
             let is_outside = error.code() == Some(&SqlState::DIVISION_BY_ZERO);
             let why = if is_outside {

@@ -185,8 +185,9 @@ pub fn synchronous_standby_names(standbys: &[Id]) -> String {
     format!("ANY 1 ({})", names.join(", "))
 }
 
+/// For all roles, because those of a move have the same password.
 pub fn password_file(password: &str) -> String {
-    format!("*:*:*:{INTERNAL_USER}:{}\n", password.replace('\\', "\\\\").replace(':', "\\:"))
+    format!("*:*:*:*:{}\n", password.replace('\\', "\\\\").replace(':', "\\:"))
 }
 
 /// Quotes a value for `postgresql.conf`.
@@ -276,6 +277,6 @@ mod tests {
 
     #[test]
     fn colons_and_backslashes_in_passwords_are_escaped() {
-        assert_eq!(password_file(r"a:b\c"), "*:*:*:quartet:a\\:b\\\\c\n");
+        assert_eq!(password_file(r"a:b\c"), "*:*:*:*:a\\:b\\\\c\n");
     }
 }

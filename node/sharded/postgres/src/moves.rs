@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quartet_archive::moves::{DROP_SLOTS, IS_OPEN, THAW};
+use quartet_archive::moves::{DISMISS, DROP_SLOTS, IS_OPEN, THAW};
 use quartet_client::moves::SHARD_IDS;
 
 use crate::sql::{Local, Session, SqlError};
@@ -52,5 +52,5 @@ pub(crate) async fn thaw(local: &Local) -> Result<(), SqlError> {
     for row in local.connect("postgres").await?.query(list, &[]).await? {
         local.connect(row.try_get(0)?).await?.batch_execute(THAW).await?;
     }
-    Ok(())
+    Ok(local.connect("postgres").await?.batch_execute(DISMISS).await?)
 }

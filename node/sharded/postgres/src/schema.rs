@@ -186,7 +186,8 @@ async fn settings(session: &Session, name: &str) -> Result<Vec<(String, String)>
 async fn initialise(local: &Local, database: &Database, owner: &str) -> Result<(), SqlError> {
     let Some(statements) = &database.init_sql else { return Ok(()) };
     let session = local.connect(&database.name).await?;
-    let done = format!("SELECT current_setting('{INITIALISED}', true)");
+    // The owner chooses the search path.
+    let done = format!("SELECT pg_catalog.current_setting('{INITIALISED}', true)");
     let done: Option<String> = session.query_one(&done, &[]).await?.try_get(0)?;
     if done.is_some_and(|done| !done.is_empty()) {
         return Ok(());

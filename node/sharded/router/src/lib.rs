@@ -11,7 +11,7 @@
 //! | `catalogs` | keeps what each database contains |
 //! | `guard` | makes shards reject rows and code that do not belong there |
 //! | `commit`, `pool`, `broadcast` | two-phase commit and the gate; the connections of sessions; messages between routers |
-//! | `metrics` | |
+//! | `metrics`, `deputy` | metrics; roles that work on users' tables in place of the superuser |
 //! | `shards` | the router's own connections |
 //! | `instance` | a connection to one PostgreSQL |
 //! | `topology`, `users`, `interrupts`, `door`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
@@ -24,6 +24,7 @@ mod catalogs;
 mod commit;
 mod copy;
 mod deadlock;
+mod deputy;
 mod door;
 mod frames;
 mod guard;

@@ -138,6 +138,16 @@ impl Shards {
             }
         }
         self.make_room(target.shard, turns.available_permits());
+        self.log_in(INTERNAL_USER, database, target).await.map(admin)
+    }
+
+    /// As the superuser, or as a role that has its password.
+    pub(crate) async fn log_in(
+        &self,
+        user: &str,
+        database: &str,
+        target: &Target,
+    ) -> Result<Instance, QueryError> {
         let missing = || {
             SqlError::new(
                 SqlState::CONFIG_FILE_ERROR,
@@ -146,8 +156,8 @@ impl Shards {
         };
         let password = self.users.password(INTERNAL_USER).ok_or_else(missing)?;
         let options = vec![("database".into(), database.to_owned()), ("options".into(), OPTIONS.into())];
-        let credentials = Credentials { user: INTERNAL_USER.into(), password, options };
-        Instance::connect(target, &self.topology, &credentials).await.map(admin)
+        let credentials = Credentials { user: user.into(), password, options };
+        Instance::connect(target, &self.topology, &credentials).await
     }
 
     /// Closes the shard's oldest unused connection if it has more than `room` of them.

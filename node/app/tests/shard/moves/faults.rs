@@ -12,6 +12,7 @@ use super::{Bank, Cluster, Layout, Move, Oracle, first, shards};
 use crate::bucket::{Server, back_up, set_target};
 use crate::shard::backups::{KIND, archive, begin, next_point, version, waiting};
 use crate::shard::cluster::connect_as;
+use crate::shard::space::Small;
 
 /// With whether sessions are held.
 const STEPS: [(Phase, bool); 6] = [
@@ -167,17 +168,14 @@ fn single() -> Layout {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_that_would_lose_a_row_or_fill_a_volume_fails() {
+async fn a_move_that_would_lose_a_row_fails() {
     let mut cluster = Cluster::start(single()).await;
-    let flood = "SELECT pg_logical_emit_message(false, '', repeat('x', 40000000))";
+
     for (generation, why) in
-        (1..).zip(["public.data in app (2 rows before, 1 after)", "had no room", "cannot receive or store"])
+        (1..).zip(["public.data in app (2 rows before, 1 after)", "cannot receive or store"])
     {
         let (moving, open) = copied(&mut cluster, generation).await;
-        let (old, new) = (
-            moving.cluster.shards[0][0].superuser().await.unwrap(),
-            moving.new[1][0].superuser().await.unwrap(),
-        );
+        let new = moving.new[1][0].superuser().await.unwrap();
         let session = moving.cluster.session().await;
         for refused in [
             "TRUNCATE data",
@@ -195,26 +193,19 @@ async fn a_move_that_would_lose_a_row_or_fill_a_volume_fails() {
             .batch_execute("CREATE TEMP TABLE own (id serial PRIMARY KEY); TRUNCATE own; DROP TABLE own")
             .await
             .unwrap();
-        let damage = match generation {
-            1 => vec![(&new, "DELETE FROM data")],
-            2 => vec![
-                (&old, "ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'"),
-                (&old, "SELECT pg_reload_conf()"),
-                (&old, flood),
-            ],
-            _ => vec![(&session, "INSERT INTO data VALUES (-1)")],
+        let (client, damage) = if generation == 1 {
+            (&new, "DELETE FROM data")
+        } else {
+            (&session, "INSERT INTO data VALUES (-1)")
         };
-        for (client, sql) in damage {
-            client.batch_execute(sql).await.unwrap();
-        }
-        let open = (generation == 2).then_some(open);
+        client.batch_execute(damage).await.unwrap();
+        drop(open);
         let message = moving
             .until(|it| it.progress.phase == Phase::Failed || !it.is_under_way())
             .await
             .progress
             .message;
         assert!(message.contains(why), "{message}");
-        drop(open);
         until("DDL works again", async || {
             session.batch_execute("COMMENT ON TABLE data IS 'free'").await.ok()
         })
@@ -223,6 +214,28 @@ async fn a_move_that_would_lose_a_row_or_fill_a_volume_fails() {
         assert!(!moving.end(true).await);
     }
     assert_eq!(cluster.rows(0, 0).await, [-1, 1, 11].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_that_falls_behind_gives_up_before_a_small_volume_is_full() {
+    let mut small = Small::start(1).await;
+    small.run("INSERT INTO data SELECT n, repeat('x', 1000) FROM generate_series(1, 2000) AS n").await;
+    let (moving, _open) = copied(&mut small.cluster, 1).await;
+    let stalled = moving.new[1][0].superuser().await.unwrap();
+    stalled.batch_execute("BEGIN; LOCK data").await.unwrap();
+    let (session, old) = (moving.cluster.session().await, &moving.cluster.shards[0][0]);
+    let is_written = "SELECT pg_current_wal_lsn() - '0/0' > 700e6";
+    // More WAL than the volume holds.
+    while !session.query_one(is_written, &[]).await.unwrap().get::<_, bool>(0) {
+        for sql in ["UPDATE data SET value = repeat(md5(value), 31)", "VACUUM data"] {
+            session.batch_execute(sql).await.unwrap();
+        }
+    }
+    let message = moving.until(|it| it.progress.phase == Phase::Failed).await.progress.message;
+    assert!(message.contains("spec.storage.size"), "{message}");
+    assert!(!old.process.output().contains("No space left"));
+    moving.cancel();
+    assert!(!moving.end(true).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

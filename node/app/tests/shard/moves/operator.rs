@@ -30,7 +30,7 @@ impl<'a> Move<'a> {
             (0..cluster.shards[0].len()).map(|ordinal| Instance::new(folder, id, ordinal)).collect()
         };
         let asked = Self { new: (0..shards).map(shard).collect(), cluster, generation, layout };
-        asked.set(&json!({"next": asked.layout, "canceled": false}));
+        set(asked.cluster, &json!({"next": asked.layout, "canceled": false}));
         asked
     }
 
@@ -40,15 +40,7 @@ impl<'a> Move<'a> {
     }
 
     pub(super) fn cancel(&self) {
-        self.set(&json!({"canceled": true}));
-    }
-
-    fn set(&self, changes: &Value) {
-        let file = self.cluster.folder.path().join("sharding.json");
-        let mut settings: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        settings.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        std::fs::write(file.with_extension("new"), settings.to_string()).unwrap();
-        std::fs::rename(file.with_extension("new"), file).unwrap();
+        set(self.cluster, &json!({"canceled": true}));
     }
 
     /// Asks without a pause during a hold, whose steps are short.
@@ -77,13 +69,16 @@ impl<'a> Move<'a> {
         assert!(!end.is_under_way(), "{end:?}");
         let (layout, is_done) = (&self.layout, end.progress.phase == Phase::Done);
         if is_done {
-            self.set(&json!({
-                "generation": self.generation, "next": null,
-                "shards": layout["shards"], "tables": layout["sharding"], "referenceTables": layout["referenceTables"],
-            }));
+            set(
+                self.cluster,
+                &json!({
+                    "generation": self.generation, "next": null,
+                    "shards": layout["shards"], "tables": layout["sharding"], "referenceTables": layout["referenceTables"],
+                }),
+            );
             self.cluster.shards = self.new;
         } else {
-            self.set(&json!({"next": null}));
+            set(self.cluster, &json!({"next": null}));
         }
         self.cluster.streaming().await;
         let traces = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication \
@@ -97,4 +92,13 @@ impl<'a> Move<'a> {
         }
         is_done
     }
+}
+
+/// Changes fields of the routers' settings.
+pub(super) fn set(cluster: &Cluster, changes: &Value) {
+    let file = cluster.folder.path().join("sharding.json");
+    let mut settings: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    settings.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    std::fs::write(file.with_extension("new"), settings.to_string()).unwrap();
+    std::fs::rename(file.with_extension("new"), file).unwrap();
 }

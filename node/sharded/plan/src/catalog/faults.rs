@@ -60,9 +60,10 @@ impl Survey<'_> {
 
     fn of_columns(&self, table: &Relation) -> Vec<String> {
         let Some(key) = self.key_number(table.oid) else { return Vec::new() };
+        let column = table.columns.iter().find(|it| it.number == key).map_or("", |it| &it.name);
         let fault = |name| {
             format!(
-                "unique index {name} does not include the sharding column with an exact comparison, so shards cannot enforce it"
+                "unique index {name} does not include the sharding column \"{column}\" with an exact comparison, so shards cannot enforce it"
             )
         };
         table.unique.iter().filter(|index| !index.columns.contains(&key)).map(|it| fault(&it.name)).collect()

@@ -12,17 +12,20 @@ use quartet_client::sharding::Settings;
 use quartet_pgwire::SqlState;
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements};
-use quartet_plan::{Hash, Placement};
+use quartet_plan::{Hash, Placement, Sharding};
 
 use super::statements::{CONSTRAINT, Wanted};
 use super::{has_equal_copies, new_database, pending, snapshots};
 use crate::commit::Committer;
+use crate::deputy;
 use crate::instance::{Instance, QueryError, on_each, value_on_each};
 use crate::shards::Shards;
 
 /// Waiting for a lock on a table blocks its other users.
 const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
 const PROBLEM_CHARS_MAX: usize = 2000;
+const OF_SUPERUSERS: &str = "SELECT pg_class.oid::regclass FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner \
+    WHERE rolsuper AND pg_class.oid >= 16384 AND relkind IN ('r', 'p')";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
@@ -35,6 +38,10 @@ pub(crate) enum Effort {
 
 struct Alignment<'a, 'b> {
     instances: &'a mut [&'b mut Instance],
+    /// On the same shards. Empty until they are needed.
+    deputies: Vec<Instance>,
+    /// No client has used the database yet, so it has only the code of initSql.
+    is_closed: bool,
     committer: Committer<'a>,
     /// Quoted.
     database: String,
@@ -48,6 +55,21 @@ struct Decision {
     unchecked: Vec<u32>,
     /// By table.
     problems: BTreeMap<u32, String>,
+}
+
+impl Decision {
+    /// What is missing, by table and shard.
+    fn statements(&self, all: &[Arc<Snapshot>]) -> BTreeMap<u32, Vec<Vec<String>>> {
+        let wanted = Wanted { first: &all[0], placements: &self.placements, unchecked: &self.unchecked };
+        let mut by_table = BTreeMap::new();
+        for (shard, own) in (0..).zip(all) {
+            for (oid, statements) in wanted.statements(shard, own) {
+                by_table.entry(oid).or_insert_with(|| vec![Vec::new(); all.len()])[usize::from(shard)] =
+                    statements;
+            }
+        }
+        by_table
+    }
 }
 
 /// Sets `changed` if routers must read the catalog again, also if it fails afterwards.
@@ -75,6 +97,8 @@ pub(crate) async fn align(
     }
     let mut alignment = Alignment {
         instances: &mut instances,
+        deputies: Vec::new(),
+        is_closed: false,
         committer: Committer { shards, database },
         database: escape_identifier(database),
         settings,
@@ -91,6 +115,30 @@ pub(crate) async fn align(
 }
 
 impl Alignment<'_, '_> {
+    /// The connections for statements about an object. Unless a superuser owns it, they may run a user's code.
+    async fn workers(&mut self, is_ours: bool) -> Result<Vec<&mut Instance>, QueryError> {
+        if is_ours || self.is_closed {
+            return Ok(self.instances.iter_mut().map(|it| &mut **it).collect());
+        }
+        if self.deputies.is_empty() {
+            let Committer { shards, database } = self.committer;
+            let each =
+                (0..self.settings.shards).map(|shard| deputy::connect(shards, "guard", database, shard));
+            self.deputies = futures::future::try_join_all(each).await?;
+        }
+        Ok(self.deputies.iter_mut().collect())
+    }
+
+    /// The tables that no deputy can change, by their paths.
+    async fn of_superusers(&mut self) -> Result<Vec<String>, QueryError> {
+        let mut paths = self.instances[0].query(OF_SUPERUSERS).await?.concat();
+        for other in &mut self.instances[1..] {
+            let own = other.query(OF_SUPERUSERS).await?.concat();
+            paths.retain(|path| own.contains(path));
+        }
+        Ok(paths)
+    }
+
     async fn run(&mut self, effort: Effort, misplaced: &BTreeMap<u32, bool>) -> Result<(), QueryError> {
         let mut all = snapshots(self.instances).await?;
         let is_new = new_database::is_new(&all)?;
@@ -99,7 +147,8 @@ impl Alignment<'_, '_> {
             all = snapshots(self.instances).await?;
         }
         let closed: Vec<bool> = all.iter().map(|it| it.settings.contains_key(NEW_DATABASE)).collect();
-        if effort == Effort::Open && !closed.contains(&true) {
+        self.is_closed = closed.contains(&true);
+        if effort == Effort::Open && !self.is_closed {
             return Ok(());
         }
         let first = &all[0];
@@ -115,7 +164,7 @@ impl Alignment<'_, '_> {
             statements.push(format!("ALTER DATABASE {} CONNECTION LIMIT -1", self.database));
             statements.push(format!("ALTER DATABASE {} RESET {NEW_DATABASE}", self.database));
         }
-        self.apply(&last, None).await
+        self.apply(true, &last, None).await
     }
 
     /// A database that may have rows keeps the hash of format version 1.
@@ -155,10 +204,9 @@ impl Alignment<'_, '_> {
             let is_unchecked =
                 |it: &Relation| it.path == table.path && it.guard.as_ref().is_some_and(|it| !it.validated);
             let mut wrong = false;
-            for (instance, _) in
-                self.instances.iter_mut().zip(&all).filter(|(_, own)| own.relations.iter().any(is_unchecked))
-            {
-                match instance
+            for shard in (0..all.len()).filter(|shard| all[*shard].relations.iter().any(is_unchecked)) {
+                let is_ours = self.of_superusers().await?.contains(&table.path);
+                match self.workers(is_ours).await?[shard]
                     .query(&format!("ALTER TABLE {} VALIDATE CONSTRAINT {CONSTRAINT}", table.path))
                     .await
                 {
@@ -193,7 +241,7 @@ impl Alignment<'_, '_> {
             };
             let any_row = format!("SELECT EXISTS (SELECT FROM {})", table.path);
             if table.guard.is_none()
-                && value_on_each(&mut self.instances[1..], &any_row).await?.contains(&"t".into())
+                && value_on_each(&mut self.workers(false).await?[1..], &any_row).await?.contains(&"t".into())
             {
                 // Routers have distributed it before there were guards.
                 listed.misplaced = listed.sharding.is_none() && !self.fits(table, &listed).await?;
@@ -247,15 +295,23 @@ impl Alignment<'_, '_> {
 
     /// Whether the table's rows are where the placement wants them.
     async fn fits(&mut self, table: &Relation, placement: &Placement) -> Result<bool, QueryError> {
-        let Some(sharding) = &placement.sharding else {
-            for instance in self.instances.iter_mut() {
-                instance.query(&format!("{BEGIN}; LOCK {} IN SHARE MODE", table.path)).await?;
-            }
-            let equal = has_equal_copies(self.instances, table).await?;
-            on_each(self.instances, "ROLLBACK").await?;
-            return Ok(equal);
-        };
+        if let Some(sharding) = &placement.sharding {
+            return self.has_own_rows(table, sharding).await;
+        }
+        // A lock runs no code, and needs more than the right to read.
         for instance in self.instances.iter_mut() {
+            instance.query(&format!("{BEGIN}; LOCK {} IN SHARE MODE", table.path)).await?;
+        }
+        let mut readers = self.workers(false).await?;
+        on_each(&mut readers, BEGIN).await?;
+        let equal = has_equal_copies(&mut readers, table).await?;
+        on_each(&mut readers, "ROLLBACK").await?;
+        on_each(self.instances, "ROLLBACK").await?;
+        Ok(equal)
+    }
+
+    async fn has_own_rows(&mut self, table: &Relation, sharding: &Sharding) -> Result<bool, QueryError> {
+        for instance in self.workers(false).await? {
             let condition = sharding.condition(instance.target.shard);
             if instance
                 .value(&format!("SELECT EXISTS (SELECT FROM {} WHERE NOT {condition})", table.path))
@@ -270,23 +326,23 @@ impl Alignment<'_, '_> {
 
     /// One transaction for each table, so that a busy table does not hold up the others.
     async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<(), QueryError> {
-        let wanted =
-            Wanted { first: &all[0], placements: &decision.placements, unchecked: &decision.unchecked };
-        let mut by_table: BTreeMap<u32, Vec<Vec<String>>> = BTreeMap::new();
-        for (shard, own) in (0..).zip(all) {
-            for (oid, statements) in wanted.statements(shard, own) {
-                by_table.entry(oid).or_insert_with(|| vec![Vec::new(); all.len()])[usize::from(shard)] =
-                    statements;
-            }
+        let (mut by_admins, mut by_deputies) = (decision.statements(all), BTreeMap::new());
+        if !by_admins.is_empty() && !self.is_closed {
+            let ours = self.of_superusers().await?;
+            by_admins.retain(|oid, _| all[0].relation(*oid).is_some_and(|it| ours.contains(&it.path)));
+            // Their snapshots say what they own.
+            by_deputies = decision.statements(&snapshots(&mut self.workers(false).await?).await?);
         }
         let mut result = Ok(());
-        for (oid, statements) in by_table {
-            let is_copied =
-                decision.placements.get(&oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);
-            let new_copies = all[0].relation(oid).filter(|table| is_copied && table.guard.is_none());
-            if let Err(error) = self.apply(&statements, new_copies).await {
-                on_each(self.instances, "ROLLBACK").await?;
-                result = Err(error);
+        for (is_ours, by_table) in [(true, by_admins), (false, by_deputies)] {
+            for (oid, statements) in by_table {
+                let is_copied =
+                    decision.placements.get(&oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);
+                let new_copies = all[0].relation(oid).filter(|table| is_copied && table.guard.is_none());
+                if let Err(error) = self.apply(is_ours, &statements, new_copies).await {
+                    on_each(&mut self.workers(is_ours).await?, "ROLLBACK").await?;
+                    result = Err(error);
+                }
             }
         }
         result
@@ -295,22 +351,28 @@ impl Alignment<'_, '_> {
     /// Runs each shard's statements in one transaction. It fails if the shards have different rows in `copies`.
     async fn apply(
         &mut self,
+        is_ours: bool,
         statements: &[Vec<String>],
         copies: Option<&Relation>,
     ) -> Result<(), QueryError> {
         if statements.iter().all(Vec::is_empty) {
             return Ok(());
         }
-        for (instance, statements) in self.instances.iter_mut().zip(statements) {
-            instance.query(&format!("{BEGIN};\n{}", statements.join(";\n"))).await?;
+        let by_deputy = !is_ours && !self.is_closed;
+        let mut instances = self.workers(is_ours).await?;
+        for (instance, statements) in instances.iter_mut().zip(statements) {
+            let sql = statements.join(";\n");
+            instance
+                .query(&format!("{BEGIN};\n{}", if by_deputy { deputy::with_privileges(&sql) } else { sql }))
+                .await?;
         }
         if let Some(table) = copies
-            && !has_equal_copies(self.instances, table).await?
+            && !has_equal_copies(&mut instances, table).await?
         {
             return Err(super::refused(&table.name, "its rows have changed").into());
         }
         *self.changed = true;
-        self.committer.commit(self.instances, false).await
+        self.committer.commit(&mut self.workers(is_ours).await?, false).await
     }
 
     fn record_problems(&self, first: &Snapshot, problems: &BTreeMap<u32, String>) -> Option<String> {

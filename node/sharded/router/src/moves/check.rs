@@ -39,9 +39,13 @@ impl Run<'_> {
         }
         let mut bytes = 0;
         for name in &databases {
-            let mut check =
-                Check { shards: self.connect_all(&self.old, name).await?, found: BTreeSet::new(), bytes: 0 };
-            check.run(&old, &new).await?;
+            let mut check = Check {
+                shards: self.connect_all(&self.old, name).await?,
+                readers: Vec::new(),
+                found: BTreeSet::new(),
+                bytes: 0,
+            };
+            check.run(self, name, [&old, &new]).await?;
             bytes += check.bytes;
             found.extend(
                 (!check.found.is_empty()).then(|| format!("Database {name}:")).into_iter().chain(check.found),
@@ -83,13 +87,15 @@ pub(super) fn with_unlisted(first: &Snapshot, old: &Settings, new: &Settings) ->
 /// Of one database.
 struct Check {
     shards: Vec<Instance>,
+    /// On the same shards, for rows.
+    readers: Vec<Instance>,
     found: BTreeSet<String>,
     /// Of the new shard 0, if sharded rows spread evenly.
     bytes: u64,
 }
 
 impl Check {
-    async fn run(&mut self, old: &Settings, new: &Settings) -> Result<(), QueryError> {
+    async fn run(&mut self, run: &Run<'_>, name: &str, [old, new]: [&Settings; 2]) -> Result<(), QueryError> {
         let mut first = match guard::snapshot(&mut self.shards[0]).await {
             Ok(first) if first.guarded => first,
             Err(error) if error.code() != quartet_pgwire::SqlState::INVALID_SCHEMA_NAME => return Err(error),
@@ -128,6 +134,7 @@ impl Check {
                 ));
             }
         }
+        self.readers = run.readers(&run.old, name).await?;
         for relation in first.relations.iter().filter(|it| it.table && !it.partitioned) {
             let table = Table::new(relation, catalog.placements.get(&relation.oid).cloned());
             self.definition(relation, &table).await?;
@@ -198,8 +205,8 @@ impl Check {
     async fn rows(&mut self, table: &Table) -> Result<(), QueryError> {
         let (path, rule) = (&table.path, table.placement.as_ref().and_then(|it| it.sharding.as_ref()));
         let size = format!("SELECT pg_total_relation_size({})", escape_literal(path));
-        for at in 0..self.shards.len() {
-            let shard = &mut self.shards[at];
+        for at in 0..self.readers.len() {
+            let shard = &mut self.readers[at];
             if table.comes_from(shard) {
                 self.bytes +=
                     number::<u64>(&shard.value(&size).await?)? / rule.map_or(1, |it| it.shards.into());
@@ -218,7 +225,7 @@ impl Check {
             } else if !table.was_distributed {
                 // The first release has left the rows of initSql on every shard.
                 let own = shard.query(&table.digest).await?.concat();
-                if own != ["0", "0"] && own != self.shards[0].query(&table.digest).await?.concat() {
+                if own != ["0", "0"] && own != self.readers[0].query(&table.digest).await?.concat() {
                     self.found.insert(format!(
                         "Table {path} is not distributed, but has other rows on shard {at}. Delete them through that shard's Service."
                     ));

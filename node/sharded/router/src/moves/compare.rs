@@ -11,13 +11,16 @@ const ATTEMPTS: u32 = 3;
 
 impl Run<'_> {
     pub(super) async fn compare(&self, databases: &mut [Database]) -> Result<(), Stop> {
-        let mut different = Vec::new();
+        let (mut different, mut readers) = (Vec::new(), Vec::new());
+        for Database { name, .. } in &*databases {
+            readers.push(try_join(self.readers(&self.old, name), self.readers(&self.new, name)).await?);
+        }
         for _ in 0..ATTEMPTS {
             self.hold(databases).await?;
-            on_both(databases, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT").await?;
+            on_both(&mut readers, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT").await?;
             self.publish(|step| step.held = false).await?;
             different.clear();
-            for Database { name, old, new, tables } in &mut *databases {
+            for (Database { name, tables, .. }, (old, new)) in databases.iter().zip(&mut readers) {
                 for table in tables {
                     self.say(format!("Comparing {} in {name}.", table.path));
                     let sources = old.iter_mut().filter(|old| table.comes_from(old)).collect();
@@ -36,7 +39,7 @@ impl Run<'_> {
                     }
                 }
             }
-            on_both(databases, "COMMIT").await?;
+            on_both(&mut readers, "COMMIT").await?;
             if different.is_empty() {
                 return Ok(());
             }
@@ -45,8 +48,8 @@ impl Run<'_> {
     }
 }
 
-async fn on_both(databases: &mut [Database], sql: &str) -> Result<(), QueryError> {
-    try_join_all(databases.iter_mut().map(|it| try_join(on_all(&mut it.old, sql), on_all(&mut it.new, sql))))
+async fn on_both(sides: &mut [(Vec<Instance>, Vec<Instance>)], sql: &str) -> Result<(), QueryError> {
+    try_join_all(sides.iter_mut().map(|(old, new)| try_join(on_all(old, sql), on_all(new, sql))))
         .await
         .map(drop)
 }

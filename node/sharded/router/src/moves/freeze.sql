@@ -15,6 +15,11 @@ BEGIN
     PERFORM quartet.refuse(TG_OP);
 END $$;
 
+-- The superuser runs its rows, and users' code in a subscription may write all tables.
+CREATE TRIGGER quartet_move BEFORE INSERT OR UPDATE OR DELETE ON quartet.move_undo
+WHEN (current_user <> 'quartet') EXECUTE FUNCTION quartet.frozen_rows();
+ALTER TABLE quartet.move_undo ENABLE ALWAYS TRIGGER quartet_move;
+
 CREATE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF session_user = 'quartet' AND current_setting('quartet.moving', true) = 'on' THEN

@@ -13,6 +13,7 @@ mod compare;
 mod database;
 mod driver;
 mod hold;
+mod programs;
 mod run;
 mod schema;
 mod streams;

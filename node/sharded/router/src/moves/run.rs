@@ -13,6 +13,7 @@ use quartet_topology::moves::{Claim, DRIVER_LEASE_MS, MoveCommand, Moves, Step};
 use tokio::time::sleep;
 
 use super::{Generation, Mover};
+use crate::deputy::{self, NAMES};
 use crate::inputs::Inputs;
 use crate::instance::{Instance, QueryError};
 use crate::shards::RETRY_INTERVAL;
@@ -23,6 +24,8 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 const MESSAGE_BYTES_MAX: usize = 24_000;
 /// After an error of PostgreSQL that may come again. Each attempt stops DDL for a while.
 const ERROR_PAUSE: Duration = Duration::from_mins(1);
+const SETTINGS: &str = "SET idle_in_transaction_session_timeout = 0; SET lock_timeout = 0; SET TimeZone = UTC; \
+    SET bytea_output = hex; SET quote_all_identifiers = off";
 
 /// Why the steps do not go on.
 #[derive(Debug)]
@@ -187,18 +190,30 @@ impl<'a> Run<'a> {
         let (mut instance, name) =
             (side.shards.admin(database, shard).await.map_err(absent)?.detach(), self.application_name());
         let settings = format!(
-            "SET application_name = '{name}'; SET quartet.moving = on; SET idle_in_transaction_session_timeout = 0; \
-             SET lock_timeout = 0; SET TimeZone = UTC; SET bytea_output = hex; SET quote_all_identifiers = off; \
-             SET log_min_error_statement = panic"
+            "SET application_name = '{name}'; {SETTINGS}; SET quartet.moving = on; SET log_min_error_statement = panic"
         );
         instance.query(&settings).await?;
         self.check_lease()?;
         let end_earlier = format!(
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = current_user \
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE (usename = current_user OR usename ~ {NAMES}) \
              AND application_name ~ '^quartet-move-' AND application_name < '{name}' COLLATE \"C\""
         );
         until_none(&mut instance, &end_earlier).await?;
         Ok(instance)
+    }
+
+    /// For queries of users' tables, in the order of the shards.
+    pub(super) async fn readers(
+        &self,
+        side: &Generation,
+        database: &str,
+    ) -> Result<Vec<Instance>, QueryError> {
+        let each = (0..side.shards.count())
+            .map(|shard| deputy::connect(&side.shards, "move reader", database, shard));
+        let mut readers = try_join_all(each).await?;
+        on_all(&mut readers, &format!("SET application_name = '{}'; {SETTINGS}", self.application_name()))
+            .await?;
+        Ok(readers)
     }
 
     /// In the order of the shards.

@@ -1,7 +1,4 @@
 //! Freezes the schema of the old shards, copies it to the new ones, and undoes what a move has changed.
-//!
-//! The servers run `pg_dump` and `pg_restore` themselves. So each side uses the programs of its own version, and they end
-//! with the driver's connection.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +11,9 @@ use tokio::time::sleep;
 
 use super::database::{Database, names};
 use super::run::{Run, Stop, on_all, rows};
+use crate::deputy;
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
-use crate::shards::OPTIONS;
 
 const FREEZE: &str = include_str!("freeze.sql");
 const PAUSE: Duration = Duration::from_millis(500);
@@ -24,17 +21,19 @@ const PAUSE: Duration = Duration::from_millis(500);
 const BRIEFLY: &str = "SET LOCAL lock_timeout = '200ms'; SET LOCAL deadlock_timeout = '50ms'";
 
 /// A digest of the roles and databases, whose changes no trigger can refuse.
-pub(super) const GLOBALS: &str = "SELECT md5(string_agg(item, ' ' ORDER BY item COLLATE \"C\")) FROM ( \
-    SELECT (datname, datdba, datacl)::text FROM pg_database UNION ALL SELECT rolname FROM pg_roles \
-    UNION ALL SELECT (roleid, member)::text FROM pg_auth_members UNION ALL SELECT description FROM pg_shdescription \
+pub(super) const GLOBALS: &str = "WITH ours AS (SELECT oid FROM pg_roles WHERE rolname ~ '^quartet( |$)') \
+    SELECT md5(string_agg(item, ' ' ORDER BY item COLLATE \"C\")) FROM ( \
+    SELECT (datname, datdba, datacl)::text FROM pg_database UNION ALL SELECT rolname FROM pg_roles WHERE oid NOT IN (TABLE ours) \
+    UNION ALL SELECT (roleid, member)::text FROM pg_auth_members WHERE member NOT IN (TABLE ours) \
+    UNION ALL SELECT description FROM pg_shdescription \
     UNION ALL SELECT (setdatabase, setrole, setting)::text FROM pg_db_role_setting, unnest(setconfig) AS setting \
-    WHERE setting !~ '^quartet[.]' AND setrole <> current_user::text::regrole) AS items (item)";
+    WHERE setting !~ '^quartet[.]' AND setrole NOT IN (TABLE ours)) AS items (item)";
 
 /// The statements that make a restored database one that `align` guards anew.
 const UNGUARD: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) \
     FROM pg_constraint WHERE conname = 'quartet_shard' AND coninhcount = 0 \
     UNION ALL SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger \
-    JOIN pg_proc ON pg_proc.oid = tgfoid WHERE pronamespace = 'quartet'::regnamespace AND tgparentid = 0 \
+    JOIN pg_proc ON pg_proc.oid = tgfoid WHERE pronamespace = 'quartet'::regnamespace AND tgparentid = 0 AND tgname <> 'quartet_move' \
     UNION ALL SELECT format('DROP STATISTICS quartet.%I', stxname) FROM pg_statistic_ext WHERE stxnamespace = 'quartet'::regnamespace";
 const START: &str = "INSERT INTO quartet.state VALUES ('md5', false); INSERT INTO quartet.serializable VALUES (0); \
     COMMENT ON SCHEMA quartet IS NULL";
@@ -100,8 +99,9 @@ impl Run<'_> {
         for name in names(&mut source).await? {
             let mut old = self.connect(&self.old, &name, 0).await?;
             let dump = self.program(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
-            let restore = "pg_restore --create --exit-on-error --dbname=postgres";
-            try_join_all(servers.iter_mut().map(|server| self.program(server, restore, &dump))).await?;
+            let owners = deputy::owners(&mut old).await?;
+            try_join_all(servers.iter_mut().map(|server| self.restore(server, &name, &dump, &owners)))
+                .await?;
             self.guard(&name, &mut old).await?;
         }
         Ok(())
@@ -126,49 +126,6 @@ impl Run<'_> {
         }
         on_all(&mut shards, FREEZE).await?;
         Ok(())
-    }
-
-    /// Runs a shell command beside the server, for the connection's database. Its input and output are in Base64.
-    async fn program(&self, server: &mut Instance, command: &str, input: &str) -> Result<String, Stop> {
-        let facts = "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), current_database() \
-            FROM pg_config WHERE name = 'BINDIR'";
-        let [programs, folder, port, database] = rows(server, facts).await?.pop().unwrap_or_default();
-        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
-        let options = format!("{OPTIONS} -c quartet.moving=on -c synchronous_commit=off");
-        let environment = [
-            ("PGHOST", &folder[..]),
-            ("PGPORT", &port),
-            ("PGUSER", INTERNAL_USER),
-            ("PGDATABASE", &database),
-            ("PGOPTIONS", &options),
-            ("PGAPPNAME", &self.application_name()),
-        ]
-        .map(|(name, value)| format!("{name}={}", quoted(value)));
-        let [output, errors] = ["out", "log"].map(|name| format!("{folder}/move.{name}"));
-        let script = format!(
-            "export PATH={}:\"$PATH\" {}; base64 -d | {command} >{} 2>{}",
-            quoted(&programs),
-            environment.join(" "),
-            quoted(&output),
-            quoted(&errors)
-        );
-        match server
-            .query(&format!("COPY (SELECT {}) TO PROGRAM {}", escape_literal(input), escape_literal(&script)))
-            .await
-        {
-            Err(error) if error.code() == SqlState::EXTERNAL_ROUTINE_EXCEPTION => {
-                let why = server
-                    .value(&format!("SELECT left(pg_read_file({}), 1000)", escape_literal(&errors)))
-                    .await?;
-                return Err(Stop::error(format!(
-                    "Cannot copy the schema: {}",
-                    why.split_whitespace().collect::<Vec<_>>().join(" ")
-                )));
-            }
-            ran => ran?,
-        };
-        let read = format!("SELECT encode(pg_read_binary_file({}), 'base64')", escape_literal(&output));
-        Ok(server.value(&read).await?.replace('\n', ""))
     }
 
     /// Changes a frozen database until it is thawed.

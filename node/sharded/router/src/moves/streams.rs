@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_archive::moves::DROP_SLOTS;
+use quartet_archive::moves::{DISMISS, DROP_SLOTS};
 use tokio::time::{sleep, timeout};
 
 use super::Generation;
 use super::database::Database;
 use super::run::{Run, Stop, number, on_all, rows, until_none};
+use crate::deputy;
 use crate::instance::{Instance, QueryError};
 
 /// The indexes that can identify a row.
@@ -38,10 +39,14 @@ const BYTES: &str = "SELECT greatest(pg_database_size(current_database()) - pg_d
 impl Run<'_> {
     pub(super) async fn subscribe(&self, databases: &mut [Database]) -> Result<(), Stop> {
         for (at, Database { name, old, new, tables }) in databases.iter_mut().enumerate() {
-            try_join_all(old.iter_mut().map(|old| self.publish_tables(name, old, tables))).await?;
+            try_join_all(old.iter_mut().map(|old| self.publish_tables(old, tables))).await?;
             try_join_all(new.iter_mut().map(|new| self.find_by_keys(new))).await?;
             self.say("Creating the subscriptions. That waits for open transactions.".into());
-            let sources: Vec<_> = old.iter().map(|old| old.target.address.clone()).collect();
+            let mut sources = Vec::new();
+            for old in old {
+                let sender = appoint(old, "move sender", "REPLICATION", &[]).await?;
+                sources.push([old.target.address.clone(), sender]);
+            }
             try_join_all(new.iter_mut().map(|new| subscribe(new, at, name, &sources))).await?;
         }
         Ok(())
@@ -49,13 +54,9 @@ impl Run<'_> {
 
     async fn publish_tables(
         &self,
-        database: &str,
         old: &mut Instance,
         tables: &[super::database::Table],
     ) -> Result<(), Stop> {
-        let role = format!("ALTER ROLE CURRENT_USER IN DATABASE {}", escape_identifier(database));
-        let settings = role_settings(old, &role).await?;
-        self.change(old, [database, &settings, &format!("{role} RESET ALL")]).await?;
         let identities = identities(old).await?;
         for table in tables {
             let (path, is_source) = (&table.path, table.comes_from(old));
@@ -181,11 +182,7 @@ impl Run<'_> {
             new.query(&detach).await?;
             new.query(&format!("DROP SUBSCRIPTION {name}")).await?;
         }
-        for role in
-            server.query("SELECT oid::regrole FROM pg_roles WHERE rolname ~ '^quartet move '").await?.concat()
-        {
-            server.query(&format!("DROP ROLE {role}")).await?;
-        }
+        server.query(DISMISS).await?;
         Ok(())
     }
 
@@ -200,6 +197,7 @@ impl Run<'_> {
         for mut server in self.connect_all(&self.old, "postgres").await? {
             until_none(&mut server, DROP_SLOTS).await?;
             self.thaw(&self.old, &mut server).await?;
+            server.query(DISMISS).await?;
             super::switch::replicated(&mut server, "flush_lsn", 0).await?;
         }
         Ok(())
@@ -258,41 +256,53 @@ async fn identities(instance: &mut Instance) -> Result<Vec<[String; 4]>, QueryEr
     rows(instance, &sql).await
 }
 
-/// Overrides what is meant for applications and for replicas. `role`: the start of ALTER ROLE.
-async fn role_settings(instance: &mut Instance, role: &str) -> Result<String, QueryError> {
+/// A deputy for one end of a stream. Its settings override what is meant for applications and for replicas.
+async fn appoint(
+    instance: &mut Instance,
+    job: &str,
+    attribute: &str,
+    more: &[String],
+) -> Result<String, QueryError> {
+    let roles = [&deputy::owners(instance).await?[..], &["pg_read_all_data".into()], more].concat();
+    let name = deputy::appoint(instance, job, &format!("BYPASSRLS {attribute}"), &roles).await?;
     let settings = "role=none statement_timeout=0 lock_timeout=0 idle_in_transaction_session_timeout=0 idle_session_timeout=0 \
         default_transaction_read_only=off xmloption=content array_nulls=on wal_sender_timeout=60000 tcp_user_timeout=0";
     let newer = (version(instance).await? >= 17).then_some("transaction_timeout=0");
     let settings = settings.split(' ').chain(newer).chain(["default_transaction_isolation='read committed'"]);
-    Ok(settings.map(|it| format!("{role} SET {it}")).collect::<Vec<_>>().join(";"))
+    let role = escape_identifier(&name);
+    instance
+        .query(&settings.map(|it| format!("ALTER ROLE {role} SET {it}")).collect::<Vec<_>>().join(";"))
+        .await?;
+    Ok(name)
 }
 
-/// `at`: the number of the database. `sources`: the addresses of the old primaries.
+/// The string with which a server or its programs connect to an instance.
+pub(super) async fn connection(
+    from: &mut Instance,
+    [address, user, database, application]: [&str; 4],
+) -> Result<String, QueryError> {
+    // It has the files of the password and the certificates. Later values replace earlier ones.
+    let own = from.value("SHOW primary_conninfo").await?;
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let [host, port, user, database] = [host.trim_matches(['[', ']']), port, user, database]
+        .map(|text| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'")));
+    Ok(format!("{own} host={host} port={port} user={user} dbname={database} application_name={application}"))
+}
+
+/// `at`: the number of the database. `sources`: the address and the user for each old primary.
 async fn subscribe(
     new: &mut Instance,
     at: usize,
     database: &str,
-    sources: &[String],
+    sources: &[[String; 2]],
 ) -> Result<(), QueryError> {
-    // Constraints and indexes run users' functions as the subscription's owner, who must therefore be no superuser.
-    let (role, shard) = (format!("\"quartet move {at}\""), new.target.shard);
-    let owners = "SELECT oid::regrole FROM pg_roles WHERE rolname IN ('pg_read_all_data', 'pg_write_all_data') OR NOT rolsuper \
-        AND oid IN (SELECT datdba FROM pg_database WHERE datname = current_database() UNION SELECT proowner FROM pg_proc)";
-    let (owners, settings) = (
-        new.query(owners).await?.concat().join(", "),
-        role_settings(new, &format!("ALTER ROLE {role}")).await?,
-    );
-    new.query(&format!("CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE {owners}; {settings}")).await?;
+    // Workers need no password.
+    let owner = appoint(new, "move receiver", "VALID UNTIL 'epoch'", &["pg_write_all_data".into()]).await?;
+    let (role, shard) = (escape_identifier(&owner), new.target.shard);
     let newer =
         if version(new).await? >= 16 { ", run_as_owner = true, password_required = false" } else { "" };
-    // It has the files of the password and the certificates. Later values replace earlier ones.
-    let own = new.value("SHOW primary_conninfo").await?;
-    let quoted = |text: &str| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'"));
-    for (source, address) in sources.iter().enumerate() {
-        let (host, port) = address.rsplit_once(':').unwrap_or_default();
-        let [host, port, database] = [host.trim_matches(['[', ']']), port, database].map(quoted);
-        let connection =
-            format!("{own} host={host} port={port} dbname={database} application_name=quartet-subscription");
+    for (source, [address, user]) in sources.iter().enumerate() {
+        let connection = connection(new, [address, user, database, "quartet-subscription"]).await?;
         let name = format!("quartet_move_{at}_{source}_{shard}");
         let create = format!(
             "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION quartet_move_{shard} WITH (enabled = false, streaming = off{newer})",

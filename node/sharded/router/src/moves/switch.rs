@@ -25,7 +25,8 @@ const UNFENCE: &str = "SELECT format('ALTER DATABASE %I CONNECTION LIMIT -1', da
 /// In this order, because a client passes through them: it logs in, it works, and it leaves a prepared transaction.
 const END_CLIENTS: [&str; 3] = [
     "SELECT FROM pg_locks JOIN pg_database ON oid = objid WHERE classid = 'pg_database'::regclass AND datname = current_database()",
-    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND usename <> current_user",
+    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND usename <> current_user \
+     AND NOT (backend_type = 'walsender' AND usename ~ '^quartet move ')",
     "SELECT FROM pg_prepared_xacts WHERE database = current_database()",
 ];
 

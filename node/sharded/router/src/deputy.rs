@@ -1,0 +1,83 @@
+//! Roles that work on users' tables in place of the superuser.
+//!
+//! PostgreSQL runs an owner's code even to plan a query or to parse a definition. That code could undo `SET ROLE`, so a deputy
+//! logs in by itself. It has the superuser's password, and the rights of those who own something in its database.
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+
+use crate::instance::{Instance, QueryError};
+use crate::shards::Shards;
+
+/// Matches the names of deputies. The spec allows no space in the name of a user.
+pub(crate) const NAMES: &str = "'^quartet '";
+/// The two keys of an advisory lock.
+const LOCK: &str = "1903518066, -1";
+/// Without temporary objects, which every user can create.
+const OWNERS: &str = "WITH schemas AS (SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_') \
+    SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND rolname !~ '^(pg_|quartet )' AND oid IN ( \
+    SELECT datdba FROM pg_database WHERE datname = current_database() \
+    UNION SELECT nspowner FROM pg_namespace WHERE oid IN (TABLE schemas) \
+    UNION SELECT typowner FROM pg_type WHERE typnamespace IN (TABLE schemas) \
+    UNION SELECT relowner FROM pg_class WHERE relnamespace IN (TABLE schemas) \
+    UNION SELECT proowner FROM pg_proc WHERE pronamespace IN (TABLE schemas)) \
+    ORDER BY oid <> (SELECT datdba FROM pg_database WHERE datname = current_database())";
+
+/// Quoted names of roles, for the connection's database. Its own owner is first.
+pub(crate) async fn owners(admin: &mut Instance) -> Result<Vec<String>, QueryError> {
+    Ok(admin.query(OWNERS).await?.concat())
+}
+
+/// Creates or renews the deputy for a job in the connection's database. Returns its name, which needs quotes.
+pub(crate) async fn appoint(
+    admin: &mut Instance,
+    job: &str,
+    attributes: &str,
+    member_of: &[String],
+) -> Result<String, QueryError> {
+    let name = format!("quartet {job} {}", admin.value("SELECT left(md5(current_database()), 12)").await?);
+    let role = escape_identifier(&name);
+    let renew = escape_literal(&format!(
+        "DECLARE earlier regrole; BEGIN \
+         IF to_regrole('{role}') IS NULL THEN CREATE ROLE {role}; END IF; \
+         FOR earlier IN SELECT roleid FROM pg_auth_members WHERE member = to_regrole('{role}') LOOP \
+         EXECUTE format('REVOKE %s FROM {role}', earlier); END LOOP; \
+         EXECUTE (SELECT format('ALTER ROLE {role} PASSWORD %L', rolpassword) FROM pg_authid WHERE rolname = current_user); END"
+    ));
+    let grants: Vec<_> = member_of.iter().map(|other| format!("GRANT {other} TO {role}")).collect();
+    admin
+        .query(&format!(
+            "SET LOCAL synchronous_commit = local; DO {renew}; ALTER ROLE {role} LOGIN {attributes}; {}",
+            grants.join(";")
+        ))
+        .await?;
+    Ok(name)
+}
+
+/// A connection to the shard's primary that reads all rows, and changes all that no superuser owns.
+pub(crate) async fn connect(
+    shards: &Shards,
+    job: &str,
+    database: &str,
+    shard: u16,
+) -> Result<Instance, QueryError> {
+    // The lock ends with this connection.
+    let admin = &mut shards.admin(database, shard).await?.detach();
+    admin.query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK})")).await?;
+    let roles = [owners(admin).await?, vec!["pg_read_all_data".into()]].concat();
+    let name = appoint(admin, job, "BYPASSRLS", &roles).await?;
+    let deputy = shards.log_in(&name, database, &admin.target).await;
+    // Code that runs as the deputy can change its password.
+    admin.query(&format!("ALTER ROLE {} NOLOGIN", escape_identifier(&name))).await?;
+    deputy
+}
+
+/// Statements for one transaction of a deputy, with the privileges that owners have revoked from themselves.
+pub(crate) fn with_privileges(statements: &str) -> String {
+    format!(
+        "DO $$ DECLARE what text; BEGIN FOR what IN SELECT 'TRIGGER ON ' || oid::regclass FROM pg_class \
+         WHERE relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege(oid, 'TRIGGER') \
+         UNION ALL SELECT 'CREATE ON SCHEMA ' || oid::regnamespace FROM pg_namespace \
+         WHERE pg_has_role(nspowner, 'USAGE') AND NOT has_schema_privilege(oid, 'CREATE') \
+         LOOP EXECUTE format('GRANT %s TO SESSION_USER', what); END LOOP; END $$;\n{statements};\nDROP OWNED BY SESSION_USER"
+    )
+}
