@@ -132,7 +132,7 @@ impl Catalogs {
         }
         let oids = match shard {
             0 => Oids::default(),
-            _ => Oids::new(&catalog.snapshot, &self.snapshot(database, shard).await?),
+            _ => Oids::new(&catalog.snapshot, &Box::pin(self.snapshot(database, shard)).await?),
         };
         Ok(place.get_or_init(|| Arc::new(oids)).clone())
     }

@@ -82,7 +82,7 @@ impl Committer<'_> {
             [] => {}
             [only] if is_sync(only) => drop(decide(only, &format!("{DURABLE}; COMMIT")).await?),
             [only] => drop(decide(only, "COMMIT").await?),
-            [decider, others @ ..] => self.in_two_phases(decider, others).await?,
+            [decider, others @ ..] => Box::pin(self.in_two_phases(decider, others)).await?,
         }
         // Last, because they hold locks that the client expects to last until its writes are visible.
         for (reader, _) in readers {

@@ -99,7 +99,7 @@ impl Instance {
         tokio::select! {
             biased;
             written = write_flushed(&mut self.writer, bytes) => written?,
-            lost = self.topology.until_lost(&self.target, WATCH_INTERVAL) => return Err(lost),
+            lost = async { Box::pin(self.topology.until_lost(&self.target, WATCH_INTERVAL)).await } => return Err(lost),
         }
         self.broken = false;
         Ok(())
@@ -190,14 +190,15 @@ impl Instance {
         let lost = async {
             self.watch.as_mut().await;
             self.watch.as_mut().reset((Instant::now() + WATCH_INTERVAL).into());
-            self.topology.until_lost(&self.target, WATCH_INTERVAL).await
+            // Rare steps are boxed, because each statement copies this future many times.
+            Box::pin(self.topology.until_lost(&self.target, WATCH_INTERVAL)).await
         };
         tokio::pin!(lost);
         loop {
             let is_canceled = self.interrupts.reason().is_some();
             // Repeated, because PostgreSQL ignores a request that arrives before the statement.
             if is_canceled && self.canceled.is_none_or(|last| last.elapsed() >= WATCH_INTERVAL) {
-                timeout(CANCEL_TIMEOUT, cancel(&self.target.address, self.process)).await.ok();
+                Box::pin(timeout(CANCEL_TIMEOUT, cancel(&self.target.address, self.process))).await.ok();
                 self.canceled = Some(Instant::now());
             }
             tokio::select! {

@@ -108,7 +108,7 @@ impl<'a> Executor<'a> {
             Err(QueryError::Router(error))
                 if error.code == SqlState::FEATURE_NOT_SUPPORTED && !execution.prepared.is_described() =>
             {
-                self.describe(execution.prepared).await?;
+                Box::pin(self.describe(execution.prepared)).await?;
                 Err(error.into())
             }
             done => done,
@@ -203,7 +203,7 @@ impl<'a> Executor<'a> {
     async fn parameter_types(&mut self, execution: Execution<'_>) -> Result<Vec<u32>, QueryError> {
         let (bind, types) = (execution.bind, execution.prepared.types());
         if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
-            return Ok(self.describe(execution.prepared).await?.parameters.clone());
+            return Ok(Box::pin(self.describe(execution.prepared)).await?.parameters.clone());
         }
         Ok(types)
     }
@@ -337,7 +337,7 @@ impl<'a> Executor<'a> {
             self.transaction.connections.get(connection).is_ok_and(|it| it.prepared.contains(&number))
         });
         if prepared.is_described() && !is_prepared {
-            self.describe(prepared).await?;
+            Box::pin(self.describe(prepared)).await?;
         }
         let (oids, types) = (self.context.oids(catalog, connection.shard).await?, prepared.types());
         // Only a Query returns the rows of a rule's SELECT, and leaves no entry in `pg_cursors`.
@@ -381,7 +381,7 @@ impl<'a> Executor<'a> {
                 .await;
             let unknown = |error: QueryError| outcome_unknown(connection.shard, &error.describe());
             begun.map_err(unknown)?;
-            self.transaction.end_statement(self.client).await.map_err(unknown)?;
+            Box::pin(self.transaction.end_statement(self.client)).await.map_err(unknown)?;
         }
         let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
         if commits
@@ -390,7 +390,7 @@ impl<'a> Executor<'a> {
             self.transaction.connections.record_position(connection).await;
         }
         if plan.effects.changes_session() {
-            self.transaction.share_settings(self.client, connection).await?;
+            Box::pin(self.transaction.share_settings(self.client, connection)).await?;
         }
         Ok(tag)
     }

@@ -193,7 +193,7 @@ impl Executor<'_> {
         let catalog = self.catalog().await?;
         let is_shared = self.context.direct.is_none() && self.transaction.uncommitted_catalog().is_none();
         if is_shared && catalog.schema.shards > 1 && !catalog.schema.knows(&statement.scan) {
-            return self.context.router.catalogs.reload(&self.context.database).await;
+            return Box::pin(self.context.router.catalogs.reload(&self.context.database)).await;
         }
         Ok(catalog)
     }

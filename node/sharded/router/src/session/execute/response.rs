@@ -44,10 +44,10 @@ impl Request<'_> {
         }
         let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
         if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
-            last.parse(instance, oids).await?;
+            Box::pin(last.parse(instance, oids)).await?;
             instance.prepared.insert(DURABLE_NUMBER);
         }
-        let mut out = BytesMut::new();
+        let mut out = BytesMut::with_capacity(256);
         if self.number.is_none_or(|number| !instance.prepared.contains(&number)) {
             instance.make_room();
             self.put_parse(oids, &mut out)?;

@@ -72,9 +72,11 @@ impl Session {
                 Box::pin(self.executor().run_with_prepared(execution, name, &inner)).await?
             }
             Action::Transaction(step) => return self.run_step(step, statement).await,
-            Action::Set(name) => self.transaction.set(&mut self.client, statement, name.as_ref()).await?,
+            Action::Set(name) => {
+                Box::pin(self.transaction.set(&mut self.client, statement, name.as_ref())).await?
+            }
             Action::DiscardAll => {
-                self.transaction.discard_all(&mut self.client).await?;
+                Box::pin(self.transaction.discard_all(&mut self.client)).await?;
                 self.statements.clear();
                 self.portals.clear();
                 "DISCARD ALL".into()

@@ -82,7 +82,7 @@ impl Session {
                     if let Err(error) = self.message(frame, group).await {
                         self.skipping = true;
                         self.portals.values_mut().for_each(|portal| portal.describe = false);
-                        self.fail(error).await?;
+                        Box::pin(self.fail(error)).await?;
                     }
                 }
             }
@@ -96,7 +96,7 @@ impl Session {
             self.transaction.end_implicit(&mut self.client).await
         };
         if let Err(error) = ended.await {
-            self.fail(error).await?;
+            Box::pin(self.fail(error)).await?;
         }
         self.skipping = false;
         if !self.transaction.is_open() {
@@ -176,7 +176,7 @@ impl Session {
         }
         // This fixes its columns. A statement that is used only once is checked when it runs.
         if prepared.named || group.executions == 0 {
-            self.description(&prepared).await?;
+            Box::pin(self.description(&prepared)).await?;
             self.executor().share_number(&mut prepared);
         }
         self.add_statement(name, prepared)?;
@@ -257,7 +257,7 @@ impl Session {
         if prepared.statement.as_ref().is_some_and(Statement::returns_result) {
             self.check_not_failed(&prepared)?;
         }
-        let description = self.description(&prepared).await?;
+        let description = Box::pin(self.description(&prepared)).await?;
         let out = &mut self.client.out;
         Backend::ParameterDescription
             .write_with(out, |out| put_list(out, &description.parameters, |out, oid| out.put_u32(*oid)));
@@ -272,7 +272,7 @@ impl Session {
         if prepared.statement.as_ref().is_some_and(Statement::returns_result) {
             self.check_not_failed(&prepared)?;
         }
-        let description = self.description(&prepared).await?;
+        let description = Box::pin(self.description(&prepared)).await?;
         Ok(put_columns(&mut self.client.out, description.rows.as_ref(), &formats)?)
     }
 

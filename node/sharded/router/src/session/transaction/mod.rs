@@ -145,7 +145,7 @@ impl Transaction {
 
     /// Commits a transaction that the router has begun for one statement.
     pub(super) async fn end_statement(&mut self, client: &mut Client) -> Result<(), QueryError> {
-        if self.is_single_statement() { self.commit(client).await } else { Ok(()) }
+        if self.is_single_statement() { Box::pin(self.commit(client)).await } else { Ok(()) }
     }
 
     /// Starts a transaction unless there is one. Shards join it when they are needed.
@@ -196,7 +196,7 @@ impl Transaction {
                 }
                 let commits = *step == Step::Commit && self.open.as_ref().is_none_or(|it| !it.failed);
                 if commits {
-                    self.commit(client).await?;
+                    Box::pin(self.commit(client)).await?;
                 } else {
                     self.roll_back(client).await;
                 }
@@ -348,7 +348,7 @@ impl Transaction {
     /// Commits a transaction that was not started with BEGIN.
     pub(super) async fn end_implicit(&mut self, client: &mut Client) -> Result<(), QueryError> {
         match &self.open {
-            Some(transaction) if transaction.kind != Kind::Block => self.commit(client).await,
+            Some(transaction) if transaction.kind != Kind::Block => Box::pin(self.commit(client)).await,
             _ => Ok(()),
         }
     }
