@@ -13,6 +13,7 @@ from urllib.parse import quote
 from xml.etree import ElementTree
 
 import urllib3
+from botocore.exceptions import ClientError
 from botocore.session import get_session
 from clients import B, FILES, MEMBERS, client, code, http, read, s3, signed, until, v4
 
@@ -250,6 +251,12 @@ class Promises(unittest.TestCase):
         self.assertRegex(s3.head_object(Bucket="aging", Key="days/a")["Expiration"], '00:00:00 GMT", rule-id="0"$')
         s3.delete_bucket_lifecycle(Bucket="aging")
         self.assertEqual(code(s3.get_bucket_lifecycle_configuration, Bucket="aging"), "NoSuchLifecycleConfiguration")
+
+    def test_the_default_region_of_s3cmd_is_corrected(self):
+        with self.assertRaises(ClientError) as refused:
+            client(region_name="US").list_buckets()
+        error = refused.exception.response["Error"]
+        self.assertEqual((error["Code"], error["Region"]), ("AuthorizationHeaderMalformed", "us-east-1"))
 
     def test_objects_are_not_files(self):
         s3.put_object(Bucket=B, Key="object", Body=b"object")

@@ -1,4 +1,4 @@
-//! Reads what the kernel has in memory, and never waits for the disk. That saves handing the work to another thread.
+//! Uses what the kernel has in memory, and never waits for the disk. That saves handing the work to another thread.
 
 use std::fs::File;
 use std::path::Path;
@@ -29,6 +29,19 @@ pub(super) fn read(file: &File, buffer: &mut [u8], from: u64) -> bool {
         _ => {
             let _ = (file, buffer, from);
             false
+        }
+    }
+}
+
+/// Starts to write these new bytes to the disk, so that a later sync has less to wait for.
+pub(super) fn start_writing(file: &File, from: u64, length: u64) {
+    cfg_select! {
+        target_os = "linux" => {
+            // Linux keeps the pages that are not on the disk yet. The sync reports errors.
+            let _ = rustix::fs::fadvise(file, from, length.try_into().ok(), rustix::fs::Advice::DontNeed);
+        }
+        _ => {
+            let _ = (file, from, length);
         }
     }
 }

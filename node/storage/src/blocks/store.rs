@@ -25,6 +25,8 @@ const CLUSTER: &str = "cluster";
 const UNLISTED: &str = "unlisted";
 /// Syncing in steps keeps the writes of the Raft log from waiting for a whole large file.
 const SYNC_INTERVAL_BYTES: u64 = 16 << 20;
+/// The disk gets so much at a time while the rest of a block arrives.
+const WRITE_AHEAD_BYTES: u64 = 2 << 20;
 /// Small files use up the inodes of a volume before its space, and the log must still create files.
 const RESERVE_INODES_MAX: u64 = 4096;
 /// For more files, syncing the whole file system is cheaper than syncing each.
@@ -293,6 +295,8 @@ impl Writer {
         if self.size_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES {
             self.sync()?;
             self.synced_bytes = self.size_bytes;
+        } else if self.size_bytes > 0 && self.size_bytes.is_multiple_of(WRITE_AHEAD_BYTES) {
+            super::cached::start_writing(&self.file, self.size_bytes - WRITE_AHEAD_BYTES, WRITE_AHEAD_BYTES);
         }
         Ok(())
     }

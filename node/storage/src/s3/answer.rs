@@ -19,8 +19,14 @@ pub(super) async fn identified(response: Response) -> Response {
     let (mut head, mut body) = response.into_parts();
     if head.status.is_client_error() || head.status.is_server_error() {
         let xml = to_bytes(body, usize::MAX).await.unwrap_or_default();
-        let end = format!("<RequestId>{id}</RequestId></Error>");
-        body = String::from_utf8_lossy(&xml).replacen("</Error>", &end, 1).into();
+        let xml = String::from_utf8_lossy(&xml);
+        let region = if xml.contains("<Code>AuthorizationHeaderMalformed<") {
+            "<Region>us-east-1</Region>"
+        } else {
+            ""
+        };
+        let end = format!("{region}<RequestId>{id}</RequestId></Error>");
+        body = xml.replacen("</Error>", &end, 1).into();
         head.headers.remove(header::CONTENT_LENGTH);
     }
     if let Ok(id) = HeaderValue::try_from(id) {

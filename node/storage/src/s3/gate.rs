@@ -95,6 +95,15 @@ fn signed_headers(authorization: &str) -> S3Result<&str> {
     if !authorization.starts_with("AWS4-HMAC-SHA256 ") {
         return Err(s3_error!(InvalidRequest, "the header authorization must use AWS4-HMAC-SHA256"));
     }
+    // s3cmd begins with "US", and learns the region from this error.
+    let credential = authorization.split(',').next().unwrap_or_default();
+    if credential.rsplit('/').nth(2).is_some_and(|region| region.contains(|it: char| it.is_ascii_uppercase()))
+    {
+        return Err(s3_error!(
+            AuthorizationHeaderMalformed,
+            "the region must be in lower case, such as us-east-1"
+        ));
+    }
     match authorization.split("SignedHeaders=").collect::<Vec<_>>()[..] {
         [_, rest] => Ok(rest.split(',').next().unwrap_or_default()),
         _ => Err(s3_error!(AuthorizationHeaderMalformed, "the header authorization needs one SignedHeaders")),
