@@ -29,6 +29,7 @@ const DECISION_AGE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn rolled(stage: Stage) -> Result<()> {
     let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    loaded.fill_cache().await?;
     let cluster = &loaded.cluster;
     let before: BTreeSet<_> = cluster.pods().await?.iter().filter_map(ResourceExt::uid).collect();
     let image = stage.images.as_ref().context("needs the images of a kind cluster")?.node_next.to_string();
@@ -54,6 +55,7 @@ pub(super) async fn rolled(stage: Stage) -> Result<()> {
         ensure!(same, "another image: {:?}", spec.containers);
     }
     loaded.wait_recovered(SOON).await?;
+    loaded.check_cache().await?;
     loaded.load.stop().await?.all_answered(&["503"])
 }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use quartet_client::cache::Put;
 use serde_json::json;
 
 use super::held_locks::HeldLocks;
@@ -11,6 +12,7 @@ use crate::stage::Stage;
 use crate::sync_cluster::Cluster;
 
 const SOON: Duration = Duration::from_mins(1);
+const CACHED: u32 = 500;
 
 pub(super) struct Loaded {
     pub(super) cluster: Cluster,
@@ -26,6 +28,24 @@ impl Loaded {
         let load = LockLoad::start(&cluster.url().await?, retry_deadline)?;
         load.wait_served(SOON).await?;
         Ok(Self { cluster, load, held_locks })
+    }
+
+    pub(super) async fn fill_cache(&self) -> Result<()> {
+        let client = self.cluster.member(0).await?;
+        for key in (0..CACHED).map(|key| key.to_string()) {
+            client.cache_put(&Put::text(&key, &key)).await?;
+        }
+        Ok(())
+    }
+
+    /// Planned changes keep all values.
+    pub(super) async fn check_cache(&self) -> Result<()> {
+        let (client, mut kept) = (self.cluster.member(0).await?, 0);
+        for key in (0..CACHED).map(|key| key.to_string()) {
+            kept += u32::from(client.cache_get(&key).await?.and_then(|it| it.value) == Some(key));
+        }
+        ensure!(kept == CACHED, "the cache has kept {kept} of {CACHED} values");
+        Ok(())
     }
 
     /// Waits until all members are Ready and every client is served. Checks that no lock was lost.

@@ -18,6 +18,7 @@ const SOON: Duration = Duration::from_mins(1);
 
 pub(super) async fn members(stage: Stage) -> Result<()> {
     let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    loaded.fill_cache().await?;
     for replicas in [5, 3, 1, 3] {
         let started = Instant::now();
         loaded.cluster.change(json!({"replicas": replicas})).await?;
@@ -25,6 +26,7 @@ pub(super) async fn members(stage: Stage) -> Result<()> {
         println!("    scaled to {replicas}: {:.1?}", started.elapsed());
         check_members(&loaded.cluster, replicas).await?;
         loaded.wait_recovered(SOON).await?;
+        loaded.check_cache().await?;
     }
     loaded.load.stop().await?.all_answered(&["503"])
 }

@@ -89,7 +89,10 @@ impl Run {
             }
         })?;
         if !matches!(command.kind, Kind::Key | Kind::Keys(..)) {
-            return Err(Reply::error("This Redis command is not allowed from script"));
+            return Err(Reply::error(format!(
+                "This Redis command is not allowed from script: {}",
+                command.name
+            )));
         }
         let (steps, combine) = command.split(arguments)?;
         if steps.iter().any(|step| Some(step.key()) != self.key.as_deref()) {

@@ -91,7 +91,7 @@ impl Home {
 
     pub(crate) fn bytes_for_lines(&self) -> usize {
         let used = self.values.lru.bytes() + self.legacies.values().map(|legacy| legacy.bytes).sum::<usize>();
-        self.bytes_max.saturating_sub(used).min(self.bytes_max / 2)
+        self.bytes_max.saturating_sub(used)
     }
 
     pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {

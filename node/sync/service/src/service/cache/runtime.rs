@@ -224,8 +224,10 @@ impl Runtime {
     /// Executes all effects. Reports messages that could not be sent to the cache, which retries later.
     fn run_effects<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         loop {
-            let (mut messages, mut answers) = (Vec::new(), Vec::new());
             let mut effects = VecDeque::from(state.cache.take_effects());
+            let sends = effects.iter().filter(|it| matches!(it, Effect::Send { .. })).count();
+            let (mut messages, mut answers) =
+                (Vec::with_capacity(sends), Vec::with_capacity(effects.len() - sends));
             while let Some(effect) = effects.pop_front() {
                 match effect {
                     Effect::Run(job) => {
@@ -264,7 +266,8 @@ impl Runtime {
     /// Returns the messages that were not sent.
     fn send(&self, mut messages: Vec<(MemberId, Kind)>) -> Vec<Kind> {
         let versions = (messages.len() > 1).then(|| self.0.shell.versions());
-        messages.sort_by_key(|(to, _)| *to);
+        // This sort moves each large message once.
+        messages.sort_by_cached_key(|(to, _)| *to);
         let (mut messages, mut unsent) = (messages.into_iter().peekable(), Vec::new());
         while let Some((to, kind)) = messages.next() {
             let reads_bundles = versions.as_ref().and_then(|it| it.get(&to)) >= Some(&HANDOVER_VERSION);
@@ -273,6 +276,9 @@ impl Runtime {
                 bytes += more.encoded_len();
                 reads_bundles && *member == to && bytes <= BUNDLE_BYTES
             }) {
+                if message.more.is_empty() {
+                    message.more.reserve(messages.len().min(63) + 1);
+                }
                 message.more.push(more.into());
             }
             if !self.0.shell.tell(to, message.encode_to_vec().into()) {
