@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use super::life::step;
@@ -29,7 +30,6 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
 
     step("canceled", cancel(&cluster)).await?;
     let routers = router_pods(&cluster).await?;
-    cluster.change(json!({"shards": 3, "version": "17", "moves": {"enabled": true}})).await?;
     step("moved", with_operator_killed(&cluster, &mut saved)).await?;
     ensure!(router_pods(&cluster).await? == routers, "the move has restarted a router");
     saved.check(&cluster).await?;
@@ -79,23 +79,49 @@ async fn cancel(cluster: &Cluster) -> Result<()> {
     until_removed(cluster, "-g1-").await
 }
 
-/// Once in each phase that the status shows.
+/// It is killed in each phase in which it has work to do. It is down in all others, which are too short to aim at.
 async fn with_operator_killed(cluster: &Cluster, saved: &mut Transfers) -> Result<()> {
-    let mut phases = std::collections::BTreeSet::new();
+    let api = &cluster.stage.client;
+    let kill = async || {
+        let now = Timestamp::now();
+        process::kill(&until("a leader", SOON, async || operator::leader_since(api, now).await).await?).await
+    };
+    let phase = async |wanted: &[&str]| {
+        cluster
+            .wait_status(wanted[0], DEADLINE, |status| {
+                let moving = status.moves.r#move.as_ref().context("no move")?;
+                ensure!(wanted.contains(&&moving.phase[..]), "{}", moving.summary);
+                Ok(())
+            })
+            .await
+    };
+    // This transaction keeps the move in Preparing.
+    let mut open = client(cluster).await?;
+    open.rows("BEGIN; SELECT count(*) FROM noise").await?;
+    cluster.change(json!({"shards": 3, "version": "17", "moves": {"enabled": true}})).await?;
+    kill().await?;
+    phase(&["Creating", "Preparing"]).await?;
+    kill().await?;
+    phase(&["Preparing"]).await?;
+    operator::scale(api, 0, SOON).await?;
+    open.rows("COMMIT").await?;
     until("the new shards to serve", DEADLINE, async || {
         saved.write(cluster, 0).await?;
-        let status = cluster.status().await?;
-        if let Some(moving) =
-            status.moves.r#move.as_ref().filter(|it| !it.phase.is_empty() && phases.insert(it.phase.clone()))
-        {
-            println!("    {}", moving.summary);
-            process::kill(&operator::leader(&cluster.stage.client).await?).await?;
-        }
-        is(&status, "Ready", "True", "AllMembersReady")?;
-        ensure!(status.shards.len() == 3, "the old shards serve");
+        let version = client(cluster).await?.rows("SELECT version()").await?.concat();
+        ensure!(version.starts_with("PostgreSQL 17"), "the old shards serve");
         Ok(())
     })
-    .await
+    .await?;
+    operator::scale(api, 2, SOON).await?;
+    kill().await?;
+    cluster
+        .wait_status("the old shards to retire", DEADLINE, |status| {
+            ensure!(status.shards.len() == 3, "the status has the old shards");
+            Ok(())
+        })
+        .await?;
+    kill().await?;
+    cluster.ready(DEADLINE).await.map(drop)
 }
 
 async fn router_pods(cluster: &Cluster) -> Result<Vec<Option<String>>> {
