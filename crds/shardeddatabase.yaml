@@ -109,7 +109,7 @@ spec:
                       maxItems: 64
                       type: array
                     initSql:
-                      description: SQL that runs once on every shard, after the database was created.
+                      description: SQL that runs once, after the database was created. Its rows go to their shards.
                       maxLength: 32768
                       nullable: true
                       type: string
@@ -1330,7 +1330,9 @@ spec:
                 properties:
                   size:
                     default: 1Gi
-                    description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
+                    description: |-
+                      Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
+                      Can be increased if the StorageClass allows expansion, never decreased.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string

@@ -151,7 +151,7 @@ spec:
                     default: 2s
                     description: |-
                       How long a member uses its copy of a value without asking again, 100ms to 1m; at most 2s has an effect. A write waits
-                      at most so long for a member that does not answer.
+                      about so long for a member that does not answer.
                     maxLength: 24
                     pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
                     type: string
@@ -1224,7 +1224,9 @@ spec:
                 properties:
                   size:
                     default: 1Gi
-                    description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
+                    description: |-
+                      Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
+                      Can be increased if the StorageClass allows expansion, never decreased.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string

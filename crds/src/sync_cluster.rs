@@ -193,7 +193,7 @@ pub struct CacheSpec {
         .message("cache.maxBytes must be at least 1Mi"))]
     pub max_bytes: Bytes,
     /// How long a member uses its copy of a value without asking again, 100ms to 1m; at most 2s has an effect. A write waits
-    /// at most so long for a member that does not answer.
+    /// about so long for a member that does not answer.
     #[serde(default = "default_lease_duration")]
     #[x_kube(validation = Rule::new("duration(self) >= duration('100ms') && duration(self) <= duration('1m')")
         .message("cache.leaseDuration must be between 100ms and 1m"))]

@@ -124,7 +124,8 @@ fn default_password_key() -> String {
         .message("storage.size must be at least 64Mi"),
 )]
 pub struct StorageSpec {
-    /// Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
+    /// Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
+    /// Can be increased if the StorageClass allows expansion, never decreased.
     #[serde(default = "default_size")]
     pub size: Bytes,
     /// StorageClass of the volumes. Default: the cluster's default class. Immutable once there are volumes.

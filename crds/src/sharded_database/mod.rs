@@ -308,7 +308,7 @@ pub struct Database {
             .message("databases: name must not be postgres, template0, template1 or quartet"),
     )]
     pub name: String,
-    /// SQL that runs once on every shard, after the database was created.
+    /// SQL that runs once, after the database was created. Its rows go to their shards.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",

@@ -1267,7 +1267,9 @@ spec:
                 properties:
                   size:
                     default: 1Gi
-                    description: Size of each member's volume, at least `64Mi`. Can be increased if the StorageClass allows expansion, never decreased.
+                    description: |-
+                      Size of each member's volume, at least `64Mi`, and `512Mi` for a database.
+                      Can be increased if the StorageClass allows expansion, never decreased.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
