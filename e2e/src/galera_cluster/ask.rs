@@ -36,7 +36,7 @@ impl Cluster {
     /// Returns the rows with columns separated by tabs.
     pub async fn sql(&self, ordinal: u16, statement: &str) -> Result<Vec<String>> {
         let socket = format!("--socket={SOCKET}");
-        let command = ["mariadb", "--no-defaults", &socket, "-N", "-B", "-e", statement];
+        let command = ["mariadb", "--no-defaults", "--skip-ssl", &socket, "-N", "-B", "-e", statement];
         let text = self.stage.exec(&self.pod(ordinal), &command).await?;
         Ok(text.lines().map(str::to_owned).collect())
     }

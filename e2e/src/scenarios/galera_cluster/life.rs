@@ -10,6 +10,7 @@ use crate::galera_cluster::{Cluster, READY_DEADLINE};
 use crate::load::bank::{self, BankLoad, Options, Report, TABLES};
 use crate::scenarios::monitoring;
 use crate::stage::Stage;
+use crate::wait::until;
 
 /// Members stop one after the other, each after its clients have disconnected.
 const HIBERNATION_DEADLINE: Duration = Duration::from_mins(4);
@@ -20,6 +21,12 @@ pub(super) async fn whole(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(1);
     spec["tls"] = json!({"enabled": true});
     let cluster = Cluster::create(&stage, NAME, spec).await?;
+    until("the system tables to have time zones", SOON, async || {
+        let time = cluster.sql(0, "SELECT CONVERT_TZ('2030-01-01 12:00', 'UTC', 'Asia/Tokyo')").await?;
+        ensure!(time.concat().contains("21:00"), "noon is {time:?} in Tokyo");
+        Ok(())
+    })
+    .await?;
     let account = cluster.account().await?;
     bank::create_tables(&account).await?;
     let load = BankLoad::start(&account, Options::default()).await?;

@@ -27,10 +27,10 @@ pub enum UpgradeError {
 const NOTE: &str = "mysql/quartet.opt";
 
 /// Changes only this member, because each one has its own system tables. `$1`: the server's socket. `$2`: whether the
-/// tables have to be upgraded.
+/// tables have to be upgraded. Newer clients would verify the server's certificate even on a socket.
 const SCRIPT: &str = "set -euo pipefail
 zones=/usr/share/zoneinfo
-client=\"--no-defaults --user=mysql --socket=$1\"
+client=\"--no-defaults --skip-ssl --user=mysql --socket=$1\"
 if $2; then mariadb-upgrade $client --upgrade-system-tables --force; fi
 if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
   mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null | mariadb $client mysql
