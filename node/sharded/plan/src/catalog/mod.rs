@@ -20,8 +20,13 @@ use crate::words::words;
 use crate::{Effects, Placement, Schema, Shape, Table};
 
 /// Creates the functions that describe a database, and one that the defaults in their result call.
-pub const DESCRIBE_SQL: &str =
-    concat!(include_str!("stamps.sql"), include_str!("describe.sql"), include_str!("identity.sql"));
+pub const DESCRIBE_SQL: &str = concat!(
+    include_str!("trees.sql"),
+    include_str!("stamps.sql"),
+    include_str!("relations.sql"),
+    include_str!("describe.sql"),
+    include_str!("identity.sql")
+);
 
 /// The distributed tables, by their OID on shard 0.
 pub type Placements = BTreeMap<u32, Placement>;

@@ -44,6 +44,13 @@ impl Snapshot {
     pub fn may_refer(&self, oid: u32) -> bool {
         !self.objects.is_empty() && (oid >= FIRST_OWN || builtin_layout(oid).is_some())
     }
+
+    /// A name is unique together with its kind.
+    fn oids_by_name(&self) -> impl Iterator<Item = ((&'static str, &String), u32)> {
+        let types = self.types.iter().map(|it| (("type", &it.path), it.oid));
+        let relations = self.relations.iter().map(|it| (("relation", &it.path), it.oid));
+        types.chain(relations).chain(self.objects.iter().map(|(name, oid)| (("other", name), *oid)))
+    }
 }
 
 impl Oids {
@@ -116,14 +123,9 @@ impl Oids {
 
 impl Direction {
     fn new(from: &Snapshot, to: &Snapshot) -> Self {
-        let named = |snapshot: &Snapshot| -> HashMap<String, u32> {
-            let types = snapshot.types.iter().map(|it| (format!("type {}", it.path), it.oid));
-            let relations = snapshot.relations.iter().map(|it| (format!("relation {}", it.path), it.oid));
-            types.chain(relations).chain(snapshot.objects.clone()).collect()
-        };
-        let to = named(to);
+        let to: HashMap<_, _> = to.oids_by_name().collect();
         Self {
-            oids: named(from).into_iter().filter_map(|(name, oid)| Some((oid, *to.get(&name)?))).collect(),
+            oids: from.oids_by_name().filter_map(|(name, oid)| Some((oid, *to.get(&name)?))).collect(),
             types: from.types.iter().map(|it| (it.oid, (it.category, it.base))).collect(),
         }
     }

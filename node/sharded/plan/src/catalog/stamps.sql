@@ -15,8 +15,11 @@ WITH parts (owner, part, place, made) AS (
   UNION ALL SELECT polrelid, oid, ctid, xmin FROM pg_policy
   UNION ALL SELECT ev_class, oid, ctid, xmin FROM pg_rewrite WHERE oid >= 16384
   UNION ALL SELECT stxrelid, oid, ctid, xmin FROM pg_statistic_ext
+), links AS (
+  SELECT objid, objsubid, refobjid, deptype FROM pg_depend
+  WHERE (deptype IN ('n', 'e') OR deptype = 'i' AND refobjsubid > 0) AND objid >= 16384
 ), named (object, hash) AS (
-  SELECT oid, hashtextextended(concat(nspname, '.', name), detail) FROM (
+  SELECT oid, hashnameextended(name, hashnameextended(nspname, detail)) FROM (
     SELECT oid, relnamespace, relname, 0::int8 FROM pg_class WHERE oid >= 16384 AND relkind NOT IN ('i', 't')
     UNION ALL SELECT oid, pronamespace, proname, ascii(provolatile::text) FROM pg_proc WHERE oid >= 16384
     UNION ALL SELECT oid, typnamespace, typname, 0 FROM pg_type WHERE oid >= 16384
@@ -25,17 +28,15 @@ WITH parts (owner, part, place, made) AS (
   UNION ALL SELECT unnest(ARRAY[enumtypid, typarray]), hashnameextended(enumlabel, pg_enum.oid::int8)
     FROM pg_enum JOIN pg_type ON pg_type.oid = enumtypid
 ), hashes (owner, hash) AS (
-  SELECT owner, hashtidextended(place, hashtextextended(made::text, part::int8)) FROM parts
+  SELECT owner, hashtidextended(place, made::text::int8 << 32 | part::int8) FROM parts
   UNION ALL SELECT attrelid, hashtidextended(ctid, xmin::text::int8) FROM pg_attribute WHERE attrelid >= 16384 AND attnum > 0
   UNION ALL SELECT owner, hashoidextended(refobjid, coalesce(hash, 0))
-    FROM pg_depend JOIN parts ON part = objid LEFT JOIN named ON object = refobjid WHERE refobjid <> owner
+    FROM links JOIN parts ON part = objid LEFT JOIN named ON object = refobjid WHERE refobjid <> owner
   -- The sequence of an identity column, and the columns of a row type.
-  UNION ALL SELECT refobjid, hash FROM pg_depend JOIN named ON object = objid WHERE deptype = 'i' AND refobjsubid > 0
-  UNION ALL SELECT refobjid, hashtidextended(field.ctid, field.xmin::text::int8) FROM (
-      SELECT objid, coalesce(nullif(own.typrelid, 0), item.typrelid) FROM pg_depend JOIN pg_type AS own ON own.oid = refobjid
-        LEFT JOIN pg_type AS item ON item.oid = greatest(own.typelem, own.typbasetype)
-      WHERE refclassid = 'pg_type'::regclass AND objsubid > 0) AS columns (refobjid, fields)
-    JOIN pg_attribute AS field ON attrelid = fields
+  UNION ALL SELECT refobjid, hash FROM links JOIN named ON object = objid WHERE deptype = 'i'
+  UNION ALL SELECT objid, (SELECT bit_xor(hashtidextended(ctid, xmin::text::int8)) FROM pg_attribute
+      WHERE attrelid = coalesce(nullif(own.typrelid, 0), (SELECT typrelid FROM pg_type WHERE oid = greatest(own.typelem, own.typbasetype))))
+    FROM links JOIN pg_type AS own ON own.oid = refobjid WHERE objsubid > 0
 ), shared (hash) AS (
   -- What changes seldom counts for all relations. After a failover, transaction IDs may be used again.
   SELECT hashtextextended(concat(extract(epoch FROM pg_postmaster_start_time()), current_setting('lc_monetary'),

@@ -22,7 +22,7 @@ const FUNCTIONS: [&str; 5] = [
     quartet_plan::MOVED_SQL,
 ];
 /// The comment of the schema. Version 1 has none.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
     let state = format!(

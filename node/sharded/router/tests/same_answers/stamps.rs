@@ -70,3 +70,32 @@ fn a_stamp_stands_for_one_description() {
         assert_eq!(client.query(describe, &[&known.into_keys().collect::<Vec<_>>()]).await.unwrap().len(), 1);
     });
 }
+
+/// Whatever the planner believes: with plans for an empty database, and with right and random statistics.
+#[test]
+fn no_system_table_is_read_whole_for_each_table() {
+    const TABLES: i64 = 150;
+    const MISLEAD: &str =
+        "UPDATE pg_class SET reltuples = 10 ^ (random() * 5), relpages = greatest(relpages, 1)
+        WHERE oid < 16384 AND relkind = 'r'; DISCARD PLANS";
+    let create = format!(
+        "DO $$ BEGIN FOR i IN 1..{TABLES} LOOP EXECUTE format($sql$
+           CREATE TABLE t%1$s (id serial PRIMARY KEY CONSTRAINT quartet_shard CHECK (id > 0), other int REFERENCES t%1$s,
+             no int GENERATED ALWAYS AS IDENTITY, made date DEFAULT now(), d d0, c c0);
+           CREATE POLICY p ON t%1$s USING (id > s0.f0()); CREATE VIEW v%1$s AS TABLE t%1$s;
+           SELECT quartet.watch('t%1$s', true) $sql$, i); END LOOP; END $$"
+    );
+    test(async |cluster| {
+        let client = cluster.shards[0].superuser().await;
+        let count = "SELECT sum(pg_stat_get_xact_numscans(oid))::int8 FROM pg_class WHERE relkind = 'r'";
+        let read = async || client.query_one(count, &[]).await.unwrap().get::<_, i64>(0);
+        run(&client, &format!("BEGIN; SET search_path = public; SELECT quartet.describe(); {SCHEMA}")).await;
+        for step in [&create, "ANALYZE; SELECT setseed(0)"].into_iter().chain([MISLEAD; 5]) {
+            run(&client, step).await;
+            let before = read().await;
+            run(&client, "SELECT quartet.describe()").await;
+            let scans = read().await - before;
+            assert!((1..TABLES).contains(&scans), "{scans} scans after {step}");
+        }
+    });
+}
