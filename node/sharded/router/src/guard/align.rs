@@ -3,7 +3,7 @@
 //! A listed table is distributed only if its rows already are where the rule wants them. Otherwise it stays as it is,
 //! and the problem is stored in a setting of the database, which shard 0's manager reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -15,17 +15,13 @@ use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Placement, Sharding};
 
 use super::statements::{CONSTRAINT, Wanted};
+use super::workers::{BEGIN, Workers};
 use super::{has_equal_copies, new_database, pending, snapshots};
 use crate::commit::Committer;
-use crate::deputy;
 use crate::instance::{Instance, QueryError, on_each, value_on_each};
 use crate::shards::Shards;
 
-/// Waiting for a lock on a table blocks its other users.
-const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
 const PROBLEM_CHARS_MAX: usize = 2000;
-const OF_SUPERUSERS: &str = "SELECT pg_class.oid::regclass FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner \
-    WHERE rolsuper AND pg_class.oid >= 16384 AND relkind IN ('r', 'p')";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
@@ -37,16 +33,10 @@ pub(crate) enum Effort {
 }
 
 struct Alignment<'a, 'b> {
-    instances: &'a mut [&'b mut Instance],
-    /// On the same shards. Empty until they are needed.
-    deputies: Vec<Instance>,
-    /// No client has used the database yet, so it has only the code of initSql.
-    is_closed: bool,
-    committer: Committer<'a>,
+    workers: Workers<'a, 'b>,
     /// Quoted.
     database: String,
     settings: &'a Settings,
-    changed: &'a mut bool,
 }
 
 #[derive(Default)]
@@ -96,13 +86,9 @@ pub(crate) async fn align(
         new_database::install(instance).await?;
     }
     let mut alignment = Alignment {
-        instances: &mut instances,
-        deputies: Vec::new(),
-        is_closed: false,
-        committer: Committer { shards, database },
+        workers: Workers::new(&mut instances, Committer { shards, database }, changed),
         database: escape_identifier(database),
         settings,
-        changed,
     };
     let misplaced = if effort == Effort::Thorough { alignment.validate().await? } else { BTreeMap::new() };
     // Excludes other routers, and the DDL of clients.
@@ -115,40 +101,16 @@ pub(crate) async fn align(
 }
 
 impl Alignment<'_, '_> {
-    /// The connections for statements about an object. Unless a superuser owns it, they may run a user's code.
-    async fn workers(&mut self, is_ours: bool) -> Result<Vec<&mut Instance>, QueryError> {
-        if is_ours || self.is_closed {
-            return Ok(self.instances.iter_mut().map(|it| &mut **it).collect());
-        }
-        if self.deputies.is_empty() {
-            let Committer { shards, database } = self.committer;
-            let each =
-                (0..self.settings.shards).map(|shard| deputy::connect(shards, "guard", database, shard));
-            self.deputies = futures::future::try_join_all(each).await?;
-        }
-        Ok(self.deputies.iter_mut().collect())
-    }
-
-    /// The tables that no deputy can change, by their paths.
-    async fn of_superusers(&mut self) -> Result<Vec<String>, QueryError> {
-        let mut paths = self.instances[0].query(OF_SUPERUSERS).await?.concat();
-        for other in &mut self.instances[1..] {
-            let own = other.query(OF_SUPERUSERS).await?.concat();
-            paths.retain(|path| own.contains(path));
-        }
-        Ok(paths)
-    }
-
     async fn run(&mut self, effort: Effort, misplaced: &BTreeMap<u32, bool>) -> Result<(), QueryError> {
-        let mut all = snapshots(self.instances).await?;
+        let mut all = snapshots(self.workers.admins).await?;
         let is_new = new_database::is_new(&all)?;
         if all[0].hash.is_none() {
             self.choose_hash(is_new).await?;
-            all = snapshots(self.instances).await?;
+            all = snapshots(self.workers.admins).await?;
         }
         let closed: Vec<bool> = all.iter().map(|it| it.settings.contains_key(NEW_DATABASE)).collect();
-        self.is_closed = closed.contains(&true);
-        if effort == Effort::Open && !self.is_closed {
+        self.workers.is_closed = closed.contains(&true);
+        if effort == Effort::Open && !self.workers.is_closed {
             return Ok(());
         }
         let first = &all[0];
@@ -164,34 +126,38 @@ impl Alignment<'_, '_> {
             statements.push(format!("ALTER DATABASE {} CONNECTION LIMIT -1", self.database));
             statements.push(format!("ALTER DATABASE {} RESET {NEW_DATABASE}", self.database));
         }
-        self.apply(true, &last, None).await
+        self.workers.apply(true, &last, None).await
     }
 
     /// A database that may have rows keeps the hash of format version 1.
     async fn choose_hash(&mut self, is_new: bool) -> Result<(), QueryError> {
-        on_each(self.instances, BEGIN).await?;
+        on_each(self.workers.admins, BEGIN).await?;
         let name = serde_json::to_value(if is_new { Hash::Md5 } else { Hash::Xxh3 }).unwrap_or_default();
         on_each(
-            self.instances,
+            self.workers.admins,
             &format!("UPDATE quartet.state SET hash = {}", escape_literal(name.as_str().unwrap_or_default())),
         )
         .await?;
         if is_new {
-            let first = Arc::new(super::snapshot(self.instances[0]).await?);
+            let first = Arc::new(super::snapshot(self.workers.admins[0]).await?);
             let listed =
                 pending(&first, self.settings).filter_map(|(table, listed)| Some((table.oid, listed.ok()?)));
             let mut decision = Decision { placements: listed.collect(), ..Decision::default() };
             let optional = decision.placements.keys().copied().collect();
             self.drop_faulty(&first, &mut decision, optional);
-            new_database::distribute(self.instances, &first, &decision.placements).await?;
+            new_database::distribute(self.workers.admins, &first, &decision.placements).await?;
         }
-        *self.changed = true;
-        self.committer.commit(self.instances, false).await
+        self.workers.commit(true).await
     }
 
     /// For each table whose old rows were never checked, or were wrong: whether some are wrong now.
     async fn validate(&mut self) -> Result<BTreeMap<u32, bool>, QueryError> {
-        let all = snapshots(self.instances).await?;
+        let all = snapshots(self.workers.admins).await?;
+        let is_unchecked = |it: &&Relation| it.guard.as_ref().is_some_and(|it| !it.validated);
+        let unchecked: Vec<BTreeSet<_>> = all
+            .iter()
+            .map(|own| own.relations.iter().filter(is_unchecked).map(|it| &it.path).collect())
+            .collect();
         let mut misplaced = BTreeMap::new();
         for table in &all[0].relations {
             let Some(placement) = table.placement() else { continue };
@@ -201,12 +167,10 @@ impl Alignment<'_, '_> {
                 }
                 continue;
             }
-            let is_unchecked =
-                |it: &Relation| it.path == table.path && it.guard.as_ref().is_some_and(|it| !it.validated);
             let mut wrong = false;
-            for shard in (0..all.len()).filter(|shard| all[*shard].relations.iter().any(is_unchecked)) {
-                let is_ours = self.of_superusers().await?.contains(&table.path);
-                match self.workers(is_ours).await?[shard]
+            for shard in (0..all.len()).filter(|shard| unchecked[*shard].contains(&table.path)) {
+                let is_ours = self.workers.tables_of_superusers().await?.contains(&table.path);
+                match self.workers.of(is_ours).await?[shard]
                     .query(&format!("ALTER TABLE {} VALIDATE CONSTRAINT {CONSTRAINT}", table.path))
                     .await
                 {
@@ -241,7 +205,9 @@ impl Alignment<'_, '_> {
             };
             let any_row = format!("SELECT EXISTS (SELECT FROM {})", table.path);
             if table.guard.is_none()
-                && value_on_each(&mut self.workers(false).await?[1..], &any_row).await?.contains(&"t".into())
+                && value_on_each(&mut self.workers.of(false).await?[1..], &any_row)
+                    .await?
+                    .contains(&"t".into())
             {
                 // Routers have distributed it before there were guards.
                 listed.misplaced = listed.sharding.is_none() && !self.fits(table, &listed).await?;
@@ -299,19 +265,19 @@ impl Alignment<'_, '_> {
             return self.has_own_rows(table, sharding).await;
         }
         // A lock runs no code, and needs more than the right to read.
-        for instance in self.instances.iter_mut() {
+        for instance in self.workers.admins.iter_mut() {
             instance.query(&format!("{BEGIN}; LOCK {} IN SHARE MODE", table.path)).await?;
         }
-        let mut readers = self.workers(false).await?;
+        let mut readers = self.workers.of(false).await?;
         on_each(&mut readers, BEGIN).await?;
         let equal = has_equal_copies(&mut readers, table).await?;
         on_each(&mut readers, "ROLLBACK").await?;
-        on_each(self.instances, "ROLLBACK").await?;
+        on_each(self.workers.admins, "ROLLBACK").await?;
         Ok(equal)
     }
 
     async fn has_own_rows(&mut self, table: &Relation, sharding: &Sharding) -> Result<bool, QueryError> {
-        for instance in self.workers(false).await? {
+        for instance in self.workers.of(false).await? {
             let condition = sharding.condition(instance.target.shard);
             if instance
                 .value(&format!("SELECT EXISTS (SELECT FROM {} WHERE NOT {condition})", table.path))
@@ -327,11 +293,11 @@ impl Alignment<'_, '_> {
     /// One transaction for each table, so that a busy table does not hold up the others.
     async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<(), QueryError> {
         let (mut by_admins, mut by_deputies) = (decision.statements(all), BTreeMap::new());
-        if !by_admins.is_empty() && !self.is_closed {
-            let ours = self.of_superusers().await?;
+        if !by_admins.is_empty() && !self.workers.is_closed {
+            let ours = self.workers.tables_of_superusers().await?;
             by_admins.retain(|oid, _| all[0].relation(*oid).is_some_and(|it| ours.contains(&it.path)));
             // Their snapshots say what they own.
-            by_deputies = decision.statements(&snapshots(&mut self.workers(false).await?).await?);
+            by_deputies = decision.statements(&snapshots(&mut self.workers.of(false).await?).await?);
         }
         let mut result = Ok(());
         for (is_ours, by_table) in [(true, by_admins), (false, by_deputies)] {
@@ -339,40 +305,13 @@ impl Alignment<'_, '_> {
                 let is_copied =
                     decision.placements.get(&oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);
                 let new_copies = all[0].relation(oid).filter(|table| is_copied && table.guard.is_none());
-                if let Err(error) = self.apply(is_ours, &statements, new_copies).await {
-                    on_each(&mut self.workers(is_ours).await?, "ROLLBACK").await?;
+                if let Err(error) = self.workers.apply(is_ours, &statements, new_copies).await {
+                    on_each(&mut self.workers.of(is_ours).await?, "ROLLBACK").await?;
                     result = Err(error);
                 }
             }
         }
         result
-    }
-
-    /// Runs each shard's statements in one transaction. It fails if the shards have different rows in `copies`.
-    async fn apply(
-        &mut self,
-        is_ours: bool,
-        statements: &[Vec<String>],
-        copies: Option<&Relation>,
-    ) -> Result<(), QueryError> {
-        if statements.iter().all(Vec::is_empty) {
-            return Ok(());
-        }
-        let by_deputy = !is_ours && !self.is_closed;
-        let mut instances = self.workers(is_ours).await?;
-        for (instance, statements) in instances.iter_mut().zip(statements) {
-            let sql = statements.join(";\n");
-            instance
-                .query(&format!("{BEGIN};\n{}", if by_deputy { deputy::with_privileges(&sql) } else { sql }))
-                .await?;
-        }
-        if let Some(table) = copies
-            && !has_equal_copies(&mut instances, table).await?
-        {
-            return Err(super::refused(&table.name, "its rows have changed").into());
-        }
-        *self.changed = true;
-        self.committer.commit(&mut self.workers(is_ours).await?, false).await
     }
 
     fn record_problems(&self, first: &Snapshot, problems: &BTreeMap<u32, String>) -> Option<String> {

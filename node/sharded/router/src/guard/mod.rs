@@ -14,6 +14,7 @@ mod describe;
 mod hide;
 mod new_database;
 mod statements;
+mod workers;
 
 use std::sync::Arc;
 

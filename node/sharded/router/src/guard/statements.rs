@@ -154,12 +154,14 @@ fn lending(table: &Relation, is_wanted: bool) -> Vec<String> {
         && table.parents.is_empty()
         && table.columns.iter().any(|it| it.identity);
     match table.triggers.iter().find(|it| it.name == IDENTITIES).map(|it| it.enabled) {
-Some(_) if !is_needed => statements.push(format!("DROP TRIGGER \"{IDENTITIES}\" ON {path}")),
-None | Some(false) if is_needed => statements.push(format!(
+        Some(_) if !is_needed => statements.push(format!("DROP TRIGGER \"{IDENTITIES}\" ON {path}")),
+        None | Some(false) if is_needed => statements.push(format!(
             "CREATE OR REPLACE TRIGGER \"{IDENTITIES}\" BEFORE INSERT OR UPDATE ON {path} FOR EACH ROW \
-             WHEN (pg_catalog.current_setting('quartet.lending', true) = 'on') EXECUTE FUNCTION quartet.lend_identities()"
-)),
-_ => {} }
+             WHEN (pg_catalog.current_setting('quartet.lending', true) = 'on') \
+             EXECUTE FUNCTION quartet.lend_identities()"
+        )),
+        _ => {}
+    }
     statements
 }
 
