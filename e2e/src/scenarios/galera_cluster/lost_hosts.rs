@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 
@@ -20,25 +19,31 @@ const FAILOVER_MAX: Duration = Duration::from_secs(15);
 const RECOVERY_MAX: Duration = Duration::from_mins(1);
 
 pub(super) async fn lost_and_a_crash(stage: Stage) -> Result<()> {
-    lost_and(stage, |_| vec![1]).await
+    lost_and(stage, FAILOVER_MAX, |_| vec![1]).await
 }
 
 pub(super) async fn lost_and_all_others_crash(stage: Stage) -> Result<()> {
-    lost_and(stage, |away| all_except(away).collect()).await
+    lost_and(stage, RECOVERY_MAX, |away| all_except(away).collect()).await
 }
 
 /// `crashed` returns the members whose servers are killed while the given member's host is down.
-async fn lost_and(stage: Stage, crashed: fn(u16) -> Vec<u16>) -> Result<()> {
+async fn lost_and(stage: Stage, limit: Duration, crashed: fn(u16) -> Vec<u16>) -> Result<()> {
     let test = LoadedCluster::create(&stage).await?;
     for away in [2, 0] {
         let crashed = crashed(away);
         let what = format!("the host of member {away} lost, then the servers of {crashed:?} killed");
-        crash_without(&test, away, crashed, &what).await.with_context(|| what.clone())?;
+        crash_without(&test, away, crashed, limit, &what).await.with_context(|| what.clone())?;
     }
     test.finish().await.map(drop)
 }
 
-async fn crash_without(test: &LoadedCluster, away: u16, crashed: Vec<u16>, what: &str) -> Result<()> {
+async fn crash_without(
+    test: &LoadedCluster,
+    away: u16,
+    crashed: Vec<u16>,
+    limit: Duration,
+    what: &str,
+) -> Result<()> {
     let host = host_alone(test, away).await?;
     let lost = power_off(&host).await?;
     test.cluster.synced(all_except(away), RECOVERY_DEADLINE).await?;
@@ -46,14 +51,8 @@ async fn crash_without(test: &LoadedCluster, away: u16, crashed: Vec<u16>, what:
     wait_not_ready(test, &host).await?;
     test.load.wait_served(RECOVERY_DEADLINE).await?;
 
-    let (survivor, log_since) = (all_except(away).find(|it| !crashed.contains(it)), Timestamp::now());
     let since = test.kill(Victims::Servers, crashed).await?;
-    let took = test.writable(what, since, RECOVERY_MAX).await?;
-    if let Some(survivor) = survivor {
-        // If the killed server has committed more, the survivor's must stop too.
-        let log = test.cluster.stage.log_since(&test.cluster.pod(survivor), log_since).await?;
-        ensure!(took <= FAILOVER_MAX || log.contains(r#""why":"Behind""#), "writable only after {took:?}");
-    }
+    test.writable(what, since, limit).await?;
     start_again(&test.cluster.stage.client, &host, lost, RECOVERY_DEADLINE).await?;
     test.wait_recovered().await.context("after the host has restarted")
 }

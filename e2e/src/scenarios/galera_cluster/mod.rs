@@ -70,7 +70,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-forged-volume" = bad_volumes::forged, series("galera-rsync"), on_kind, exclusive, within_mins(20):
         "all killed with a forged grastate.dat: the cluster never bootstraps from that member";
 
-    "galera-input" = invalid_input::reported, within_mins(20):
+    "galera-input" = invalid_input::reported:
         "mistakes of users are reported in a condition, and the cluster keeps working";
     "galera-storage-growth" = volume_growth::of_galera_cluster:
         "volumes grow if their StorageClass allows it; otherwise a condition gives the reason";
@@ -91,7 +91,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-killed-in-turn" = kills::one_after_the_other, series("galera-timed"), on_kind, exclusive, within_mins(20):
         "two of three members killed 0.1 to 4 s apart: writable within 30 s";
     "galera-host-and-crash" = lost_hosts::lost_and_a_crash, series("galera-timed"), on_kind, exclusive, within_mins(25):
-        "a host lost, then another server killed: writable within 15 s, or 60 s if that server had the newest data";
+        "a host lost, then another server killed: the last member is writable within 15 s, and the cluster recovers";
     "galera-host-and-all-crash" = lost_hosts::lost_and_all_others_crash, series("galera-timed"), on_kind, exclusive, within_mins(25):
         "a host lost, then all other servers killed: writable within 60 s without help, no acknowledged write is lost";
     "galera-drained" = changes::drained, series("galera-timed"), on_kind, exclusive, within_mins(20):
