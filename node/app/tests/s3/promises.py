@@ -5,6 +5,7 @@ import hashlib
 import io
 import json
 import os
+import subprocess
 import sys
 import unittest
 import zlib
@@ -165,6 +166,17 @@ class Promises(unittest.TestCase):
     def test_a_client_that_waits_to_send_its_body_must_reconnect_after_a_refusal(self):
         answer = signed("PUT", f"/{B}/a", b"a", unsigned={"expect": "100-continue"}, x_amz_storage_class="GLACIER")
         self.assertEqual((answer.status, answer.headers["connection"]), (501, "close"))
+
+    def test_the_aws_cli_gets_the_status_of_an_upload_after_an_empty_one(self):
+        # It has its own botocore, which must not replace that of this process.
+        script = f"""if True:
+            import awscli.clidriver
+            s3 = awscli.clidriver.create_clidriver().session.create_client("s3", endpoint_url="{MEMBERS[0]}")
+            for body in b"", b"next":
+                answer = s3.put_object(Bucket="{B}", Key="after-empty", Body=body)
+            print(answer.get("ETag"), answer["ResponseMetadata"]["RetryAttempts"])"""
+        printed = subprocess.check_output([sys.executable, "-c", script], text=True)
+        self.assertEqual(printed.split(), [f'"{hashlib.md5(b"next").hexdigest()}"', "0"])
 
     def test_headers_are_returned_as_they_were_sent(self):
         names = ["content-disposition", "expires", "cache-control", "content-type", "content-language", "x-amz-meta-a"]

@@ -91,6 +91,7 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     request.extensions_mut().insert(operation.clone());
     let is_head = request.method() == Method::HEAD;
     let waits_to_send = request.headers().contains_key(header::EXPECT);
+    let is_empty = request.headers().get(header::CONTENT_LENGTH).is_some_and(|length| length == "0");
     let host = api.host(&request);
     let hint = host.as_ref().ok().and_then(Host::hint);
     let answer = match host {
@@ -104,8 +105,9 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     if operation.0.get().is_none_or(|operation| operation != "GetObject") {
         answer::escape_controls(&mut response);
     }
-    // A refused client does not send its body, and its next request would be read as that.
-    if waits_to_send && !response.status().is_success() {
+    // Neither gets "100 Continue". A refused client does not send its body, and its next request would be read as that.
+    // The AWS CLI also takes this status for that of its next upload on the connection.
+    if waits_to_send && (is_empty || !response.status().is_success()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if is_head
