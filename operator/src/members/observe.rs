@@ -21,7 +21,11 @@ use kube::{Resource, ResourceExt};
 use quartet_client::admin::{self, AdminClient, AdminError, MemberClient};
 use serde::de::DeserializeOwned;
 
-use super::{Members, Observed, pods::is_ready, volumes::is_ours};
+use super::{
+    Members, Observed,
+    pods::{is_cut_off, is_ready},
+    volumes::is_ours,
+};
 use crate::{
     children::{Parent, Set},
     failure::Failure,
@@ -34,6 +38,8 @@ use crate::{
 pub const TOKEN: &str = "token";
 /// Of each request to a member.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
+/// A member on a lost host may still answer. Usually it does not, and delays each step of the others' recovery.
+const TIMEOUT_CUT_OFF: Duration = Duration::from_millis(500);
 /// The maximum number of members of any kind, so that all are queried at once.
 const MAX_MEMBERS: u16 = 32;
 
@@ -217,14 +223,14 @@ where
     let asked: Vec<_> = members
         .pods
         .iter()
-        .filter_map(|(ordinal, pod)| Some((*ordinal, address(pod)?, is_ready(pod))))
+        .filter_map(|(ordinal, pod)| Some((*ordinal, address(pod)?, pod.clone())))
         .collect();
     let addresses = asked.iter().map(|(ordinal, address, _)| (*ordinal, address.ip())).collect();
     let (report, addresses) = (&report, &addresses);
     stream::iter(asked)
-        .map(|(ordinal, address, again)| {
+        .map(|(ordinal, address, pod)| {
             let member = client.member(address, token.clone()).telling(addresses);
-            async move { Some((ordinal, ask(|| report(ordinal, member.clone()), again).await?)) }
+            async move { Some((ordinal, ask(|| report(ordinal, member.clone()), &pod).await?)) }
         })
         .buffer_unordered(usize::from(MAX_MEMBERS))
         .filter_map(future::ready)
@@ -232,12 +238,15 @@ where
         .await
 }
 
-async fn ask<R, F>(report: impl Fn() -> F, again: bool) -> Option<R>
+async fn ask<R, F>(report: impl Fn() -> F, pod: &Pod) -> Option<R>
 where
     F: Future<Output = Result<R, AdminError>>,
 {
+    if is_cut_off(pod) {
+        return tokio::time::timeout(TIMEOUT_CUT_OFF, report()).await.ok()?.ok();
+    }
     let answer = match report().await {
-        Err(_) if again => report().await,
+        Err(_) if is_ready(pod) => report().await,
         answer => answer,
     };
     answer.inspect_err(|error| tracing::debug!(%error, "the member did not respond")).ok()
@@ -352,8 +361,30 @@ mod tests {
         assert_eq!(address(&with("Failed", Some("10.0.0.1"))), None);
     }
 
+    fn with_conditions(containers_ready: &str, ready: &str) -> Pod {
+        let conditions = [("ContainersReady", containers_ready), ("Ready", ready)]
+            .map(|(name, status)| serde_json::json!({"type": name, "status": status}));
+        serde_json::from_value(serde_json::json!({"status": {"conditions": conditions}})).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_member_on_a_lost_host_must_answer_quickly() {
+        let after = |delay: Duration| {
+            move || async move {
+                tokio::time::sleep(delay).await;
+                Ok(())
+            }
+        };
+        let (quick, slow) = (after(TIMEOUT_CUT_OFF / 2), after(TIMEOUT_CUT_OFF * 2));
+        assert!(ask(quick, &with_conditions("True", "False")).await.is_some());
+        assert!(ask(slow, &with_conditions("True", "False")).await.is_none());
+        for status in ["True", "False"] {
+            assert!(ask(slow, &with_conditions(status, status)).await.is_some());
+        }
+    }
+
     /// `lost`: number of responses that are lost.
-    async fn asked(lost: usize, again: bool) -> Option<()> {
+    async fn asked(lost: usize, is_ready: bool) -> Option<()> {
         let answers = std::cell::Cell::new(0);
         let report = || {
             answers.set(answers.get() + 1);
@@ -361,7 +392,8 @@ mod tests {
             let lost = (answers.get() <= lost).then_some(AdminError::TooLong { path: "/v1/member", address });
             std::future::ready(lost.map_or(Ok(()), Err))
         };
-        ask(report, again).await
+        let status = if is_ready { "True" } else { "False" };
+        ask(report, &with_conditions(status, status)).await
     }
 
     #[tokio::test]

@@ -51,6 +51,13 @@ pub fn serves(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && containers(pod).any(|container| container.ready)
 }
 
+/// Kubernetes has overruled the kubelet's last report, as it does when a host is lost.
+pub fn is_cut_off(pod: &Pod) -> bool {
+    pod.status
+        .as_ref()
+        .is_some_and(|status| is(status, "ContainersReady", "True") && is(status, "Ready", "False"))
+}
+
 /// Since when the running container has not passed its startup probe. None if it has passed or does not run. A member
 /// that has started once is therefore not affected by network problems.
 pub fn fails_to_start_since(pod: &Pod) -> Option<Timestamp> {

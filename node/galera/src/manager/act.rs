@@ -66,7 +66,7 @@ impl Manager {
                 self.waiting = why;
                 let asks = matches!(why, Waiting::DonorClients(_));
                 self.donor_asked = asks.then(|| self.donor_asked.unwrap_or(now));
-                self.read_last_component(now);
+                self.read_last_component(now, &peers);
             }
             Action::Examine => self.examine(),
             Action::Start(start) => self.start(start),

@@ -7,6 +7,7 @@ use quartet_client::galera::Component;
 use super::state::State;
 use super::{Event, Manager, step};
 use crate::decide::Waiting;
+use crate::decide::view::Peer;
 use crate::error::chain;
 
 /// Usually the permission arrives sooner. It does not if a member is unreachable. Then the operator must know whether
@@ -31,16 +32,17 @@ impl LastComponent {
         Self::Unread { since: Instant::now() }
     }
 
-    fn is_due(&self, now: Instant) -> bool {
-        matches!(self, Self::Unread { since } if now.saturating_duration_since(*since) >= READ_AFTER)
+    fn is_due(&self, now: Instant, peers: &[Peer]) -> bool {
+        let delay = if peers.iter().all(|peer| peer.report.is_some()) { READ_AFTER } else { Duration::ZERO };
+        matches!(self, Self::Unread { since } if now >= *since + delay)
     }
 }
 
 impl Manager {
-    /// Starts reading if the permission has not arrived in time.
-    pub(super) fn read_last_component(&mut self, now: Instant) {
+    /// Starts reading if the permission has not arrived in time, or at once if a peer does not respond.
+    pub(super) fn read_last_component(&mut self, now: Instant, peers: &[Peer]) {
         let State::Stopped { last_component, .. } = &mut self.state else { return };
-        if self.waiting != Waiting::Permission || self.checking_grant || !last_component.is_due(now) {
+        if self.waiting != Waiting::Permission || self.checking_grant || !last_component.is_due(now, peers) {
             return;
         }
         *last_component = LastComponent::BeingRead;
@@ -99,6 +101,13 @@ mod tests {
         assert_eq!(it.manager.phase(Instant::now()), Phase::Stopped(at(9)), "it is read only once");
         assert_eq!(reported(&it), before);
         assert_eq!(it.manager.to_publish(Instant::now()).member.last_component, Some(component));
+    }
+
+    #[test]
+    fn a_silent_peer_ends_the_wait_but_not_the_delay_after_a_failure() {
+        let (now, silent) = (Instant::now(), [Peer::default()]);
+        assert!(LastComponent::Unread { since: now }.is_due(now, &silent));
+        assert!(!LastComponent::Unread { since: now + RETRY_AFTER }.is_due(now, &silent));
     }
 
     /// In a Primary component it will soon have a newer one.
