@@ -16,6 +16,7 @@ use crate::progress::Progress;
 const WAITING: &str = "node/app";
 /// Faster test programs are not shown.
 const SLOW_SECONDS: u64 = 20;
+const PANIC_LINES: usize = 60;
 
 pub(super) struct TestProgram {
     path: PathBuf,
@@ -59,7 +60,11 @@ pub(super) async fn run(paths: &Paths, progress: &Progress, programs: &[TestProg
                 Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
             // Only the end of the log is shown, and a backtrace would push the message out of it.
             let test = test.env("RUST_BACKTRACE", "0").without_leftovers()?;
-            failures.extend(test.deadline(DEADLINE).logged(&log).await.err().map(|error| error.to_string()));
+            let _ = std::fs::remove_file(&log);
+            if let Err(error) = test.deadline(DEADLINE).logged(&log).await {
+                let output = std::fs::read(&log).unwrap_or_default();
+                failures.push(format!("{error}{}", first_panic(&String::from_utf8_lossy(&output))));
+            }
             if began.elapsed().as_secs() >= SLOW_SECONDS {
                 progress.took(began, &name);
             }
@@ -71,9 +76,27 @@ pub(super) async fn run(paths: &Paths, progress: &Progress, programs: &[TestProg
     Ok(())
 }
 
+/// The end of a log often shows only what followed from it.
+fn first_panic(output: &str) -> String {
+    let lines = output.lines().skip_while(|line| !line.contains(" panicked at ")).take(PANIC_LINES);
+    lines.flat_map(|line| ["\n  ! ", line]).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cause_of_a_failure_is_shown_however_much_follows() {
+        let shown = first_panic(&format!(
+            "test a ... ok\nthread 'b' panicked at b.rs:1:\nwhy\n{}",
+            "log\n".repeat(500)
+        ));
+        assert!(
+            shown.starts_with("\n  ! thread 'b' panicked at b.rs:1:\n  ! why\n")
+                && shown.lines().count() < 100
+        );
+    }
 
     #[test]
     fn only_test_programs_are_run() {

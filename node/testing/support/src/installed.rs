@@ -9,7 +9,7 @@ use std::process::Command;
 pub fn run(command: &mut Command) -> String {
     let done = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     let (output, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    assert!(done.status.success(), "{command:?} failed:\n{output}\n{errors}");
+    assert!(done.status.success(), "{command:?} failed:\n{errors}\n{output}");
     output.into_owned()
 }
 
