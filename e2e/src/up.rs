@@ -121,7 +121,9 @@ async fn cluster_with_databases(paths: &Paths, progress: &Progress, options: &Up
     let image = options.node_image.as_deref();
     let hosts = progress.step("kind cluster", async {
         kind::prepare(paths, progress, image).await?;
-        Ok(((), kind::ensure(paths, progress, image).await?))
+        let done = kind::ensure(paths, progress, image).await?;
+        kind::start_only_on_request().await?;
+        Ok(((), done))
     });
     let ((), databases) = tokio::try_join!(Box::pin(hosts), Box::pin(images::databases(paths, progress)))?;
     images::load(paths, progress, &databases).await?;

@@ -44,6 +44,14 @@ pub async fn ensure(paths: &Paths, progress: &Progress, image: Option<&str>) -> 
     create(paths, progress, image).await
 }
 
+/// Otherwise Docker starts the hosts with itself, and they take a quarter of a core from the checks that need no cluster.
+pub async fn start_only_on_request() -> Result<()> {
+    for host in hosts::list().await? {
+        hosts::docker(&["update", "--restart=no", &host.name]).await?;
+    }
+    Ok(())
+}
+
 /// Builds the node image, unless a usable cluster exists or the user requested an image.
 pub async fn prepare(paths: &Paths, progress: &Progress, image: Option<&str>) -> Result<()> {
     tools::ensure(paths, progress, tools::Need::Client).await?;
