@@ -1,4 +1,4 @@
-//! Benchmarks of GaleraCluster: the cost of the proxy, of replication and of TLS for inserts, and the time without
+//! Benchmarks of GaleraCluster: the cost of the proxy, replication, TLS and the archive for inserts, and the time without
 //! acknowledged writes after servers are killed.
 
 use std::time::{Duration, Instant};
@@ -18,11 +18,12 @@ use crate::galera_cluster::stand::{self, LoadedCluster, MEMBERS, NAME, RECOVERY_
 use crate::load::bank::{Account, Options};
 use crate::paths::Paths;
 use crate::progress::Progress;
+use crate::scenarios::backup::{Bucket, steps};
 use crate::stage::Stage;
 use crate::up;
 use crate::wait::until;
 
-const TABLES: [&str; 3] = ["inserts", "tls", "outages"];
+const TABLES: [&str; 4] = ["inserts", "tls", "archive", "outages"];
 const IMAGES: &str = "QUARTET_BENCH_IMAGES";
 const PLAN: Plan = Plan { operation: "insert", clients: &[1, 16], rounds: 5, length: Length::USUAL };
 /// The cluster with `tls.required`.
@@ -70,6 +71,11 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         if wanted != ["tls"] {
             secured.delete_with_pods(RECOVERY_DEADLINE).await?;
         }
+    }
+    if wanted.contains(&"archive") {
+        let rows = async { Ok((with_and_without_archive(&cluster, progress).await?, "done".to_owned())) };
+        result["archive"] =
+            progress.step("inserts per second, with and without the archive", Box::pin(rows)).await?;
     }
     if wanted.contains(&"inserts") {
         let rows = async {
@@ -133,6 +139,25 @@ async fn with_and_without_tls(plain: &Cluster, secured: &Cluster, progress: &Pro
     let servers =
         [proxied("without TLS", plain, None).await?, proxied("with TLS", secured, Some(tls)).await?];
     rates::compare(&servers, &Plan { rounds: 3, ..PLAN }, progress).await
+}
+
+/// Compares it with an equal cluster that sends its binary log to a bucket.
+async fn with_and_without_archive(plain: &Cluster, progress: &Progress) -> Result<Value> {
+    let (bucket, storage) = Bucket::beside(&plain.stage, false).await?;
+    bucket.publish(&plain.stage).await?;
+    let mut spec = Cluster::spec(MEMBERS);
+    spec["backup"] = json!({"s3": bucket.s3()});
+    let archived = Cluster::create(&plain.stage, "archived", spec).await?;
+    steps::back_up(&archived).await?;
+    ensure!(archived.sql(0, "SELECT @@log_bin").await? == ["1"], "the cluster has no binary log");
+    let servers = [
+        proxied("without the archive", plain, None).await?,
+        proxied("with the archive", &archived, None).await?,
+    ];
+    let rows = rates::compare(&servers, &PLAN, progress).await?;
+    archived.delete_with_pods(RECOVERY_DEADLINE).await?;
+    storage.stage.clear().await?;
+    Ok(rows)
 }
 
 /// The writer's Service, with the table.

@@ -37,7 +37,7 @@ impl Bucket {
     }
 
     /// Creates a StorageCluster of one member in a namespace of its own, which the caller clears.
-    pub(in crate::scenarios) async fn beside(stage: &Stage, https: bool) -> Result<(Self, Cluster)> {
+    pub async fn beside(stage: &Stage, https: bool) -> Result<(Self, Cluster)> {
         let (name, scenario) = ("backups", format!("{}-bucket", stage.namespace.trim_start_matches("e2e-")));
         let own = Stage::create(stage.client.clone(), &scenario, stage.images.clone()).await?;
         let spec = json!({
@@ -72,12 +72,12 @@ impl Bucket {
     }
 
     /// `s3` in `spec.backup` and `spec.restore`.
-    pub(in crate::scenarios) fn s3(&self) -> Value {
+    pub fn s3(&self) -> Value {
         json!({"bucket": self.name, "prefix": PREFIX, "secretRef": {"name": SECRET}})
     }
 
     /// Writes the Secret that [`Self::s3`] names.
-    pub(in crate::scenarios) async fn publish(&self, stage: &Stage) -> Result<()> {
+    pub async fn publish(&self, stage: &Stage) -> Result<()> {
         self.publish_with(stage, &self.key.secret_access_key).await
     }
 

@@ -9,7 +9,7 @@ mod moves;
 mod refusals;
 mod sharded_database;
 pub(super) mod short;
-pub(super) mod steps;
+pub mod steps;
 mod storage_cluster;
 mod sync_cluster;
 mod vectors;

@@ -37,7 +37,7 @@ pub(super) async fn request<K: Kind>(cluster: &Subject<K>) -> Result<String> {
 }
 
 /// Takes a backup now.
-pub(in crate::scenarios) async fn back_up<K: Kind>(cluster: &Subject<K>) -> Result<StoredBackup> {
+pub async fn back_up<K: Kind>(cluster: &Subject<K>) -> Result<StoredBackup> {
     backed_up(cluster, Some(&request(cluster).await?), BACKUP_DEADLINE).await
 }
 
