@@ -285,7 +285,7 @@ impl Manager {
     fn configure(&mut self, status: &Status) -> Result<(), StepError> {
         let assignment = &status.assignment;
         let inputs = self.parts.inputs.borrow_and_update().clone();
-        let primary = upstream(assignment);
+        let primary = upstream(assignment).filter(|primary| !self.has_other_history(primary));
         if let Some(set) = &assignment.standbys {
             self.standbys.clone_from(&set.members);
         }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -106,8 +107,8 @@ impl Server {
     }
 }
 
-/// Kills all processes whose working directory is `folder`: all processes of a PostgreSQL server, including those left
-/// by a killed server or manager. Returns when none is left.
+/// Kills all processes of the PostgreSQL server in `folder`, including those left by a killed server or manager. Returns
+/// when none is left.
 pub(crate) fn kill_all(folder: &Path) {
     loop {
         let left = processes_in(folder);
@@ -139,7 +140,43 @@ fn processes_in(folder: &Path) -> io::Result<Vec<Pid>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?.collect::<io::Result<_>>()?,
     };
-    let works_there = |process: &PathBuf| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder);
+    let works_there = |process: &PathBuf| {
+        fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder) || is_server_of(process, folder)
+    };
     let numbers = processes.iter().map(fs::DirEntry::path).filter(works_there);
     Ok(numbers.filter_map(|path| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)).collect())
+}
+
+/// While it starts, PostgreSQL leaves its working directory to find its programs.
+fn is_server_of(process: &Path, data: &Path) -> bool {
+    let line = fs::read(process.join("cmdline")).unwrap_or_default();
+    let words: Vec<_> = line.split(|byte| *byte == 0).take(3).collect();
+    matches!(words[..], [program, b"-D", folder] if program.ends_with(b"postgres") && folder == data.as_os_str().as_bytes())
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::os::unix::process::{CommandExt, ExitStatusExt};
+
+    use super::*;
+
+    #[test]
+    fn a_server_outside_of_its_directory_is_killed_and_no_other() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut servers = folders.each_ref().map(|folder| {
+            // It stands in for the server: it accepts `-D`, and waits for its input.
+            let input = folder.path().join("data");
+            std::os::unix::fs::symlink("/dev/stdin", &input).unwrap();
+            let mut command = std::process::Command::new("bash");
+            let server =
+                command.arg0("postgres").arg("-D").arg(&input).stdin(Stdio::piped()).spawn().unwrap();
+            while fs::read(format!("/proc/{}/cmdline", server.id())).unwrap().is_empty() {
+                std::thread::yield_now();
+            }
+            server
+        });
+        kill_all(&folders[0].path().join("data"));
+        assert_eq!(servers.each_mut().map(|server| server.wait().unwrap().signal()), [Some(9), None]);
+    }
 }
