@@ -232,14 +232,16 @@ fn clients_that_ask_for_lastval_get_their_own_from_a_full_pool() {
         let cluster = tiny_pool().await;
         let insert_and_ask = async |rounds| {
             let client = cluster.client().await;
-            for _ in 0..rounds {
+            for round in 0..rounds {
+                // One write takes longer than the time to ask after it.
+                let rows = if round == 5 { "SELECT 1 FROM pg_sleep(1.1)" } else { "VALUES (1)" };
                 let inserted =
-                    simple(&client, "INSERT INTO plain (x) VALUES (1) RETURNING id AS lastval").await;
+                    simple(&client, &format!("INSERT INTO plain (x) {rows} RETURNING id AS lastval")).await;
                 assert_eq!(simple(&client, "SELECT lastval()").await, inserted);
             }
         };
         insert_and_ask(1).await;
-        futures::future::join_all([5; 12].map(insert_and_ask)).await;
+        futures::future::join_all([6; 12].map(insert_and_ask)).await;
     });
 }
 

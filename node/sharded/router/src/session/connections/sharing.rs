@@ -49,8 +49,15 @@ pub(super) struct Leftovers {
     is_hidden: bool,
     /// Words that may be names of an application's own settings. PostgreSQL cannot list those.
     names: BTreeSet<String>,
-    /// When it has last used a sequence, unless it has asked for the value since.
-    used_sequence: Option<Instant>,
+    /// None once it has asked for the value.
+    used_sequence: Option<SequenceUse>,
+}
+
+/// The client cannot ask for the value while it waits for the pool or for its statement.
+#[derive(Clone, Copy)]
+enum SequenceUse {
+    Running,
+    Ended(Instant),
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,7 +130,7 @@ impl Connections {
         leftovers.is_hidden |=
             scan.computes_setting || plan.effects.has_any(Effects::UNNAMED_SETTING | Effects::HIDDEN_STATE);
         if scan.changes > 0 || plan.effects.has_any(Effects::SEQUENCE) {
-            leftovers.used_sequence = Some(Instant::now());
+            leftovers.used_sequence = Some(SequenceUse::Running);
         }
         if calls(&["currval", "lastval"]) && is_first {
             leftovers.used_sequence.take_if(|_| scan.changes == 0);
@@ -146,18 +153,21 @@ impl Connections {
             self.return_connections(true);
             return false;
         }
+        if let Some(used @ SequenceUse::Running) = &mut self.leftovers.used_sequence {
+            *used = SequenceUse::Ended(Instant::now());
+        }
         self.set_usage(Usage::Idle);
         true
     }
 
     /// The time before which the session keeps its connections for `currval`.
     pub(in crate::session) fn kept_for_currval_until(&self) -> Option<Instant> {
-        let until = self.leftovers.used_sequence? + CURRVAL_WAIT;
+        let SequenceUse::Ended(ended) = self.leftovers.used_sequence? else { return None };
         let readers = self.context.router.sequence_readers.lock().unwrap_or_else(PoisonError::into_inner);
         readers
             .get(&self.context.credentials.user)
             .filter(|last| last.elapsed() < SEQUENCE_MEMORY)
-            .map(|_| until)
+            .map(|_| ended + CURRVAL_WAIT)
     }
 
     /// Returns the connections, unless they have state that the session needs.
