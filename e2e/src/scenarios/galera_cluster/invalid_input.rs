@@ -45,11 +45,14 @@ const REPEATED: [(&str, &str, &str); 10] = [
 ];
 
 pub(super) async fn reported(stage: Stage) -> Result<()> {
-    server_settings(&stage).await?;
-    interrupted_sql(&stage).await?;
-    bad_sql(&stage).await?;
-    wrong_secret(&stage).await?;
-    dropped_by_hand(&stage).await
+    let others = async {
+        server_settings(&stage).await?;
+        interrupted_sql(&stage).await?;
+        wrong_secret(&stage).await?;
+        dropped_by_hand(&stage).await
+    };
+    // `bad_sql` mostly waits for a scan.
+    tokio::try_join!(Box::pin(bad_sql(&stage)), Box::pin(others)).map(drop)
 }
 
 /// Settings that the server rejects are reported and not used.
