@@ -35,7 +35,7 @@ const WRITES: [&str; 7] = [
     "INSERT INTO journal (body) VALUES (RANDOM_BYTES(# + 1))",
     "BEGIN; INSERT INTO keyless VALUES (#, 'kept'); SAVEPOINT s; INSERT INTO journal () VALUES (); ROLLBACK TO s; COMMIT",
 ];
-const CHANGES: [&str; 13] = [
+const CHANGES: [&str; 15] = [
     "CREATE TABLE a# (PRIMARY KEY (id)) SELECT * FROM items",
     "ALTER TABLE a# ADD note VARCHAR(20) DEFAULT 'ü /*!*/;'",
     "RENAME TABLE a# TO b#",
@@ -50,6 +50,9 @@ const CHANGES: [&str; 13] = [
      SET wsrep_trx_fragment_size = 0",
     "INSERT INTO journal (body) SELECT REPEAT(UUID(), 30000) FROM seq_1_to_6",
     "DROP TABLE b#",
+    "CREATE TABLE d# (PRIMARY KEY (id)) SELECT seq AS id, UUID() AS u FROM seq_1_to_3",
+    // With fractions of a second or local times, Galera's members would differ from each other.
+    "SET time_zone = '+13:00'; ALTER TABLE d# ADD (a TIMESTAMP DEFAULT NOW(), b DATETIME DEFAULT UTC_TIMESTAMP)",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,6 +114,18 @@ async fn a_time_without_logs_is_refused_and_a_new_backup_continues_the_archive()
     bucket::set_restore(life.cluster.folder(), &restore);
     let refusal = bucket::choose(&life.cluster.admin(0), life.cluster.folder(), &restore).await.unwrap_err();
     assert!(refusal.starts_with("spec.restore.time: transactions after"), "{refusal}");
+    Box::pin(life.restore_all()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_of_random_values_is_restored_from_a_new_backup() {
+    let mut life = Box::pin(Life::begin(1)).await;
+    let load = life.load().await;
+    bucket::back_up(&life.cluster.admin(0), &life.target).await.unwrap();
+    life.connect(0).await.query_drop("ALTER TABLE journal ADD token UUID DEFAULT UUID()").await.unwrap();
+    until("a backup is asked for", async || life.archive().await?.needs_backup_after).await;
+    bucket::back_up(&life.cluster.admin(0), &life.target).await.unwrap();
+    life.remember(load).await;
     Box::pin(life.restore_all()).await;
 }
 

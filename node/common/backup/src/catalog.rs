@@ -59,8 +59,10 @@ pub async fn find(prefix: &Folder, wanted: &Restore) -> Result<Reader, Error> {
         }
         [backups] => backups,
         _ => {
+            let names = clusters.keys().cloned().collect::<Vec<_>>().join(" or ");
             return refused(format!(
-                "{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous"
+                "{prefix} has backups of several clusters, so \"{LATEST}\" is ambiguous. For the newest data of one, \
+                 write {names}; for older data, a backup"
             ));
         }
     };

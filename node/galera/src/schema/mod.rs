@@ -4,6 +4,7 @@
 //! The database `quartet` stores the progress of initial SQL, and which users were created here and may be dropped.
 
 mod initial;
+pub(crate) mod repeatable;
 pub(crate) mod restored;
 pub mod split;
 mod statement;

@@ -6,12 +6,14 @@ use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
 
+use crate::schema::repeatable::is_repeatable;
+
 pub(super) const MAGIC: &[u8] = b"\xfebin";
 pub(super) const FIRST_OFFSET: u64 = MAGIC.len() as u64;
 const HEADER_BYTES: usize = 19;
 const CHECKSUM_BYTES: usize = 4;
 /// Only so much of a body is kept in memory.
-const BODY_BYTES_MAX: usize = 4096;
+const BODY_BYTES_MAX: usize = 1 << 20;
 
 pub(super) const QUERY: u8 = 2;
 pub(super) const FORMAT: u8 = 15;
@@ -32,6 +34,8 @@ pub(super) enum Event {
         is_single: bool,
     },
     Statement,
+    /// A statement that may give other rows in a replay.
+    Unrepeatable,
     /// With Galera's seqno, if InnoDB took part.
     End(Option<u64>),
     Table {
@@ -102,7 +106,12 @@ fn parse(kind: u8, body: &[u8]) -> Option<Event> {
             let (database, variables) = (*body.get(8)?, u16::from_le_bytes(*body.get(11..)?.first_chunk()?));
             match body.get(14 + usize::from(variables) + usize::from(database)..) {
                 Some(b"COMMIT" | b"ROLLBACK") => Event::End(None),
-                _ => Event::Statement,
+                Some(text)
+                    if body.len() < BODY_BYTES_MAX && is_repeatable(&String::from_utf8_lossy(text)) =>
+                {
+                    Event::Statement
+                }
+                _ => Event::Unrepeatable,
             }
         }
         XID => Event::End(Some(u64::from_le_bytes(*body.first_chunk()?))),

@@ -111,7 +111,7 @@ impl Replay<'_> {
             };
             let fault = drive(&mut connection, end).await.unwrap_or_else(|error| Some(error.to_string()));
             fault.map_or(Ok(()), |why| {
-                Err(Error::new(format!("cannot replay the transactions up to {:.0}: {why}", end.at)))
+                Err(Error::new(format!("cannot replay the transactions up to {:.0}: {why}. Create the resource again with an earlier time", end.at)))
             })
         };
         tokio::try_join!(server.wait(), replaying)?;

@@ -115,7 +115,7 @@ impl Scanner {
             (Event::Format(_) | Event::Other, _) | (Event::Statement, Some(_)) => {}
             (event, _) => {
                 if self.last.is_some() {
-                    tracing::warn!(?event, place = ?self.next, "unexpected event in the binary log");
+                    tracing::warn!(?event, place = ?self.next, "the archive cannot continue after this event of the binary log");
                 }
                 self.forget();
             }
