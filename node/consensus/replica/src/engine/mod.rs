@@ -198,7 +198,12 @@ impl<S: StateMachine> Engine<S> {
         let outbox = self.take_outbox();
         let identity = std::mem::take(&mut self.identity_changed).then(|| self.identity.clone());
         let mut send = outbox.send;
-        let mut output = Output { reads: outbox.reads, fatal: outbox.fatal, ..Output::default() };
+        let mut output = Output {
+            reads: outbox.reads,
+            dropped_keys: outbox.dropped_keys,
+            fatal: outbox.fatal,
+            ..Output::default()
+        };
         let batch = Batch { number: self.next_batch, identity, records: outbox.records };
         let durable_after = if batch.is_empty() { self.next_batch - 1 } else { self.next_batch };
         if !batch.is_empty() {

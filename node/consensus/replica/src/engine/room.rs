@@ -74,7 +74,8 @@ impl<S: StateMachine> Engine<S> {
         if room.backlog && room.other && !self.short_of_space {
             return Ok(entry);
         }
-        let (Some(group), Some(envelope)) = (self.groups.get(&group), Envelope::decode(entry.clone())) else {
+        let (Some(group), Some(mut envelope)) = (self.groups.get(&group), Envelope::decode(entry.clone()))
+        else {
             return Err(Failure::Unavailable);
         };
         // A repeated request gets its first answer.
@@ -83,8 +84,11 @@ impl<S: StateMachine> Engine<S> {
         }
         if !group.machine.may_grow(&envelope.command) {
             // As when the table of keys is full: a command that frees resources is applied without its key.
-            let drops_key = envelope.key.is_some() && !room.other && group.knows_earlier_terms();
-            return Ok(if drops_key { Envelope { key: None, ..envelope }.encode() } else { entry });
+            let Some(key) = envelope.key.take_if(|_| !room.other && group.knows_earlier_terms()) else {
+                return Ok(entry);
+            };
+            self.outbox.dropped_keys.push(key.name);
+            return Ok(envelope.encode());
         }
         let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
         if fits && !self.short_of_space {
