@@ -156,6 +156,8 @@ words! {
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
             => "[Copy them into InnoDB tables](galera-cluster.md#tables-that-are-not-replicated).",
+        RowsDiffer: "GaleraCluster: members have different rows in a table, usually after DDL that computes values. Ready stays True."
+            => "[Make the rows equal](galera-cluster.md#members-with-different-rows).",
         AllCopiesStored: "StorageCluster: every file has all its copies.",
         CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
             => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",

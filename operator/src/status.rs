@@ -71,7 +71,10 @@ impl<'a> CommonConditions<'a> {
             return Observation::new(Type::Ready, Status::Unknown, Reason::Paused, self.message());
         }
         // These problems are caused by how the cluster is used. It still matches the spec, so it stays Ready.
-        let by_usage = matches!(degraded.reason, Reason::ReplicationHeldUp | Reason::TablesNotReplicated);
+        let by_usage = matches!(
+            degraded.reason,
+            Reason::ReplicationHeldUp | Reason::TablesNotReplicated | Reason::RowsDiffer
+        );
         let overrides = (self.reason == Reason::Settled && !by_usage)
             || matches!(degraded.reason, Reason::NameTaken | Reason::StepFailed);
         if degraded.status == Status::True && overrides {

@@ -120,6 +120,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanize1024 }}B are left on the volume"
+      - alert: QuartetGaleraRowsDiffer
+        expr: max by (namespace, resource) (galera_rows_differ) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: the members have different rows"
       - alert: QuartetGaleraFlowControl
         expr: rate(galera_flow_control_paused_ns_total[10m]) / 1e9 > 0.3
         for: 10m

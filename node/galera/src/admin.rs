@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use quartet_client::admin::MEMBERS;
-use quartet_client::galera::{Bootstrap, Drain, MemberReport};
+use quartet_client::galera::{Bootstrap, Drain, FullReport};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, routes, token};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ pub fn router(
 /// An older status is not returned, because the operator must not base decisions on it.
 const FRESH: Duration = Duration::from_secs(5);
 
-async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<MemberReport>, Refusal> {
+async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<Json<FullReport>, Refusal> {
     if let Some(members) = headers.get(MEMBERS).and_then(|members| members.to_str().ok()) {
         admin.peers.set_addresses(members);
     }
@@ -52,7 +52,8 @@ async fn member(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Result<J
     if published.at.elapsed() > FRESH {
         return Err(Refusal::unavailable("stale", "the status of the member is outdated"));
     }
-    Ok(Json(published.member.clone()))
+    let differing_tables = published.findings.differing.clone();
+    Ok(Json(FullReport { member: published.member.clone(), differing_tables }))
 }
 
 async fn bootstrap(State(admin): State<Arc<Admin>>, body: Body) -> Result<Json<Value>, Refusal> {

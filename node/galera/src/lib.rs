@@ -11,6 +11,7 @@
 //! | [`volume`] | data, identity, and markers of unfinished operations |
 //! | [`server`] | MariaDB's process, configuration and status |
 //! | [`peers`] | polls the other members, and detects dead servers |
+//! | [`compare`] | finds tables whose rows differ between members |
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
 //! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
@@ -20,6 +21,7 @@
 
 pub mod admin;
 mod backup;
+pub mod compare;
 pub mod decide;
 mod error;
 pub mod examine;

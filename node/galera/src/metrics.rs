@@ -55,6 +55,19 @@ pub(crate) fn registry(published: &Published) -> Registry {
         "1 if the member is part of a Primary component",
         flag(published.peer.primary),
     );
+    registry.register(
+        "galera_rows_differ",
+        "1 if a table has other rows than on the previous member",
+        flag(!published.findings.differing.is_empty()),
+    );
+    if let Some(tables) = published.findings.unverified {
+        let help = "Tables whose rows are not known to be equal to those of the previous member";
+        registry.register(
+            "galera_tables_unverified",
+            help,
+            ConstGauge::new(i64::try_from(tables).unwrap_or(i64::MAX)),
+        );
+    }
     let bytes = |bytes: u64| ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
     let free = bytes(published.member.disk_free_bytes);
     registry.register_with_unit("galera_volume_free", "Free space on the volume", Unit::Bytes, free);

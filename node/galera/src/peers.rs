@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quartet_client::galera::{CHECK_PORT, PeerReport, Settings};
 use quartet_security::{MemberHttp, Security};
+use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -190,16 +191,9 @@ impl Peers {
 
     async fn request_report(&self, ordinal: u16, address: IpAddr) -> Option<PeerReport> {
         let target = format!("{}/peer", SocketAddr::from((address, CHECK_PORT)));
-        let mut answer =
+        let answer =
             self.http.request(reqwest::Method::GET, &target).send().await.ok()?.error_for_status().ok()?;
-        let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await.ok()? {
-            if body.len() + chunk.len() > REPORT_BYTES_MAX {
-                return None;
-            }
-            body.extend_from_slice(&chunk);
-        }
-        let report: PeerReport = serde_json::from_slice(&body).ok()?;
+        let report: PeerReport = read_json(answer, REPORT_BYTES_MAX).await?;
         self.is_from(&report, ordinal).then_some(report)
     }
 
@@ -214,6 +208,21 @@ impl Peers {
     fn states(&self) -> MutexGuard<'_, BTreeMap<u16, PeerState>> {
         lock(&self.states)
     }
+}
+
+/// None if the body is cut off, too large or invalid.
+pub(crate) async fn read_json<T: DeserializeOwned>(
+    mut answer: reqwest::Response,
+    bytes_max: usize,
+) -> Option<T> {
+    let mut body = Vec::new();
+    while let Some(chunk) = answer.chunk().await.ok()? {
+        if body.len() + chunk.len() > bytes_max {
+            return None;
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body).ok()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

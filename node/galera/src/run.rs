@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::backup::Databases;
 use crate::backup::archive::{Archiver, logs};
+use crate::compare::{self, Comparison};
 use crate::inputs;
 use crate::manager::{Manager, Parts};
 use crate::options::Options;
@@ -77,6 +78,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let (options, proxies) = (Arc::new(options), Proxies::default());
     tracing::info!(ordinal = options.ordinal, incarnation = %identity.incarnation, "managing a member");
     let version = installed.version.clone();
+    let findings = watch::Sender::default();
     let (manager, published) = Manager::new(Parts {
         options: Arc::clone(&options),
         volume: Arc::clone(&volume),
@@ -85,11 +87,14 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         inputs,
         peers: peers.clone(),
         proxies: proxies.clone(),
+        findings: findings.subscribe(),
         identity,
         history,
         commands: commanded,
         stops,
     });
+    let comparison = Comparison::new(Arc::clone(&options), peers.clone(), published.clone());
+    let comparing = tokio::spawn(comparison.map_err(RunError::Client)?.run(findings));
     let (applied, revision) = watch::channel(String::new());
     let archiver = Archiver::new(&options, volume, published.clone());
     let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
@@ -102,14 +107,13 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         commands: commands.clone(),
     });
     let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups);
-    let serving = [
-        operators.serve_with(admin, move || revision.borrow().clone()),
-        Server::start(http, service::router(published, proxies, security.clone())),
-    ];
+    let service = service::router(published, proxies, security.clone()).merge(compare::router(&options));
+    let serving =
+        [operators.serve_with(admin, move || revision.borrow().clone()), Server::start(http, service)];
     let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
-    for task in [reaping, certificates].into_iter().chain(archiving) {
+    for task in [reaping, certificates, comparing].into_iter().chain(archiving) {
         task.abort();
     }
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;

@@ -1,4 +1,4 @@
-//! HTTP endpoints on port 8200 for probes, proxies, other members and metrics. The port has no authentication, so
+//! HTTP endpoints on port 8200 for probes, proxies, other members and metrics. They have no authentication, so
 //! responses contain no secrets, and a request affects only its sender.
 
 use std::net::SocketAddr;

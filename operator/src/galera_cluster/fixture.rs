@@ -49,6 +49,7 @@ pub(crate) struct Galera {
     pub(crate) flow_control: BTreeMap<u16, FlowControl>,
     /// Tables of each member that are not replicated.
     pub(crate) local_tables: BTreeMap<u16, Vec<String>>,
+    pub(crate) differing_tables: BTreeSet<String>,
     /// Errors of servers that run without `spec.config`.
     pub(crate) config_errors: BTreeMap<u16, String>,
     /// Number of Primary components that were formed with permission.
@@ -130,6 +131,7 @@ pub(crate) fn cluster() -> Cluster {
         free_bytes: 1 << 30,
         flow_control: BTreeMap::new(),
         local_tables: BTreeMap::new(),
+        differing_tables: BTreeSet::new(),
         config_errors: BTreeMap::new(),
         bootstraps: 0,
     };
@@ -165,6 +167,7 @@ impl Model for Galera {
 
     fn seen(cluster: &Cluster) -> LiveCluster {
         LiveCluster {
+            differing_tables: cluster.own.differing_tables.clone(),
             members: cluster.members(),
             reports: cluster.reports(),
             proxy: cluster.proxy(),

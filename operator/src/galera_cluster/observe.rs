@@ -35,6 +35,8 @@ pub struct LiveCluster {
     pub members: Members,
     /// Reports of the members that responded, by ordinal.
     pub reports: BTreeMap<u16, MemberReport>,
+    /// Tables whose rows differ between members.
+    pub differing_tables: BTreeSet<String>,
     pub proxy: Option<Deployment>,
     pub proxy_pods: Vec<Pod>,
     pub proxy_budget: Option<PodDisruptionBudget>,
@@ -79,8 +81,8 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let (namespace, name) = (parent.namespace.as_str(), parent.name.as_str());
     let set = parent.set(Some(MEMBER));
     let recorded = obj.status.as_ref().map_or(0, |status| status.members.len());
-    let report = |member| async move { ManagerClient::new(member).report().await };
-    let members = observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |report| report.ordinal);
+    let report = |member| async move { ManagerClient::new(member).full_report().await };
+    let members = observe::observe(ctx, &set, obj.spec.replicas, recorded, report, |it| it.member.ordinal);
     let (proxy_name, proxy_labels) = (names::proxy(name), parent.query(Some(PROXY)));
     let proxies = future::try_join3(
         owned::<Deployment>(ctx, &parent, &proxy_name),
@@ -99,7 +101,8 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let storage_databases = storage_users::databases(name, &storage);
     Ok(LiveCluster {
         members,
-        reports,
+        differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),
+        reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.member)).collect(),
         proxy,
         proxy_pods,
         proxy_budget,

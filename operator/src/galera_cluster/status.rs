@@ -266,6 +266,19 @@ impl Conditions<'_> {
         if self.common.reason == Reason::SchemaRefused {
             return is(Reason::SchemaRefused, self.common.message());
         }
+        self.table_problem().and_then(|(reason, message)| is(reason, message))
+    }
+
+    fn table_problem(&self) -> Option<(Reason, String)> {
+        let view = self.view;
+        if !view.seen.differing_tables.is_empty() {
+            let message = format!(
+                "The members have different rows in these tables: {}. Clients get different results, depending on \
+                 their member. See \"Members with different rows\" in docs/galera-cluster.md.",
+                list(&view.seen.differing_tables)
+            );
+            return Some((Reason::RowsDiffer, message));
+        }
         let tables: BTreeSet<&str> = view
             .seen
             .reports()
@@ -278,7 +291,7 @@ impl Conditions<'_> {
                  replicated\" in docs/galera-cluster.md.",
                 list(tables)
             );
-            return is(Reason::TablesNotReplicated, message);
+            return Some((Reason::TablesNotReplicated, message));
         }
         None
     }

@@ -16,7 +16,7 @@ use crate::wait::until;
 const HIBERNATION_DEADLINE: Duration = Duration::from_mins(4);
 const DELETION_DEADLINE: Duration = Duration::from_mins(3);
 
-/// With TLS and under load: one member, three members, one server killed, all pods killed, deletion.
+/// With TLS and under load: one member, three members, different rows, one server killed, all pods killed, deletion.
 pub(super) async fn whole(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(1);
     spec["tls"] = json!({"enabled": true});
@@ -40,6 +40,7 @@ pub(super) async fn whole(stage: Stage) -> Result<()> {
     test.wait_recovered().await.context("scaled to three members")?;
     println!("    three members after {:.1?}", since.elapsed());
     monitoring::exported(&stage, "galeracluster").await?;
+    different_rows(&cluster).await?;
 
     test.kill(Victims::Servers, [1]).await?;
     test.wait_recovered().await.context("one server killed")?;
@@ -53,6 +54,15 @@ pub(super) async fn whole(stage: Stage) -> Result<()> {
     let kept = cluster.claims().await?.len();
     ensure!(kept == usize::from(MEMBERS), "{kept} volumes were kept");
     Ok(())
+}
+
+async fn different_rows(cluster: &Cluster) -> Result<()> {
+    let migration = "CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY); INSERT INTO d.t VALUES (1); \
+                     ALTER TABLE d.t ADD token UUID DEFAULT UUID()";
+    cluster.sql(0, migration).await?;
+    cluster.condition_message("Degraded", "True", "RowsDiffer", &["d.t"], ROLLOUT_DEADLINE).await?;
+    cluster.sql(0, "UPDATE d.t SET token = UUID()").await?;
+    cluster.condition("Degraded", "False", "Healthy", ROLLOUT_DEADLINE).await.map(drop)
 }
 
 /// The cluster is hibernated and resumed, then its resource is deleted and recreated, at first with too few members.

@@ -42,7 +42,7 @@ pub(super) struct Spec {
 
 pub(super) struct Cluster {
     shape: Shape,
-    addresses: Vec<Ipv4Addr>,
+    pub(super) addresses: Vec<Ipv4Addr>,
     processes: Vec<Process>,
     admin: AdminClient,
     /// Members that start from now on archive their transactions.

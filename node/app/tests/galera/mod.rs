@@ -3,6 +3,8 @@
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
 #[cfg(feature = "long")]
+mod compared;
+#[cfg(feature = "long")]
 mod listed;
 mod member;
 #[cfg(feature = "long")]

@@ -2,10 +2,11 @@
 //!
 //! | request | port | |
 //! |---|---|---|
-//! | `GET /v1/member` | 8199, token | [`MemberReport`]. The request contains the members' addresses ([`MEMBERS`](crate::admin::MEMBERS)) |
+//! | `GET /v1/member` | 8199, token | [`FullReport`]. The request contains the members' addresses ([`MEMBERS`](crate::admin::MEMBERS)) |
 //! | `POST /v1/bootstrap` [`Bootstrap`] | 8199, token | bootstraps a new Primary component from exactly this position |
 //! | `POST /v1/drain` [`Drain`] | 8199, token | moves clients to other members. Expires unless repeated |
 //! | `GET /peer` | 8200 | [`PeerReport`] |
+//! | `POST /checksums` | 8200, token | checksums of some rows of a table, for the next member |
 //! | `POST /proxy/leaves` | 8200 | the requesting proxy is shutting down: closes its connections when they are idle |
 
 use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
@@ -199,6 +200,17 @@ pub struct MemberReport {
     pub config_refused: Option<String>,
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
+}
+
+/// A [`MemberReport`] with the further fields of the same answer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FullReport {
+    #[serde(flatten)]
+    pub member: MemberReport,
+    /// Some tables (`database.table`) whose rows differ from those of the previous member.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing_tables: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

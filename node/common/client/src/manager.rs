@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{AdminError, MemberClient},
-    galera::{Bootstrap, Drain, MemberReport},
+    galera::{Bootstrap, Drain, FullReport, MemberReport},
 };
 
 /// Client for one manager.
@@ -15,6 +15,10 @@ impl ManagerClient {
     }
 
     pub async fn report(&self) -> Result<MemberReport, AdminError> {
+        self.0.ask("/v1/member").await
+    }
+
+    pub async fn full_report(&self) -> Result<FullReport, AdminError> {
         self.0.ask("/v1/member").await
     }
 

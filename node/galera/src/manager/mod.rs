@@ -39,6 +39,7 @@ pub use grant::Answer;
 pub use published::Published;
 pub use route::Route;
 
+use crate::compare::Findings;
 use crate::decide::Waiting;
 use crate::decide::grant::Permission;
 use crate::decide::view::Phase;
@@ -121,6 +122,7 @@ pub struct Manager {
     inputs: watch::Receiver<Inputs>,
     peers: Peers,
     proxies: Proxies,
+    findings: watch::Receiver<Findings>,
     identity: Identity,
     run: Uuid,
     /// The operation that gave this run a permission to bootstrap.
@@ -170,6 +172,7 @@ pub struct Parts {
     pub inputs: watch::Receiver<Inputs>,
     pub peers: Peers,
     pub proxies: Proxies,
+    pub findings: watch::Receiver<Findings>,
     pub identity: Identity,
     /// The history of the volume's data, if it was ever known.
     pub history: Option<Uuid>,
@@ -191,6 +194,7 @@ impl Manager {
             installed,
             peers,
             proxies,
+            findings: parts.findings,
             identity,
             run: Uuid::new_v4(),
             granted: None,

@@ -12,6 +12,7 @@ use super::route::{PROMPT, Route};
 use super::running_server::{HUNG_AFTER, RunningServer};
 use super::state::State;
 use super::status_poller::{SILENT, StatusResponse};
+use crate::compare::Findings;
 use crate::decide::Waiting;
 use crate::inputs::Inputs;
 use crate::options::Options;
@@ -36,6 +37,7 @@ pub struct Published {
     pub status: Option<Status>,
     /// This member's name in the proxies' configuration.
     pub member_name: String,
+    pub findings: Findings,
 }
 
 impl Published {
@@ -66,6 +68,7 @@ impl Published {
             hung: None,
             status: None,
             member_name,
+            findings: Findings::default(),
         }
     }
 }
@@ -96,6 +99,7 @@ impl Manager {
             .is_some_and(|still| still <= PROMPT);
         published.hung = running.filter(|running| running.hangs(now)).map(|_| not_responding(HUNG_AFTER));
         published.status = response.as_ref().map(|response| response.status.clone());
+        published.findings = self.findings.borrow().clone();
         let position = self.state.position(now);
         let server = response.as_ref().map(|response| {
             let flow_control = running.map(RunningServer::flow_control).unwrap_or_default();

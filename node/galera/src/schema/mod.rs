@@ -7,7 +7,7 @@ mod initial;
 pub(crate) mod repeatable;
 pub(crate) mod restored;
 pub mod split;
-mod statement;
+pub(crate) mod statement;
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use sha1::{Digest, Sha1};
 
 /// `` `name` ``.
-pub(super) fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -227,6 +227,7 @@ impl Sql {
 
 /// `ER_NO_SUCH_THREAD`: the connection to kill is already gone.
 const NO_SUCH_THREAD: u16 = 1094;
+pub(crate) const NO_SUCH_TABLE: u16 = 1146;
 
 async fn kill(connection: &mut Conn, statement: &str) -> Result<(), SqlError> {
     match within(QUICK, connection.query_drop(statement)).await {

@@ -138,3 +138,14 @@ fn tables_that_are_not_replicated_are_named_once() {
     assert!(message.contains("beauty.a and beauty.b."), "{message}");
     assert_eq!(condition(&status, Type::Ready).0, "True");
 }
+
+#[test]
+fn tables_whose_rows_differ_are_named() {
+    let mut cluster = cluster().settled();
+    cluster.own.differing_tables = ["beauty.a".to_owned()].into();
+    let status = cluster.status();
+    let (degraded, reason, message) = condition(&status, Type::Degraded);
+    assert_eq!((degraded.as_str(), reason.as_str()), ("True", "RowsDiffer"));
+    assert!(message.contains("beauty.a."), "{message}");
+    assert_eq!(condition(&status, Type::Ready).0, "True");
+}

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use serde::{Deserialize, Serialize};
 
-use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
 pub(super) const READ: &str = "SELECT microseconds FROM quartet.points WHERE id = 1";
 const CREATE: [&str; 3] = [
@@ -16,7 +16,7 @@ const CREATE: [&str; 3] = [
     "CREATE TABLE IF NOT EXISTS quartet.points (id TINYINT PRIMARY KEY, microseconds BIGINT NOT NULL) ENGINE=InnoDB",
     "INSERT IGNORE INTO quartet.points VALUES (1, 0)",
 ];
-const NO_SUCH_TABLE: u16 = 1146;
+
 /// DDL holds up all commits. A connection that is given up would wait on.
 const LIMIT: Duration = Duration::from_mins(30);
 

@@ -1,0 +1,146 @@
+//! Compares this member's rows with those of the member before it. Galera runs DDL on each member, and does not notice
+//! if the results differ. The comparison only reads, and only reports: nothing proves whose rows are the right ones.
+
+mod chunk;
+mod progress;
+
+use std::error::Error;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::routing::post;
+use axum::{Json, Router};
+use quartet_client::galera::{CHECK_PORT, MemberState};
+use quartet_security::MemberHttp;
+use quartet_serve::body::{self, Body};
+use quartet_serve::{Refusal, token};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::Options;
+use crate::error::chain;
+use crate::manager::Published;
+use crate::peers::{Peers, read_json};
+use crate::server::config::SOCKET;
+use crate::server::sql::Sql;
+use chunk::{Chunk, ChunkRequest};
+use progress::Progress;
+
+const PATH: &str = "/checksums";
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const IDLE: Duration = Duration::from_secs(1);
+/// A comparison is followed by a pause of this many times its duration.
+const PAUSE: u32 = 9;
+/// The same before something is repeated: the list of tables, or a chunk that failed or differs.
+const REPEAT_PAUSE: u32 = 100;
+const LIST_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const LIST_INTERVAL_MAX: Duration = Duration::from_mins(5);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// Some tables (`database.table`) whose rows differ.
+    pub differing: Vec<String>,
+    /// How many tables are not known to be equal. None before the first list of tables.
+    pub unverified: Option<usize>,
+}
+
+/// For the next member. Checksums tell about rows, so they need the cluster's token.
+pub(crate) fn router(options: &Options) -> Router {
+    let routes =
+        Router::new().route(PATH, post(checksums)).with_state(Sql::new(&options.run_dir.join(SOCKET)));
+    token::required(routes, options.admin_token_file.clone())
+}
+
+async fn checksums(State(sql): State<Sql>, body: Body) -> Result<Json<Chunk>, Refusal> {
+    let chunk = chunk::read(&sql, &body::read(body)?).await;
+    chunk.map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&error)))
+}
+
+pub(crate) struct Comparison {
+    options: Arc<Options>,
+    sql: Sql,
+    http: MemberHttp,
+    peers: Peers,
+    published: watch::Receiver<Arc<Published>>,
+}
+
+impl Comparison {
+    pub(crate) fn new(
+        options: Arc<Options>,
+        peers: Peers,
+        published: watch::Receiver<Arc<Published>>,
+    ) -> reqwest::Result<Self> {
+        let http = MemberHttp::new(options.security.clone(), |http| http.timeout(chunk::TIMEOUT))?;
+        Ok(Self { sql: Sql::new(&options.run_dir.join(SOCKET)), options, http, peers, published })
+    }
+
+    pub(crate) async fn run(self, findings: watch::Sender<Findings>) {
+        let (mut progress, mut known_runs) = (Progress::default(), None);
+        let (mut list_at, mut pause, mut has_warned) = (Instant::now(), IDLE, false);
+        loop {
+            tokio::time::sleep(std::mem::replace(&mut pause, IDLE)).await;
+            let Some((address, runs)) = self.pair() else { continue };
+            let start = Instant::now();
+            // A server that starts may have received other data.
+            if known_runs.replace(runs) != Some(runs) {
+                progress.restart();
+                findings.send_modify(|findings| findings.unverified = None);
+                list_at = start + LIST_INTERVAL_MIN;
+            }
+            let done = if start >= list_at {
+                let tables = chunk::tables(&self.sql).await;
+                list_at =
+                    start + (REPEAT_PAUSE * start.elapsed()).clamp(LIST_INTERVAL_MIN, LIST_INTERVAL_MAX);
+                has_warned = false;
+                tables.map(|tables| progress.listed(tables, start)).map_err(|error| chain(&error))
+            } else if let Some(request) = progress.take_turn() {
+                let chunks = self.read_both(address, &request).await;
+                let table = request.table;
+                pause = if progress.is_urgent(&table) { Duration::ZERO } else { PAUSE * start.elapsed() };
+                let error = chunks.as_ref().err().map(|error| format!("{table}: {}", chain(&**error)));
+                progress.compared(table, chunks.ok(), start + REPEAT_PAUSE * start.elapsed());
+                error.map_or(Ok(()), Err)
+            } else {
+                continue;
+            };
+            match done {
+                Ok(()) => drop(findings.send_replace(progress.findings())),
+                Err(error) if !has_warned => {
+                    has_warned = true;
+                    tracing::warn!(error, "cannot compare rows with the previous member; retrying");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// The address of the previous member, and the runs of both, while both serve clients.
+    fn pair(&self) -> Option<(IpAddr, [Uuid; 2])> {
+        let previous = self.options.ordinal.checked_sub(1)?;
+        let peer = self.peers.now().into_iter().find(|peer| peer.ordinal == previous)?;
+        let (own, other) = (Arc::clone(&self.published.borrow()), peer.report?);
+        let both_serve = [&own.peer, &other].iter().all(|it| it.serves && it.state == MemberState::Synced);
+        both_serve.then_some((peer.address?, [own.peer.run, other.run]))
+    }
+
+    async fn read_both(&self, address: IpAddr, request: &ChunkRequest) -> Result<[Chunk; 2], Failure> {
+        let (own, other) = (chunk::read(&self.sql, request), self.ask(address, request));
+        if fastrand::bool() {
+            return Ok([own.await?, other.await?]);
+        }
+        let other = other.await?;
+        Ok([own.await?, other])
+    }
+
+    async fn ask(&self, address: IpAddr, request: &ChunkRequest) -> Result<Chunk, Failure> {
+        let token = tokio::fs::read_to_string(&self.options.admin_token_file).await?;
+        let target = format!("{}{PATH}", SocketAddr::from((address, CHECK_PORT)));
+        let post = self.http.request(reqwest::Method::POST, &target).bearer_auth(token.trim()).json(request);
+        let answer = post.send().await?.error_for_status()?;
+        Ok(read_json(answer, ANSWER_BYTES_MAX).await.ok_or("the answer is incomplete")?)
+    }
+}
