@@ -1,6 +1,6 @@
 //! A model of a volume's content, to verify recovery.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quartet_raft::{Entry, HardState, Index, Position, Recovered, SnapshotMeta, Term};
@@ -21,13 +21,24 @@ pub(crate) struct GroupModel {
     pub(crate) entries: Vec<Entry>,
     /// The latest snapshot that the member took of its own state. The store writes it some time after the log.
     own: Option<(SnapshotMeta, Bytes)>,
+    /// Own snapshots for which the volume had no room. The log must still have their entries.
+    pub(crate) skipped: BTreeSet<Index>,
 }
 
 impl VolumeModel {
     pub(crate) fn from_opened(opened: &Opened) -> Self {
         let groups = opened.groups.iter().map(|(id, group)| {
             let Recovered { hard_state, snapshot, entries } = group.recovered.clone();
-            (*id, GroupModel { hard_state, snapshot, data: group.snapshot.clone(), entries, own: None })
+            (
+                *id,
+                GroupModel {
+                    hard_state,
+                    snapshot,
+                    data: group.snapshot.clone(),
+                    entries,
+                    ..GroupModel::default()
+                },
+            )
         });
         Self { groups: groups.collect() }
     }
@@ -42,9 +53,11 @@ impl VolumeModel {
             Record::Pack { .. } | Record::RemovePack { .. } => {}
             Record::OwnSnapshot { group, meta, data, .. } => {
                 let group = self.groups.entry(*group).or_default();
-                // A member takes its next snapshot only after the previous one, or a later one, is on its disk.
+                // A member takes its next snapshot only after the previous one, or a later one, is on its disk,
+                // or was skipped.
                 let own = group.own.replace((meta.clone(), data.clone().joined()));
                 if let Some((last, data)) = own.filter(|(own, _)| own.last.index > group.snapshot.last.index)
+                    && !group.skipped.contains(&last.last.index)
                 {
                     group.restore(&last, data);
                 }

@@ -25,6 +25,16 @@ fn runs_violate_no_invariant_and_contain_enough_faults() {
     assert_eq!(tally.too_few(), None);
 }
 
+#[test]
+fn a_full_disk_may_drop_a_key_or_skip_a_snapshot() {
+    for (name, seed) in [("queues-chaos", 936), ("queues-disks", 3587)] {
+        let profile = PROFILES.iter().find(|known| known.name == name).unwrap();
+        let outcome = run(profile, seed, None, false);
+        assert_eq!(outcome.violation.map(|it| it.to_string()), None, "{name} {seed}");
+        assert!(outcome.coverage.full > 0, "{name} {seed} fills no disk");
+    }
+}
+
 /// Rule, profile, and the invariant that must detect that the rule is disabled.
 const BROKEN_RULE_CASES: [(&str, &str, Invariant); 20] = [
     ("vote-for-stale-log", "crashes", Invariant::LeaderCompleteness),

@@ -2,7 +2,7 @@
 
 use quartet_raft::{Index, MemberId, Term};
 use quartet_replica::GroupId;
-use quartet_replica::store::Opened;
+use quartet_replica::store::{Opened, Written};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk_model::DiskModel;
@@ -85,8 +85,13 @@ impl Observer {
         Ok(())
     }
 
-    pub(crate) fn synced(&mut self, id: MemberId, batch: u64) {
+    pub(crate) fn synced(&mut self, id: MemberId, batch: u64, written: &Written) {
         let Some(disk) = self.disks.get_mut(&id) else { return };
+        for (group, index) in &written.skipped {
+            for model in [&mut disk.written, &mut disk.durable, &mut disk.proven] {
+                model.groups.entry(*group).or_default().skipped.insert(*index);
+            }
+        }
         while let Some((number, records)) = disk.unsynced.pop_front_if(|(number, _)| *number <= batch) {
             for record in &records {
                 disk.durable.apply(record);

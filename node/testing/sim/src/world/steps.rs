@@ -212,7 +212,7 @@ impl World {
         running.hung_ticks = 0;
         running.last_synced = batch;
         let written: Written = std::mem::take(&mut running.written);
-        self.observer.synced(id, batch);
+        self.observer.synced(id, batch, &written);
         self.note(|| format!("{id} synced batch {batch}"));
         self.handle(ordinal, Event::Synced { batch, written });
         self.write_queued(ordinal)
