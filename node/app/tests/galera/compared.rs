@@ -59,15 +59,17 @@ async fn members_name_the_tables_whose_rows_differ_until_they_are_repaired() {
     for member in &mut members {
         member.query_drop("USE shop; SET wsrep_sync_wait = 7, time_zone = '+09:00'").await.unwrap();
     }
-    members[0].query_drop("INSERT INTO items SELECT seq, 0 FROM seq_1_to_3").await.unwrap();
+    let written = "INSERT INTO items SELECT seq, 0 FROM seq_1_to_3; CREATE TABLE busy LIKE items; \
+                   INSERT INTO busy SELECT * FROM items; ALTER TABLE busy ADD c UUID DEFAULT UUID()";
+    members[0].query_drop(written).await.unwrap();
     let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
-    // Rows that change back and forth, in a table that is compared again and again.
+    // Rows change back and forth. `items` is equal, and compared again and again. One row of `busy` differs.
     let load = async {
         for step in 0_u64.. {
             let change = if step % 200 == 0 {
                 "ALTER TABLE items FORCE"
             } else {
-                "UPDATE items SET amount = 1 - amount"
+                "UPDATE items SET amount = 1 - amount; UPDATE busy SET amount = 1 - amount WHERE id < 3"
             };
             client.query_drop(change).await.unwrap();
             pause().await;
@@ -81,7 +83,7 @@ async fn members_name_the_tables_whose_rows_differ_until_they_are_repaired() {
 
 async fn change_and_repair(cluster: &Cluster, members: &mut [Conn; 2]) {
     let (random, mut tables) = (&mut random(), Vec::new());
-    for number in 0..8 {
+    for number in 0..7 {
         let name = format!("{}{number}", random.choice(["u", "T é.", "`'%"]).unwrap());
         let rows = create(&mut members[0], &quoted(&name), random).await;
         tables.push((name, rows));
@@ -155,9 +157,10 @@ async fn is_equal([first, second]: &mut [Conn; 2], table: &str) -> bool {
     first.query_map(&all, Row::unwrap).await.unwrap() == second.query_map(&all, Row::unwrap).await.unwrap()
 }
 
-/// Waits until `after` is reported, and all other tables are found equal.
+/// Waits until `after` and `busy` are reported, and all other tables are found equal.
 async fn reported(cluster: &Cluster, before: &BTreeSet<String>, after: &BTreeSet<String>) {
     let (manager, start, mut found) = (ManagerClient::new(cluster.admin(1)), Instant::now(), BTreeSet::new());
+    let after = &(after | &["shop.busy".to_owned()].into());
     let metrics = format!("http://{}:{CHECK_PORT}/metrics", cluster.addresses[1]);
     let unverified = format!("\ngalera_tables_unverified {}\n", after.len());
     let done = within(PATIENCE, async || {

@@ -33,10 +33,14 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 const IDLE: Duration = Duration::from_secs(1);
 /// A comparison is followed by a pause of this many times its duration.
 const PAUSE: u32 = 9;
-/// The same before something is repeated: the list of tables, or a chunk that failed or differs.
-const REPEAT_PAUSE: u32 = 100;
-const LIST_INTERVAL_MIN: Duration = Duration::from_secs(10);
-const LIST_INTERVAL_MAX: Duration = Duration::from_mins(5);
+/// A slow comparison has often only waited, for DDL or a large transaction.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The same before a chunk that failed or differs is compared again. Other tables continue meanwhile.
+const RETRY_PAUSE: u32 = 100;
+const RETRY_PAUSE_MAX: Duration = Duration::from_mins(5);
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
+/// Added to the interval, because the list opens each table.
+const LIST_INTERVAL_PER_TABLE: Duration = Duration::from_millis(30);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -89,26 +93,27 @@ impl Comparison {
             if known_runs.replace(runs) != Some(runs) {
                 progress.restart();
                 findings.send_modify(|findings| findings.unverified = None);
-                list_at = start + LIST_INTERVAL_MIN;
+                list_at = start + LIST_INTERVAL;
             }
             let done = if start >= list_at {
                 let tables = chunk::tables(&self.sql).await;
-                list_at =
-                    start + (REPEAT_PAUSE * start.elapsed()).clamp(LIST_INTERVAL_MIN, LIST_INTERVAL_MAX);
+                let count =
+                    tables.as_ref().map_or(0, |tables| u32::try_from(tables.len()).unwrap_or(u32::MAX));
+                list_at = Instant::now() + LIST_INTERVAL + LIST_INTERVAL_PER_TABLE * count;
                 has_warned = false;
                 tables.map(|tables| progress.listed(tables, start)).map_err(|error| chain(&error))
             } else if let Some(request) = progress.take_turn() {
                 let chunks = self.read_both(address, &request).await;
-                let table = request.table;
-                pause = if progress.is_urgent(&table) { Duration::ZERO } else { PAUSE * start.elapsed() };
+                let (table, took) = (request.table, start.elapsed());
+                pause = if progress.is_urgent(&table) { Duration::ZERO } else { PAUSE_MAX.min(PAUSE * took) };
                 let error = chunks.as_ref().err().map(|error| format!("{table}: {}", chain(&**error)));
-                progress.compared(table, chunks.ok(), start + REPEAT_PAUSE * start.elapsed());
+                progress.compared(table, chunks.ok(), start + RETRY_PAUSE_MAX.min(RETRY_PAUSE * took));
                 error.map_or(Ok(()), Err)
             } else {
                 continue;
             };
             match done {
-                Ok(()) => drop(findings.send_replace(progress.findings())),
+                Ok(()) => publish(&findings, progress.findings()),
                 Err(error) if !has_warned => {
                     has_warned = true;
                     tracing::warn!(error, "cannot compare rows with the previous member; retrying");
@@ -142,5 +147,12 @@ impl Comparison {
         let post = self.http.request(reqwest::Method::POST, &target).bearer_auth(token.trim()).json(request);
         let answer = post.send().await?.error_for_status()?;
         Ok(read_json(answer, ANSWER_BYTES_MAX).await.ok_or("the answer is incomplete")?)
+    }
+}
+
+fn publish(findings: &watch::Sender<Findings>, new: Findings) {
+    let old = findings.send_replace(new);
+    for table in findings.borrow().differing.iter().filter(|table| !old.differing.contains(table)) {
+        tracing::error!(table, "the previous member has other rows");
     }
 }

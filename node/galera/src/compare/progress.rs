@@ -96,6 +96,8 @@ impl Progress {
             self.differing.insert(table);
         } else if scan.after.is_none() {
             self.differing.remove(&table);
+        } else if self.is_urgent(&table) {
+            self.turns.push_front(table);
         } else {
             self.turns.push_back(table);
         }
