@@ -54,7 +54,7 @@ async fn members_name_the_tables_whose_rows_differ_until_they_are_repaired() {
     cluster.start(1);
     cluster.settle().await;
     let url = format!("http://{}:{CHECK_PORT}/checksums", cluster.addresses[0]);
-    assert_eq!(reqwest::Client::new().post(url).send().await.unwrap().status(), 401);
+    assert_eq!(quartet_client::http().build().unwrap().post(url).send().await.unwrap().status(), 401);
     let mut members = [cluster.connect_as_manager(0).await, cluster.connect_as_manager(1).await];
     for member in &mut members {
         member.query_drop("USE shop; SET wsrep_sync_wait = 7, time_zone = '+09:00'").await.unwrap();
@@ -161,13 +161,14 @@ async fn is_equal([first, second]: &mut [Conn; 2], table: &str) -> bool {
 async fn reported(cluster: &Cluster, before: &BTreeSet<String>, after: &BTreeSet<String>) {
     let (manager, start, mut found) = (ManagerClient::new(cluster.admin(1)), Instant::now(), BTreeSet::new());
     let after = &(after | &["shop.busy".to_owned()].into());
+    let http = quartet_client::http().build().unwrap();
     let metrics = format!("http://{}:{CHECK_PORT}/metrics", cluster.addresses[1]);
     let unverified = format!("\ngalera_tables_unverified {}\n", after.len());
     let done = within(PATIENCE, async || {
         found = manager.full_report().await.ok()?.differing_tables.into_iter().collect();
         assert!(found.is_subset(&(before | after)), "{found:?} is reported, but only {after:?} differ");
-        (found == *after && reqwest::get(&metrics).await.ok()?.text().await.ok()?.contains(&unverified))
-            .then_some(())
+        let text = http.get(&metrics).send().await.ok()?.text().await.ok()?;
+        (found == *after && text.contains(&unverified)).then_some(())
     });
     assert!(done.await.is_some(), "{found:?} is reported, but {after:?} differ");
     println!("{after:?} after {:.1?}", start.elapsed());
