@@ -16,6 +16,8 @@ const BACK: Duration = Duration::from_mins(1);
 /// A hanging leader is harder than a crashed one, because its pod stays and is not restarted immediately.
 pub(super) async fn takeover(stage: Stage) -> Result<()> {
     let client = &stage.client;
+    // New pods: after earlier restarts of a container, the kubelet delays the next one by 20 s or more.
+    operator::scale(client, 0, BACK).await?;
     operator::scale(client, 2, BACK).await?;
     let hung = until("a leader", BACK, async || operator::leader(client).await).await?;
     let paused = process::pause(&hung).await?;
