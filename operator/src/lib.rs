@@ -31,3 +31,18 @@ pub mod status;
 pub mod storage_cluster;
 pub mod sync_cluster;
 pub mod telemetry;
+
+use std::process::ExitCode;
+
+/// Runs the program with the arguments of this process.
+#[tokio::main]
+pub async fn main() -> ExitCode {
+    match run::main(quartet_input::flags::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            // `#` prints the causes in one line, without a backtrace.
+            eprintln!("quartet-operator: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,19 +1,9 @@
-//! quartet-operator: parses the arguments and calls the library.
-
-use std::process::ExitCode;
+//! quartet-operator. All code is in the library, so that `cargo e2e` can link it again as a static program.
 
 // musl's own allocator is slow under threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    match quartet_operator::run::main(quartet_input::flags::parse()).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // `#` prints the causes in one line, without a backtrace.
-            eprintln!("quartet-operator: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+fn main() -> std::process::ExitCode {
+    quartet_operator::main()
 }

@@ -1,64 +1,9 @@
-//! quartet-node: starts the subcommands.
+//! quartet-node. All code is in the library, so that `cargo e2e` can link it again as a static program.
 
-mod args;
-mod cache;
-mod dev;
-mod files;
-mod galera;
-mod lock;
-mod member;
-mod postgres;
-mod process;
-mod queue;
-mod router;
-mod security;
-mod stdin;
-mod storage;
-mod sync;
-mod values;
-
-use std::process::ExitCode;
-
+// musl's own allocator is slow under threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    let args::Arguments { command, log_format } = quartet_input::flags::parse();
-    process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
-    let ended = match command {
-        args::Command::Sync(sync) => sync::run(sync).await,
-        args::Command::Storage(storage) => storage::run(storage).await,
-        args::Command::Dev(dev) => dev::run(dev).await,
-        args::Command::Lock(lock) => match lock::run(lock).await {
-            Ok(code) => return code,
-            Err(error) => Err(error),
-        },
-        args::Command::Queue(queue) => queue::run(queue).await,
-        args::Command::Cache(cache) => cache::run(cache).await,
-        args::Command::Files(files) => files::run(files).await,
-        args::Command::Router(router) => router::run(*router).await,
-        args::Command::Galera(member) => galera::run(*member).await,
-        args::Command::GaleraProxy(proxy) => galera::run_proxy(proxy).await,
-        args::Command::GaleraNotified(news) => galera::notified(news).await,
-        args::Command::Postgres(instance) => postgres::run(*instance).await,
-        args::Command::Install { folder, user_name } => galera::install(&folder)
-            .and_then(|()| user_name.map_or(Ok(()), |name| galera::name_user(&folder, &name))),
-    };
-    match ended {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Why another program's answer is not our JSON helps nobody.
-            let causes =
-                error.chain().take_while(|cause| !(is_unreadable(&error) && cause.is::<serde_json::Error>()));
-            eprintln!("quartet-node: {}", causes.map(ToString::to_string).collect::<Vec<_>>().join(": "));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn is_unreadable(error: &anyhow::Error) -> bool {
-    error
-        .chain()
-        .any(|cause| matches!(cause.downcast_ref(), Some(quartet_client::ClientError::Unreadable { .. })))
+fn main() -> std::process::ExitCode {
+    quartet_node::main()
 }
