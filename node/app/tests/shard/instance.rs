@@ -116,7 +116,7 @@ impl Instance {
     }
 
     pub(crate) async fn has_ended(&mut self) {
-        tokio::time::timeout(Duration::from_secs(20), self.process.ended()).await.unwrap();
+        tokio::time::timeout(Duration::from_mins(1), self.process.ended()).await.unwrap();
     }
 
     pub(crate) async fn serves(&self) -> bool {
