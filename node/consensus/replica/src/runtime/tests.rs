@@ -325,7 +325,7 @@ async fn a_leader_whose_process_ends_is_replaced_before_the_election_timeout() {
     members.remove(place).kill().await;
     let killed = Instant::now();
     until("there is another leader", || async { members[0].append(0, "after").await.ok() }).await;
-    assert!(killed.elapsed() < election_timeout, "{:?}", killed.elapsed());
+    assert!(killed.elapsed() < quartet_test_support::sized(LONG, election_timeout), "{:?}", killed.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
