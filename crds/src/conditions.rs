@@ -200,6 +200,8 @@ words! {
                 message says how to label it.",
         StepFailed: "The last operation failed and will be retried, after 1 s at first and at most every 5 min."
             => "The message contains the error. `forbidden` means that the operator lacks a permission that the chart grants.",
+        DurableKeysFull: "SyncCluster: the room for durable keys of the cache is full or almost full. Ready stays True."
+            => "The message names the prefix that uses most of it. See [When the room is full](redis.md#when-the-room-is-full).",
     }
 }
 

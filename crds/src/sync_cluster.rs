@@ -198,6 +198,16 @@ pub struct CacheSpec {
     #[x_kube(validation = Rule::new("duration(self) >= duration('100ms') && duration(self) <= duration('1m')")
         .message("cache.leaseDuration must be between 100ms and 1m"))]
     pub lease_duration: Duration,
+    /// Keys that are stored on the disks of a majority and never evicted, however they are written. Patterns as for
+    /// Redis' KEYS, such as `session:*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
+    pub durable_keys: Vec<String>,
+    /// Keys that are only kept in memory, even if they are set with NX. Patterns as for `durableKeys`, which wins if
+    /// both match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
+    pub evictable_keys: Vec<String>,
 }
 
 fn default_cache_bytes() -> Bytes {
@@ -210,7 +220,12 @@ fn default_lease_duration() -> Duration {
 
 impl Default for CacheSpec {
     fn default() -> Self {
-        Self { max_bytes: default_cache_bytes(), lease_duration: default_lease_duration() }
+        Self {
+            max_bytes: default_cache_bytes(),
+            lease_duration: default_lease_duration(),
+            durable_keys: Vec::new(),
+            evictable_keys: Vec::new(),
+        }
     }
 }
 

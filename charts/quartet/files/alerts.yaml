@@ -63,6 +63,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: {{ $value | humanizePercentage }} of the capacity is used"
+      - alert: QuartetDurableKeysFull
+        expr: max by (namespace, resource, pattern) (cache_durable_full) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: the keys {{ $labels.pattern }} fill the room for durable keys"
   - name: quartet-storagecluster
     rules:
       - alert: QuartetCopiesFailing

@@ -25,6 +25,7 @@ pub(crate) mod fixture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use quartet_client::{
     admin::{GroupRole, MemberClient, MemberReport, MemberState},
+    cache::DURABLE_KEYS_FULL,
     recovery::CLUSTER_FILE,
 };
 use quartet_crds::{conditions::Reason, raft::Operation};
@@ -64,7 +65,7 @@ impl Observed {
     pub fn backup_taker(&self) -> Option<u16> {
         let serves = |report: &&MemberReport| {
             report.state == MemberState::Serving
-                && report.message.is_none()
+                && report.message.as_ref().is_none_or(|message| message.starts_with(DURABLE_KEYS_FULL))
                 && !report.draining
                 && self.members.pods.get(&report.ordinal).is_some_and(is_ready)
         };

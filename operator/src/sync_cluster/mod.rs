@@ -1,10 +1,11 @@
 //! SyncCluster. `raft` contains what it shares with other kinds that use Raft.
 
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
+use quartet_client::cache::DURABLE_KEYS_FULL;
 use quartet_console::fleet;
 use quartet_crds::{
     common::Resources,
-    conditions,
+    conditions::{self, Observation, Reason, Type},
     quantity::{self, Bytes},
     sync_cluster::{CONDITIONS, MemberRole, MemberStatus, SyncCluster, SyncClusterSpec, SyncClusterStatus},
 };
@@ -98,7 +99,10 @@ impl Kind for SyncClusters {
                 ("QUARTET_CACHE_MAX_BYTES", spec.cache.max_bytes.to_string()),
                 ("QUARTET_CACHE_LEASE", spec.cache.lease_duration.to_string()),
             ]
-            .into(),
+            .into_iter()
+            .chain(patterns("QUARTET_DURABLE_KEYS", &spec.cache.durable_keys))
+            .chain(patterns("QUARTET_EVICTABLE_KEYS", &spec.cache.evictable_keys))
+            .collect(),
             files: Vec::new(),
             set,
         })
@@ -140,7 +144,8 @@ impl Kind for SyncClusters {
         let before = obj.status.clone().unwrap_or_default();
         let view =
             verdict.valid.map(|desired| ClusterView::new(desired, recorded(obj), seen, verdict.inputs));
-        let observed = observations(view.as_ref(), verdict, &CONDITIONS);
+        let mut observed = observations(view.as_ref(), verdict, &CONDITIONS);
+        warn_of_durable_keys(seen, &mut observed);
         let generation = obj.metadata.generation;
         let last: Vec<_> = before.members.into_iter().map(|last| (last.incarnation, last.version)).collect();
         let now = view.map(|view| Members::new(&view, &last, obj.spec.replicas)).unwrap_or_default();
@@ -169,6 +174,21 @@ impl Kind for SyncClusters {
 
     fn is_disruptive(call: &Call) -> bool {
         raft::is_disruptive(call)
+    }
+}
+
+/// A setting with a JSON list. None for an empty list, because a new setting restarts the members.
+fn patterns(name: &'static str, list: &[String]) -> Option<(&'static str, String)> {
+    (!list.is_empty()).then(|| (name, serde_json::json!(list).to_string()))
+}
+
+/// Sets Degraded if there is no other problem. Ready stays True, because the cluster still matches its spec.
+fn warn_of_durable_keys(seen: &Observed, observed: &mut [Observation]) {
+    let mut messages = seen.reports.values().filter_map(|report| report.message.as_deref());
+    let warning = messages.find(|message| message.starts_with(DURABLE_KEYS_FULL));
+    let healthy = observed.iter_mut().find(|it| it.r#type == Type::Degraded && it.reason == Reason::Healthy);
+    if let (Some(warning), Some(healthy)) = (warning, healthy) {
+        *healthy = Observation::new(Type::Degraded, true, Reason::DurableKeysFull, warning);
     }
 }
 

@@ -8,6 +8,9 @@ pub const KEY_BYTES_MAX: usize = 512;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// A year.
 pub const TTL_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1000;
+/// Begins the warning about durable keys in a member's [message](crate::admin::MemberReport::message) to the operator.
+/// Part of the protocol: never change it.
+pub const DURABLE_KEYS_FULL: &str = "The room for durable keys is full or almost full.";
 
 /// `POST /cache/put`, with `value` for text, or `value_base64` for bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,6 +31,13 @@ fn pod(spec: Value) -> Value {
 }
 
 #[test]
+fn patterns_of_keys_reach_the_members_unchanged() {
+    let settings = desired(json!({"cache": {"durableKeys": ["session:*", "a, b"]}})).settings;
+    assert_eq!(settings["QUARTET_DURABLE_KEYS"], r#"["session:*","a, b"]"#);
+    assert!(!settings.contains_key("QUARTET_EVICTABLE_KEYS"));
+}
+
+#[test]
 fn pods_meet_the_restricted_pod_security_standard() {
     let pod = pod(json!({}));
     assert_eq!(pod["securityContext"]["runAsNonRoot"], true);

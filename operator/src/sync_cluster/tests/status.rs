@@ -1,12 +1,17 @@
 //! Tests of the status. `plan` and `simulation` test how conditions change.
 
+use quartet_client::cache::DURABLE_KEYS_FULL;
 use quartet_crds::{
     conditions::Type,
     sync_cluster::{CONDITIONS, MemberRole, SyncClusterStatus},
 };
 
 use super::cluster;
-use crate::fixture;
+use crate::{
+    fixture,
+    reconcile::{Kind, Outcome, Verdict},
+    sync_cluster::SyncClusters,
+};
 
 fn condition(status: &SyncClusterStatus, r#type: Type) -> (String, String, String) {
     fixture::condition(&status.conditions, r#type)
@@ -50,6 +55,21 @@ fn a_member_that_does_not_respond_is_reported_with_its_last_known_values() {
         (condition(&status, Type::Available).0, condition(&status, Type::Ready).0),
         ("True".into(), "False".into())
     );
+}
+
+#[test]
+fn a_full_room_for_durable_keys_is_reported_and_stops_neither_ready_nor_backups() {
+    let cluster = cluster().three_members();
+    let (mut seen, warning) = (cluster.seen(), format!("{DURABLE_KEYS_FULL} Declare page:*."));
+    for report in seen.reports.values_mut() {
+        report.message = Some(warning.clone());
+    }
+    let (plan, valid, inputs) = (&cluster.plan(), cluster.valid(), &cluster.inputs());
+    let verdict = Verdict { faults: &[], valid: Some(&valid), plan, outcome: &Outcome::of(plan), inputs };
+    let status = SyncClusters::status(&cluster.resource, &seen, &verdict);
+    assert_eq!(condition(&status, Type::Degraded), ("True".into(), "DurableKeysFull".into(), warning));
+    assert_eq!(condition(&status, Type::Ready).0, "True");
+    assert!(seen.backup_taker().is_some());
 }
 
 #[test]
