@@ -44,6 +44,7 @@ words! {
         ProxyAvailable: "GaleraCluster: all proxies are ready.",
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
         SchemaApplied: "GaleraCluster: databases and users match the spec.",
+        Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects.",
     }
 }
 
@@ -70,7 +71,7 @@ words! {
             => "Correct it.",
         NameInvalid: "The resource's name cannot be used in the names of its objects."
             => "Create the resource under another name.",
-        ReservedKey: "`podTemplate` sets a label or annotation that belongs to the operator or to Kubernetes."
+        ReservedKey: "`podTemplate` or `inheritedMetadata` sets a label or annotation that belongs to the operator or to Kubernetes."
             => "Use another key.",
         SecretNotFound: "A Secret in the spec, or its key, does not exist. The last valid value stays in effect."
             => "Create the Secret, or correct its name. The rest of the spec is in effect.",
@@ -148,8 +149,9 @@ words! {
         MembersUnready: "Members do not answer, are not ready, or lag behind."
             => "See [A member is down](operations.md#a-member-is-down).",
         VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes. \
-            ShardedDatabase: a shard [refuses more data](sharded-database.md#a-full-volume)."
-            => "Increase `storage.size` if the StorageClass allows expansion, or delete data.",
+            ShardedDatabase: a shard [refuses more data](sharded-database.md#a-full-volume). \
+            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster.md#sizing); Ready stays True."
+            => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
         ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
             => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \
                 Deleting its pod lets the other members continue.",
@@ -202,6 +204,9 @@ words! {
             => "The message contains the error. `forbidden` means that the operator lacks a permission that the chart grants.",
         DurableKeysFull: "SyncCluster: the room for durable keys of the cache is full or almost full. Ready stays True."
             => "The message names the prefix that uses most of it. See [When the room is full](redis.md#when-the-room-is-full).",
+        LifecycleRulesDisabled: "StorageCluster: the lifecycle rules of a bucket were restored from a backup, or are ambiguous. \
+                                 They delete nothing. Ready stays True."
+            => "[Check the rules, and put them again or delete them](s3.md#lifecycle-rules).",
     }
 }
 

@@ -1,17 +1,19 @@
 //! The operator's metrics in Prometheus' text format.
 
-use std::{sync::Mutex, sync::PoisonError, time::Duration};
+use std::{collections::HashMap, sync::Mutex, sync::PoisonError, time::Duration};
 
 use prometheus_client::{
     encoding::text,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::{Registry, Unit},
 };
+use serde_json::Value;
 
 /// Names and values of labels.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 /// Prometheus sets `namespace` to that of the operator.
 type OfResource = Family<[(&'static str, String); 3], Gauge>;
+type ConditionLabels = Vec<(&'static str, String)>;
 
 pub struct Metrics {
     registry: Mutex<Registry>,
@@ -21,6 +23,9 @@ pub struct Metrics {
     watch_errors: Counter,
     backed_up: OfResource,
     last_backup: OfResource,
+    conditions: Family<ConditionLabels, Gauge>,
+    /// The series in `conditions`, by the kind, namespace and name of their resource.
+    exported: Mutex<HashMap<[String; 3], Vec<ConditionLabels>>>,
     leader: Gauge,
     resident: Gauge,
 }
@@ -37,6 +42,8 @@ impl Default for Metrics {
             watch_errors: Counter::default(),
             backed_up: Family::default(),
             last_backup: Family::default(),
+            conditions: Family::default(),
+            exported: Mutex::default(),
             leader: Gauge::default(),
             resident: Gauge::default(),
         };
@@ -55,6 +62,8 @@ impl Default for Metrics {
         );
         let help = "Start of the last complete backup, or 0";
         registry.register("quartet_last_backup_timestamp_seconds", help, metrics.last_backup.clone());
+        let help = "1 for the current status and reason of each condition";
+        registry.register("quartet_condition", help, metrics.conditions.clone());
         registry.register("quartet_leader", "1 on the active replica", metrics.leader.clone());
         registry.register("process_resident_memory_bytes", "Resident memory", metrics.resident.clone());
         metrics.registry = Mutex::new(registry);
@@ -82,6 +91,35 @@ impl Metrics {
         } else {
             self.backed_up.remove(&labels);
             self.last_backup.remove(&labels);
+        }
+    }
+
+    /// `conditions`: the list in the status. Null for a resource that was deleted.
+    pub(crate) fn set_conditions(&self, kind: &str, namespace: &str, name: &str, conditions: &Value) {
+        let labels = |condition: &Value| -> ConditionLabels {
+            // Others can add conditions, and the encoder escapes nothing.
+            let word =
+                |field: &str| condition[field].as_str().unwrap_or_default().replace(['"', '\\', '\n'], "");
+            vec![
+                ("kind", kind.to_owned()),
+                ("resource_namespace", namespace.to_owned()),
+                ("resource", name.to_owned()),
+                ("condition", word("type")),
+                ("status", word("status")),
+                ("reason", word("reason")),
+            ]
+        };
+        let current: Vec<_> = conditions.as_array().into_iter().flatten().map(labels).collect();
+        let resource = [kind, namespace, name].map(str::to_owned);
+        let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
+        for labels in &current {
+            self.conditions.get_or_create(labels).set(1);
+        }
+        for old in exported.remove(&resource).iter().flatten().filter(|old| !current.contains(old)) {
+            self.conditions.remove(old);
+        }
+        if !current.is_empty() {
+            exported.insert(resource, current);
         }
     }
 
@@ -113,6 +151,20 @@ fn resident_bytes() -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_current_conditions_are_exported() {
+        let metrics = Metrics::default();
+        for (name, status) in [("kept", "True"), ("gone", "True"), ("kept", "False")] {
+            let conditions = serde_json::json!([{"type": "Ready", "status": status, "reason": "Why"}]);
+            metrics.set_conditions("toy", "shop", name, &conditions);
+        }
+        metrics.set_conditions("toy", "shop", "gone", &Value::Null);
+        let text = metrics.text().unwrap();
+        let series: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("quartet_condition")).collect();
+        let labels = r#"kind="toy",resource_namespace="shop",resource="kept",condition="Ready",status="False",reason="Why""#;
+        assert_eq!(series, [format!("{{{labels}}} 1")]);
+    }
 
     #[test]
     fn recorded_values_are_exported() {

@@ -61,14 +61,23 @@ pub struct BackupBucket {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 256))]
     pub prefix: String,
+    #[serde(default, skip_serializing_if = "BucketSecret::is_absent")]
     pub secret_ref: BucketSecret,
 }
 
 /// A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// With `serviceAccountName`, the keys and the Secret itself are optional.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketSecret {
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
+}
+
+impl BucketSecret {
+    /// The spec names no Secret.
+    pub fn is_absent(&self) -> bool {
+        self.name.is_empty()
+    }
 }
 
 /// Status fields of all kinds.

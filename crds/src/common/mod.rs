@@ -6,7 +6,7 @@ mod security;
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Affinity, Toleration, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{Affinity, EnvVar, Toleration, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use kube::{KubeSchema, core::Rule};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -88,6 +88,17 @@ pub struct CommonSpec {
     pub scheduling: Scheduling,
     #[serde(default)]
     pub pod_template: PodTemplate,
+    /// Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_metadata: Option<PodMetadata>,
+    /// ServiceAccount of all pods. Without keys in a Secret, backups use its cloud role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub service_account_name: Option<String>,
+    /// Environment of all pods, for backups: `HTTPS_PROXY`, `NO_PROXY`, and names that begin with `AWS_`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub env: Vec<EnvVar>,
     #[serde(default)]
     pub security_context: SecurityContext,
     #[serde(default)]

@@ -2,6 +2,7 @@
 //!
 //! The operator never uses the bucket. Members get it in the Secret `NAME-admin`, and report what it contains.
 
+mod egress;
 mod restore;
 mod schedule;
 mod settings;
@@ -84,7 +85,8 @@ pub struct Decision {
 /// Makes no request for a resource without backups.
 pub async fn observe(ctx: &Context, view: &View<'_>) -> Result<Seen, Failure> {
     let buckets = view.spec.backup.iter().map(|it| &it.s3).chain(view.restore().map(|it| &it.s3));
-    let wanted = buckets.map(|s3| s3.secret_ref.name.clone()).collect();
+    let wanted =
+        buckets.filter(|s3| !s3.secret_ref.is_absent()).map(|s3| s3.secret_ref.name.clone()).collect();
     Ok(Seen { secrets: secrets(ctx, &view.parent.namespace, wanted, None).await?, ..Seen::default() })
 }
 

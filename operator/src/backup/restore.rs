@@ -44,7 +44,7 @@ pub(super) fn faults(view: &View<'_>, seen: &Seen) -> Vec<Fault> {
             "spec.restore.time",
             "only a GaleraCluster or ShardedDatabase can be restored to a time; use spec.restore.backup",
         ),
-        (Some(spec), _) => settings::bucket("spec.restore", &spec.s3, seen).err().into_iter().collect(),
+        (Some(spec), _) => settings::bucket("spec.restore", &spec.s3, view, seen).err().into_iter().collect(),
     }
 }
 
@@ -104,7 +104,7 @@ pub(super) fn next<Call>(
 }
 
 fn file(view: &View<'_>, spec: &common::Restore, seen: &Seen) -> Option<Restore> {
-    let (s3, revision) = settings::bucket("spec.restore", &spec.s3, seen).ok()?;
+    let (s3, revision) = settings::bucket("spec.restore", &spec.s3, view, seen).ok()?;
     let backup = Some(spec.backup.trim().to_ascii_lowercase()).filter(|name| !name.is_empty());
     let (backup, time) = (backup.unwrap_or_else(|| LATEST.into()), spec.time.as_ref().map(|time| time.0));
     let revision = hash([revision, format!("{backup} {time:?}")]);

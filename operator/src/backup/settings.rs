@@ -1,10 +1,8 @@
 //! From the spec and its Secrets to the members' files.
 
-use k8s_openapi::api::core::v1::Secret;
 use quartet_client::{
     backup::{BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target},
     security::CA,
-    storage::s3,
 };
 use quartet_crds::{common::BackupBucket, conditions::Reason};
 use quartet_security::certificate;
@@ -12,11 +10,10 @@ use reqwest::Url;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::{Seen, View};
+use super::{Seen, View, egress};
 use crate::{
     children::{
         hash,
-        network::{allow_to, tcp},
         secrets::{text, value},
     },
     names,
@@ -32,7 +29,7 @@ const UID_CHARS: usize = 8;
 /// None without `spec.backup`.
 pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<Target, Fault>> {
     let (spec, parent) = (view.spec.backup.as_ref()?, &view.parent);
-    Some(bucket("spec.backup", &spec.s3, seen).map(|(s3, revision)| Target {
+    Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| Target {
         revision: hash([revision, spec.keep.to_string()]),
         s3,
         kind: view.kind.to_owned(),
@@ -42,40 +39,49 @@ pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<Target, Faul
 }
 
 /// With a text that changes with the bucket, and contains no key.
-pub(super) fn bucket(field: &str, spec: &BackupBucket, seen: &Seen) -> Result<(Bucket, String), Fault> {
+pub(super) fn bucket(
+    field: &str,
+    spec: &BackupBucket,
+    view: &View<'_>,
+    seen: &Seen,
+) -> Result<(Bucket, String), Fault> {
     let (field, name) = (format!("{field}.s3.secretRef"), &spec.secret_ref.name);
     let wrong = |reason, what: String| fault(&field, reason, format!("Secret \"{name}\" {what}"));
-    let secret: &Secret =
-        seen.secrets.get(name).ok_or_else(|| wrong(Reason::SecretNotFound, "not found".into()))?;
-    let files = Files::of(secret);
+    let secret = seen.secrets.get(name);
+    if secret.is_none() && !spec.secret_ref.is_absent() {
+        return Err(wrong(Reason::SecretNotFound, "not found".into()));
+    }
+    let files = secret.map(Files::of).unwrap_or_default();
     let optional = |key: &str| match files.get(key).map(str::trim) {
         Some(word) if !word.bytes().all(|byte| byte.is_ascii_graphic()) => {
             Err(wrong(Reason::SecretInvalid, format!("has spaces or other than ASCII characters in {key}")))
         }
         word => Ok(word.map(str::to_owned)),
     };
-    let required =
-        |key: &str| optional(key)?.ok_or_else(|| wrong(Reason::SecretNotFound, format!("has no {key}")));
-    let region =
-        optional("AWS_REGION")?.or(optional("AWS_DEFAULT_REGION")?).unwrap_or_else(|| DEFAULT_REGION.into());
-    let given = optional("AWS_ENDPOINT_URL_S3")?.or(optional("AWS_ENDPOINT_URL")?);
-    let endpoint = Url::parse(&given.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"))).ok();
-    let is_origin = |url: &Url| url.as_str() == format!("{}/", url.origin().ascii_serialization());
-    let endpoint = endpoint
-        .filter(|url| matches!(url.scheme(), "http" | "https") && is_origin(url))
-        .ok_or_else(|| {
-            wrong(
-                Reason::SecretInvalid,
-                "needs an AWS_ENDPOINT_URL like https://HOST or http://HOST:PORT, without a path".into(),
-            )
-        })?;
+    let has_keys = optional("AWS_ACCESS_KEY_ID")?.or(optional("AWS_SECRET_ACCESS_KEY")?).is_some();
+    let uses_role = !has_keys && (secret.is_none() || view.spec.service_account_name.is_some());
+    let required = |key: &str| {
+        let value = optional(key)?.or(uses_role.then(String::new));
+        value.ok_or_else(|| wrong(Reason::SecretNotFound, format!("has no {key}")))
+    };
+    let mut region = optional("AWS_REGION")?.or(optional("AWS_DEFAULT_REGION")?);
+    let mut given = optional("AWS_ENDPOINT_URL_S3")?.or(optional("AWS_ENDPOINT_URL")?);
+    // With a role, members take the defaults from their environment.
+    if !uses_role {
+        let region = region.get_or_insert_with(|| DEFAULT_REGION.into());
+        given.get_or_insert_with(|| format!("https://s3.{region}.amazonaws.com"));
+    }
+    let endpoint = given.map(|given| {
+        let allowed = "needs an AWS_ENDPOINT_URL like https://HOST or http://HOST:PORT, without a path";
+        origin(&given).ok_or_else(|| wrong(Reason::SecretInvalid, allowed.into()))
+    });
     let ca = files.get(CA).map(str::to_owned);
     if ca.as_deref().is_some_and(|ca| certificate::read(ca).is_none()) {
         return Err(wrong(Reason::SecretInvalid, format!("has no certificate in PEM format in {CA}")));
     }
     let bucket = Bucket {
-        endpoint: endpoint.origin().ascii_serialization(),
-        region,
+        endpoint: endpoint.transpose()?.unwrap_or_default(),
+        region: region.unwrap_or_default(),
         bucket: spec.bucket.trim().to_owned(),
         prefix: folders(&spec.prefix).collect::<Vec<_>>().join("/"),
         access_key_id: required("AWS_ACCESS_KEY_ID")?,
@@ -83,8 +89,15 @@ pub(super) fn bucket(field: &str, spec: &BackupBucket, seen: &Seen) -> Result<(B
         session_token: optional("AWS_SESSION_TOKEN")?,
         ca,
     };
-    let revision = format!("{bucket:?} {:?} {:?}", secret.metadata.uid, secret.metadata.resource_version);
+    let metadata = secret.map(|it| it.metadata.clone()).unwrap_or_default();
+    let revision = format!("{bucket:?} {:?} {:?}", metadata.uid, metadata.resource_version);
     Ok((bucket, revision))
+}
+
+/// None if the URL has more than a scheme, a host and a port.
+fn origin(url: &str) -> Option<String> {
+    let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
+    Some(url.origin().ascii_serialization()).filter(|origin| url.as_str() == format!("{origin}/"))
 }
 
 /// Only characters that mean the same in a URL, a key and the settings of a tool.
@@ -96,6 +109,10 @@ pub(super) fn faults(view: &View<'_>) -> Vec<Fault> {
     let backup = view.spec.backup.iter().map(|it| ("spec.backup", &it.s3));
     let mut found = Vec::new();
     for (field, s3) in backup.chain(view.restore().map(|it| ("spec.restore", &it.s3))) {
+        if s3.secret_ref.is_absent() && view.spec.service_account_name.is_none() {
+            let message = "is required, unless spec.serviceAccountName names an account with a cloud role";
+            found.push(fault(format!("{field}.s3.secretRef"), Reason::SpecInvalid, message));
+        }
         if !is_plain(s3.bucket.trim()) {
             let message = "must be the name of a bucket: letters, digits, '.', '_' and '-'";
             found.push(fault(format!("{field}.s3.bucket"), Reason::SpecInvalid, message));
@@ -121,18 +138,10 @@ pub(super) fn add<Call>(
     restore: Option<Restore>,
 ) {
     let buckets = target.iter().map(|it| &it.s3).chain(restore.iter().map(|it| &it.s3));
-    let mut ports: Vec<u16> =
-        buckets.filter_map(|s3| Url::parse(&s3.endpoint).ok()?.port_or_known_default()).collect();
-    if !ports.is_empty() {
-        // A policy applies to the port behind a Service. This is the usual one.
-        ports.push(s3::PORT);
-        ports.sort_unstable();
-        ports.dedup();
-        for child in &mut plan.apply {
-            let Object::NetworkPolicy(policy) = &mut child.object else { continue };
-            let egress = policy.spec.get_or_insert_default().egress.get_or_insert_default();
-            egress.push(allow_to(None, ports.iter().copied().map(tcp).collect()));
-        }
+    let rules = egress::rules(view, &buckets.collect::<Vec<_>>());
+    for child in plan.apply.iter_mut().filter(|_| !rules.is_empty()) {
+        let Object::NetworkPolicy(policy) = &mut child.object else { continue };
+        policy.spec.get_or_insert_default().egress.get_or_insert_default().extend(rules.clone());
     }
     let files = [(BACKUP_FILE, target.map(|it| json!(it))), (RESTORE_FILE, restore.map(|it| json!(it)))];
     if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {

@@ -226,6 +226,36 @@ fn wrong_settings_name_their_field() {
 }
 
 #[test]
+fn a_service_account_replaces_the_keys_but_not_a_missing_secret_or_half_a_key() {
+    let mut world = World::new("restore", json!({}));
+    world.keys.remove("AWS_ACCESS_KEY_ID");
+    world.spec.service_account_name = Some("backups".into());
+    assert!(world.faults().ends_with("has no AWS_ACCESS_KEY_ID"));
+    world.keys.clear();
+    for (secret, is_valid) in [("s3", true), ("mistyped", false), ("", true)] {
+        world.spec.restore.as_mut().unwrap().s3.secret_ref.name = secret.into();
+        world.spec.service_account_name = None;
+        assert!(world.faults().starts_with("spec.restore.s3.secretRef: "), "{secret}");
+        world.spec.service_account_name = Some("backups".into());
+        assert_eq!(world.faults().is_empty(), is_valid, "{secret}");
+    }
+    world.reconcile(Plan::settled());
+    world.reconcile(Plan::settled());
+    let s3 = world.view().live::<Restore>(RESTORE_FILE).unwrap().s3;
+    assert_eq!([&s3.endpoint, &s3.region, &s3.access_key_id], ["", "", ""]);
+    let env = json!([{"name": "https_proxy", "value": "proxy:3128"},
+        {"name": "AWS_CONTAINER_CREDENTIALS_FULL_URI", "value": "http://169.254.0.1/v1"}]);
+    let pod = json!({"spec": {"containers": [{"name": "node", "env": env}]}});
+    world.members.pods.insert(0, serde_json::from_value(pod).unwrap());
+    let tcp = |port: u16| json!({"port": port, "protocol": "TCP"});
+    assert_eq!(
+        json!(super::egress::rules(&world.view(), &[&s3])),
+        json!([{"to": [{"ipBlock": {"cidr": "169.254.0.1/32"}}], "ports": [tcp(80)]},
+            {"ports": [tcp(443), tcp(3128), tcp(9000)]}])
+    );
+}
+
+#[test]
 fn no_cluster_is_created_before_a_backup_is_chosen() {
     let mut world = World::new("restore", json!({"backup": "Latest"}));
     let founding = || Plan::wait(Reason::Founding, "").calling(vec![()]);

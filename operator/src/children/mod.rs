@@ -13,6 +13,7 @@ pub mod user;
 use std::{collections::BTreeMap, fmt::Write};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
+use quartet_crds::common::PodMetadata;
 use sha2::{Digest, Sha256};
 
 use crate::names;
@@ -124,6 +125,16 @@ impl Set {
 
     pub fn query(&self) -> String {
         self.parent.query(self.component.as_deref())
+    }
+}
+
+/// Adds `spec.inheritedMetadata`. Keys that the object has already keep their values.
+pub(crate) fn inherit(metadata: &mut ObjectMeta, inherited: Option<&PodMetadata>) {
+    let Some(PodMetadata { labels, annotations }) = inherited else { return };
+    for (own, more) in [(&mut metadata.labels, labels), (&mut metadata.annotations, annotations)] {
+        for (key, value) in more {
+            own.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
+        }
     }
 }
 

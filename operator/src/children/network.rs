@@ -17,7 +17,10 @@ use crate::names;
 /// Policies apply to the port behind a Service, and the DNS pods of OpenShift listen on 5353.
 const DNS: [u16; 2] = [53, 5353];
 
-/// A policy with these rules for the selected pods. They may also reach DNS at any address: it can be a pod, the
+/// Istio's sidecar gets its settings and certificates from this port.
+const ISTIOD: u16 = 15012;
+
+/// A policy with these rules for the selected pods. They may also reach istiod, and DNS at any address: it can be a pod, the
 /// host or a service of the cloud.
 pub fn policy(
     parent: &Parent,
@@ -26,6 +29,12 @@ pub fn policy(
     ingress: Vec<NetworkPolicyIngressRule>,
     mut egress: Vec<NetworkPolicyEgressRule>,
 ) -> NetworkPolicy {
+    let istiod = NetworkPolicyPeer {
+        namespace_selector: Some(LabelSelector::default()),
+        pod_selector: Some(labelled("app", "istiod")),
+        ip_block: None,
+    };
+    egress.push(allow_to(Some(vec![istiod]), vec![tcp(ISTIOD)]));
     egress.push(allow_to(None, DNS.into_iter().flat_map(|number| [udp(number), tcp(number)]).collect()));
     NetworkPolicy {
         metadata: parent.metadata(name),

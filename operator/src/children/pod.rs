@@ -20,32 +20,41 @@ use quartet_crds::{
     quantity,
 };
 
-use super::{Set, spread, user::User};
+use super::{Set, inherit, spread, user::User};
 use crate::{members::Members, names, plan::Child, security};
 
 /// Folder of `quartet-node` in containers with another image.
 pub const NODE: &str = "/node";
+
+/// Without this annotation, the cluster autoscaler may keep a host because a pod on it has an `emptyDir`.
+const DISPOSABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
 /// `settings`: hash of all settings that need a restart when they change.
 pub fn template(
     common: &CommonSpec,
     labels: BTreeMap<String, String>,
     settings: String,
-    spec: PodSpec,
+    mut spec: PodSpec,
 ) -> PodTemplateSpec {
     let extra = common.pod_template.metadata.clone().unwrap_or_default();
     let mut all = extra.labels;
     all.extend(labels);
     let mut annotations = extra.annotations;
     annotations.insert(names::SETTINGS_HASH.to_owned(), settings);
-    PodTemplateSpec {
-        metadata: Some(ObjectMeta {
-            labels: Some(all),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        }),
-        spec: Some(spec),
+    let mut metadata =
+        ObjectMeta { labels: Some(all), annotations: Some(annotations), ..ObjectMeta::default() };
+    inherit(&mut metadata, common.inherited_metadata.as_ref());
+    let disposable = spec.volumes.iter().flatten().filter(|volume| volume.empty_dir.is_some());
+    if let Some(names) = non_empty(disposable.map(|volume| volume.name.as_str()).collect()) {
+        let annotations = metadata.annotations.get_or_insert_default();
+        annotations.entry(DISPOSABLE_VOLUMES.to_owned()).or_insert_with(|| names.join(","));
     }
+    for container in spec.containers.iter_mut().filter(|_| !common.env.is_empty()) {
+        container.env.get_or_insert_default().extend(common.env.clone());
+    }
+    // The API server copies the name to this older field, and back if only the name is removed.
+    spec.service_account.clone_from(&spec.service_account_name);
+    PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) }
 }
 
 /// None: Kubernetes' default.
@@ -67,6 +76,7 @@ pub fn spec(user: User, pods: &LabelSelector, common: &CommonSpec, grace_seconds
         node_selector: Some(scheduling.node_selector.clone()).filter(|selector| !selector.is_empty()),
         priority_class_name: scheduling.priority_class_name.clone(),
         security_context: Some(user.security_context()),
+        service_account_name: common.service_account_name.clone(),
         termination_grace_period_seconds: Some(grace_seconds),
         tolerations: non_empty(scheduling.tolerations.clone()),
         topology_spread_constraints: non_empty(spread::constraints(pods, scheduling)),

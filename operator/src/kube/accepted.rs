@@ -18,7 +18,7 @@ use super::{
     store,
 };
 use crate::{
-    children::Parent,
+    children::{Parent, inherit},
     failure::Failure,
     names,
     plan::{Child, Deletion, Grounds, ObjectKind},
@@ -113,7 +113,7 @@ async fn create(
     generation: i64,
     spec: &Value,
 ) -> Result<Applied, Failure> {
-    let child = Child::new(ControllerRevision {
+    let mut child = Child::new(ControllerRevision {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
             labels: Some(labels(parent)),
@@ -122,6 +122,8 @@ async fn create(
         data: Some(RawExtension(json!({"spec": spec}))),
         revision: generation,
     });
+    let inherited = serde_json::from_value(spec["inheritedMetadata"].clone()).ok();
+    inherit(child.object.metadata_mut(), inherited.as_ref());
     let mut found = apply::find(ctx, parent, &child).await?;
     if let (Ownership::Owned, Some(live)) = (found.ownership, &found.live) {
         // Its labels were edited, or a new version of the schema adds another default.

@@ -113,6 +113,12 @@ macro_rules! objects {
                 }
             }
 
+            pub(crate) fn metadata_mut(&mut self) -> &mut ObjectMeta {
+                match self {
+                    $(Self::$kind(object) => &mut object.metadata,)*
+                }
+            }
+
             pub fn kind(&self) -> ObjectKind {
                 match self {
                     $(Self::$kind(_) => ObjectKind::$kind,)*

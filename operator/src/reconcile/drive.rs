@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     backup::{self, Decision},
-    children::Parent,
+    children::{Parent, inherit},
     failure::{Class, Failure},
     kube::{
         Context,
@@ -30,7 +30,7 @@ use crate::{
     plan::{Grounds, ObjectKind, Plan},
     security,
     spec::faults::fault,
-    status::{describe, name_taken, with_warning},
+    status::{describe, name_taken, stalled, with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
@@ -70,6 +70,7 @@ pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> R
         Ok(Some(situation)) => situation,
         Ok(None) => {
             ctx.metrics.set_backed_up(K::LABEL, namespace, name, None);
+            ctx.metrics.set_conditions(K::LABEL, namespace, name, &Value::Null);
             return Ok(Done::default());
         }
         Err(failure) => {
@@ -101,6 +102,7 @@ async fn report_unreadable<K: Kind>(
     let failed = |r#type, status| Observation::new(r#type, status, Reason::StepFailed, failure.chain());
     let now = [failed(Type::Degraded, Status::True), failed(Type::Ready, Status::Unknown)];
     let after = conditions::update(&before, &now, live.metadata.generation, &Time(Timestamp::now()));
+    ctx.metrics.set_conditions(K::LABEL, namespace, name, &json!(after));
     if after != before {
         status::patch(ctx, &resource, &live, json!({"conditions": after})).await?;
     }
@@ -204,6 +206,10 @@ async fn whole_plan<K: Kind>(
             secrets.ask(ctx, &secured).await;
         }
         security::complete(&mut plan, &secured, secrets, inputs)?;
+    }
+    // Pods inherit through their template.
+    for child in plan.apply.iter_mut().filter(|child| child.object.kind() != ObjectKind::Pod) {
+        inherit(child.object.metadata_mut(), common::<K>(obj).inherited_metadata.as_ref());
     }
     let Some(view) = backups::view::<K>(obj, seen) else { return Ok((plan, None)) };
     buckets.ask(ctx, &view, &plan).await;
@@ -353,6 +359,9 @@ async fn report<K: Kind>(
         decision.report(&before, &mut next, situation.live.metadata.generation, situation.inputs.now);
         backups::publish::<K>(ctx, &situation.obj, decision).await;
     }
+    stalled::report(&mut next, situation.inputs.now);
+    let Parent { namespace, name, .. } = &situation.parent;
+    ctx.metrics.set_conditions(K::LABEL, namespace, name, &next["conditions"]);
     let written = match status::merge_patch(&before, &next) {
         Some(patch) => write_status(ctx, &mut situation, patch).await,
         None => Ok(()),

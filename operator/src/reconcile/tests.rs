@@ -8,4 +8,5 @@ mod foreign_objects;
 mod refusals;
 mod resource;
 mod tokens;
+mod tools;
 mod toy;

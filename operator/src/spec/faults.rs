@@ -155,14 +155,25 @@ pub fn of_image(field: &str, image: Option<&str>) -> Option<Fault> {
 
 pub fn of_pods(common: &CommonSpec) -> Vec<Fault> {
     let scheduling = &common.scheduling;
-    let mut faults = of_metadata("spec.podTemplate", common.pod_template.metadata.as_ref());
+    let mut faults = of_metadata("spec.podTemplate.metadata", common.pod_template.metadata.as_ref());
+    faults.extend(of_metadata("spec.inheritedMetadata", common.inherited_metadata.as_ref()));
+    for name in common.env.iter().map(|variable| &variable.name) {
+        let is_proxy = ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"].contains(&name.as_str());
+        if !is_proxy && !name.starts_with("AWS_") {
+            let message = format!(
+                "{name:?} is not allowed: use HTTPS_PROXY, NO_PROXY, or a name that begins with AWS_"
+            );
+            faults.push(fault("spec.env", Reason::SpecInvalid, message));
+        }
+    }
     let selector = scheduling.node_selector.iter();
     faults.extend(selector.filter_map(|pair| of_pair("spec.scheduling.nodeSelector", pair, true)));
-    if let Some(name) =
-        scheduling.priority_class_name.as_ref().filter(|name| !grammar::is_dns_subdomain(name))
-    {
-        let message = format!("\"{name}\" is not a name: use lower-case letters, digits, '-' and '.'");
-        faults.push(fault(PRIORITY_CLASS, Reason::SpecInvalid, message));
+    let account = ("spec.serviceAccountName", &common.service_account_name);
+    for (field, name) in [(PRIORITY_CLASS, &scheduling.priority_class_name), account] {
+        if let Some(name) = name.as_ref().filter(|name| !grammar::is_dns_subdomain(name)) {
+            let message = format!("\"{name}\" is not a name: use lower-case letters, digits, '-' and '.'");
+            faults.push(fault(field, Reason::SpecInvalid, message));
+        }
     }
     faults
 }
@@ -175,16 +186,19 @@ pub fn priority_class_not_found(name: &str) -> Fault {
 
 /// `field`: its path, for example `spec.service`.
 pub fn of_service(field: &str, service: Option<&OuterService>) -> Vec<Fault> {
-    of_metadata(field, service.and_then(|service| service.metadata.as_ref()))
+    of_metadata(&format!("{field}.metadata"), service.and_then(|service| service.metadata.as_ref()))
 }
 
 fn of_metadata(parent: &str, metadata: Option<&PodMetadata>) -> Vec<Fault> {
     let Some(metadata) = metadata else { return Vec::new() };
     let mut faults = Vec::new();
     for (part, pairs) in [("labels", &metadata.labels), ("annotations", &metadata.annotations)] {
-        let field = format!("{parent}.metadata.{part}");
+        let field = format!("{parent}.{part}");
         for (key, value) in pairs {
-            if names::RESERVED.iter().any(|prefix| key.starts_with(prefix)) || key == names::REVISION {
+            let is_free = ["app.kubernetes.io/part-of", "app.kubernetes.io/version"].contains(&key.as_str());
+            if (!is_free && names::RESERVED.iter().any(|prefix| key.starts_with(prefix)))
+                || key == names::REVISION
+            {
                 let message =
                     format!("\"{key}\" is reserved for the operator or Kubernetes; use another key");
                 faults.push(fault(&field, Reason::ReservedKey, message));

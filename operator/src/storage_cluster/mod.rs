@@ -8,6 +8,7 @@ mod plan;
 mod s3;
 mod status;
 mod validate;
+mod warnings;
 
 use quartet_console::fleet;
 use quartet_crds::storage_cluster::{StorageCluster, StorageClusterStatus};

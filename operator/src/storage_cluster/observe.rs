@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::core::ApiResource;
+use quartet_client::{
+    admin::{AdminError, MemberClient},
+    storage::admin::Warnings,
+};
 use quartet_crds::{galera_cluster::GaleraCluster, storage_cluster::StorageCluster};
 
 use super::{LABEL, mysql};
@@ -27,6 +31,8 @@ pub struct Observed {
     pub galera_needs_ca: bool,
     /// Of the members whose hosts have a zone, by ordinal.
     pub zones: BTreeMap<u16, String>,
+    /// By ordinal.
+    pub warnings: BTreeMap<u16, Warnings>,
 }
 
 pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Observed, Failure> {
@@ -43,7 +49,22 @@ pub(super) async fn observe(ctx: &Context, obj: &StorageCluster) -> Result<Obser
     ));
     let (cluster, own_secrets, mysql_secrets, galera_needs_ca) = all.await?;
     let zones = zones(ctx, &cluster.members.pods).await;
-    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones })
+    let warnings = warnings(ctx, &cluster).await;
+    Ok(Observed { cluster, own_secrets, mysql_secrets, galera_needs_ca, zones, warnings })
+}
+
+/// Does not wait a second time for a member that has not answered.
+async fn warnings(ctx: &Context, cluster: &raft::Observed) -> BTreeMap<u16, Warnings> {
+    let ask = |ordinal, member: MemberClient| async move {
+        if cluster.report(ordinal).is_none() {
+            return Ok(Warnings::default());
+        }
+        match member.storage_warnings().await {
+            Err(AdminError::Refused { status: 404, .. }) => Ok(Warnings::default()),
+            answer => answer,
+        }
+    };
+    observe::ask_each(ctx, &cluster.members, ask).await
 }
 
 async fn galera_needs_ca(ctx: &Context, namespace: &str, obj: &StorageCluster) -> Result<bool, Failure> {

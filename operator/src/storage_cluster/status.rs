@@ -9,7 +9,7 @@ use quartet_crds::{
     },
 };
 
-use super::{LABEL, Observed, StorageClusters, Valid, layout, recorded};
+use super::{LABEL, Observed, StorageClusters, Valid, layout, recorded, warnings};
 use crate::{
     children::Parent,
     names,
@@ -76,6 +76,11 @@ fn add_own(valid: &Valid, view: &ClusterView<'_>, seen: &Observed, observed: &mu
             (Type::Degraded, Status::False) if replicated.reason == Reason::FilesLost => {
                 *condition =
                     Observation { r#type: Type::Degraded, status: Status::True, ..replicated.clone() };
+            }
+            (Type::Degraded, Status::False) => {
+                if let Some(warning) = warnings::degraded(&seen.warnings) {
+                    *condition = warning;
+                }
             }
             (Type::MembershipStable, Status::True) if view.desired.members > valid.members.members => {
                 let message = "Members are being emptied before they are removed.";

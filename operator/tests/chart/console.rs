@@ -56,3 +56,12 @@ fn the_console_has_the_operators_key_and_writes_only_if_enabled() {
         assert_eq!(chart.named("Secret", NAME).is_some(), secret == NAME);
     }
 }
+
+#[test]
+fn the_values_for_gitops_render_the_same_objects_every_time() {
+    let chart = crate::helm::chart();
+    let values = chart.join("../../examples/gitops/values.yaml");
+    let arguments = ["template", "quartet", chart.to_str().unwrap(), "--values", values.to_str().unwrap()];
+    let [first, second] = [(); 2].map(|()| crate::helm::helm(&arguments).unwrap());
+    assert!(first.contains("secretName: quartet-console-login") && first == second);
+}

@@ -21,14 +21,20 @@ const TIME_IN_NAME: &str = "%Y%m%d-%H%M%S";
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bucket {
-    /// `http://HOST[:PORT]` or `https://HOST[:PORT]`. The bucket is part of the path.
+    /// `http://HOST[:PORT]` or `https://HOST[:PORT]`. The bucket is part of the path. Empty: from the member's environment.
+    #[serde(default)]
     pub endpoint: String,
+    /// Empty: from the member's environment.
+    #[serde(default)]
     pub region: String,
     pub bucket: String,
     /// Without a slash at either end. May be empty.
     #[serde(default)]
     pub prefix: String,
+    /// Empty: the member uses the cloud role that its environment names.
+    #[serde(default)]
     pub access_key_id: String,
+    #[serde(default)]
     pub secret_access_key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,

@@ -1,4 +1,4 @@
-//! The condition `FullyReplicated`.
+//! The conditions `FullyReplicated` and `Degraded`.
 
 use quartet_client::storage::admin::StorageReport;
 use quartet_crds::conditions::Type;
@@ -65,4 +65,18 @@ fn a_new_number_of_copies_or_members_is_not_reported_as_applied_at_once() {
         assert!(replicated(&cluster).starts_with("False Rebalancing"));
         assert!(replicated(&cluster.settled()).starts_with("True"));
     }
+}
+
+#[test]
+fn warnings_of_members_are_shown_and_ready_stays_true() {
+    let mut cluster = reporting(|_| {});
+    cluster.own.state.warnings.entry(0).or_default().disabled_rules = vec!["logs".into()];
+    assert_eq!(cluster.condition(Type::Degraded).1, "LifecycleRulesDisabled");
+    cluster.own.state.warnings.entry(2).or_default().nearly_full = vec!["inodes".into()];
+    let (status, reason, message) = condition(&cluster.status().conditions, Type::Degraded);
+    assert_eq!([status, reason], ["True", "VolumeNearlyFull"]);
+    assert!(message.contains("inodes in use on member 2.") && message.ends_with("logs."), "{message}");
+    assert_eq!(cluster.condition(Type::Ready).0, "True");
+    cluster.own.state.warnings.clear();
+    assert_eq!(cluster.condition(Type::Degraded).0, "False");
 }

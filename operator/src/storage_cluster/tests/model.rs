@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::Condition};
-use quartet_client::storage::admin::{StorageReport, VOTERS_MAX};
+use quartet_client::storage::admin::{StorageReport, VOTERS_MAX, Warnings};
 use quartet_crds::{
     raft::Operation,
     storage_cluster::{StorageClusterSpec, StorageClusterStatus},
@@ -36,6 +36,7 @@ pub(crate) struct State {
     pub(super) zones: BTreeMap<u16, String>,
     pub(super) mysql_secrets: BTreeMap<String, Secret>,
     pub(super) galera_needs_ca: bool,
+    pub(super) warnings: BTreeMap<u16, Warnings>,
 }
 
 impl OnRaft for Storage {
@@ -63,6 +64,7 @@ impl OnRaft for Storage {
             mysql_secrets,
             galera_needs_ca: state.galera_needs_ca,
             zones: state.zones.clone(),
+            warnings: state.warnings.clone(),
         }
     }
 

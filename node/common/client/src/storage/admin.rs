@@ -3,6 +3,7 @@
 //! | request on port 8199 | does |
 //! |---|---|
 //! | `GET /v1/member` | the leader's report contains a [`StorageReport`] |
+//! | `GET /v1/storage/warnings` | [`Warnings`] |
 //! | `POST /v1/storage/arrange` [`Arrange`] | sets which members hold copies, and their zones |
 
 use std::collections::BTreeMap;
@@ -70,7 +71,23 @@ pub struct Arrange {
     pub zones: BTreeMap<u16, String>,
 }
 
+/// What needs attention, although the member serves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Warnings {
+    /// What the member has used to 90 %: `space`, `inodes`, `memory for names`.
+    pub nearly_full: Vec<String>,
+    /// The first buckets whose lifecycle rules Quartet has disabled.
+    pub disabled_rules: Vec<String>,
+}
+
 impl MemberClient {
+    /// Older versions answer 404.
+    pub async fn storage_warnings(&self) -> Result<Warnings, AdminError> {
+        self.ask("/v1/storage/warnings").await
+    }
+
     pub async fn arrange(&self, command: &Arrange) -> Result<(), AdminError> {
         self.tell("/v1/storage/arrange", command).await
     }

@@ -1,0 +1,32 @@
+# Health checks for Argo CD:
+#   kubectl -n argocd patch configmap argocd-cm --type merge --patch-file argocd-cm.yaml
+data:
+  resource.customizations.health.quartet.dev_SyncCluster: &check |
+    local status, conditions = obj.status or {}, {}
+    for _, condition in ipairs(status.conditions or {}) do
+      conditions[condition.type] = condition
+    end
+    local function holds(name)
+      return conditions[name] ~= nil and conditions[name].status == "True"
+    end
+    local function health(word, condition)
+      return {status = word, message = condition.reason .. ": " .. condition.message}
+    end
+    local ready = conditions.Ready
+    if ready == nil or status.observedGeneration ~= obj.metadata.generation then
+      return {status = "Progressing", message = "Waiting for the operator"}
+    elseif holds("Stalled") then
+      return health("Degraded", conditions.Stalled)
+    elseif ready.reason == "Paused" or ready.reason == "Hibernated" then
+      return health("Suspended", ready)
+    elseif ready.reason == "MembersUnready" and holds("Available") then
+      return health("Progressing", ready)
+    elseif holds("Degraded") and not holds("Progressing") then
+      return health("Degraded", conditions.Degraded)
+    elseif holds("Ready") then
+      return health("Healthy", ready)
+    end
+    return health("Progressing", ready)
+  resource.customizations.health.quartet.dev_StorageCluster: *check
+  resource.customizations.health.quartet.dev_GaleraCluster: *check
+  resource.customizations.health.quartet.dev_ShardedDatabase: *check

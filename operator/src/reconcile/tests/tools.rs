@@ -1,0 +1,133 @@
+//! What other tools read: Argo CD, Flux, the autoscaler, and those that select objects by labels.
+
+use jiff::Timestamp;
+use kube::core::object::HasStatus;
+use mlua::{IntoLua, Lua};
+use quartet_crds::common::CommonSpec;
+use serde_json::{Value, json};
+
+use super::resource::{CHILD, REVISIONS, SECRET, cluster, set_spec, settle};
+use crate::{
+    fixture::{Cluster, Model},
+    galera_cluster,
+    plan::ObjectKind,
+    spec::faults,
+    status::stalled,
+    storage_cluster,
+};
+
+fn to_lua(lua: &Lua, value: &Value) -> mlua::Value {
+    let converted = match value {
+        Value::Null => Ok(mlua::Nil),
+        Value::Bool(holds) => (*holds).into_lua(lua),
+        Value::Number(number) => number.as_f64().into_lua(lua),
+        Value::String(text) => text.as_str().into_lua(lua),
+        Value::Array(all) => {
+            lua.create_sequence_from(all.iter().map(|it| to_lua(lua, it))).map(mlua::Value::Table)
+        }
+        Value::Object(all) => lua
+            .create_table_from(all.iter().map(|(key, it)| (key.as_str(), to_lua(lua, it))))
+            .map(mlua::Value::Table),
+    };
+    converted.unwrap()
+}
+
+/// Completes the stored status as the control loop does. Returns Argo CD's health, and whether it is Stalled.
+fn health<M: Model>(cluster: &mut Cluster<M>) -> String {
+    let mut resource = json!(cluster.resource);
+    stalled::report(&mut resource["status"], Timestamp::UNIX_EPOCH);
+    *cluster.resource.status_mut() = serde_json::from_value(resource["status"].clone()).unwrap();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/gitops/argocd-cm.yaml");
+    let settings: Value = serde_norway::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
+    let key = format!("resource.customizations.health.quartet.dev_{}", resource["kind"].as_str().unwrap());
+    // Argo CD has Lua 5.1 too, without most libraries.
+    let lua = Lua::new_with(mlua::StdLib::NONE, mlua::LuaOptions::default()).unwrap();
+    lua.globals().set("obj", to_lua(&lua, &resource)).unwrap();
+    let health: mlua::Table = lua.load(settings["data"][&key].as_str().unwrap()).eval().unwrap();
+    assert!(!health.get::<String>("message").unwrap().is_empty());
+    let is_stalled = resource["status"].to_string().contains("\"Stalled\"");
+    health.get::<String>("status").unwrap() + if is_stalled { ", Stalled" } else { "" }
+}
+
+fn check_health<M: Model>(mut cluster: Cluster<M>) {
+    assert_eq!(health(&mut cluster), "Progressing");
+    cluster.rounds(1);
+    assert_eq!(health(&mut cluster), "Progressing");
+    cluster.settle();
+    assert_eq!(health(&mut cluster), "Healthy");
+    cluster.change(|spec| *M::spec(spec).image = Some("not an image".into()));
+    assert_eq!(health(&mut cluster), "Progressing", "the status describes the last generation");
+    cluster.rounds(1);
+    assert_eq!(health(&mut cluster), "Degraded, Stalled");
+    cluster.change(|spec| *M::spec(spec).image = Some("next:1".into()));
+    let mut seen = Vec::new();
+    for _ in 0..90 {
+        cluster.rounds(1);
+        seen.push(health(&mut cluster));
+    }
+    assert!(seen.iter().all(|it| it == "Progressing" || it == "Healthy"), "{seen:?}");
+    cluster.change(|spec| spec.as_mut().hibernated = true);
+    cluster.settle();
+    assert_eq!(health(&mut cluster), "Suspended");
+}
+
+#[test]
+fn argo_cd_and_flux_follow_the_life_of_a_resource() {
+    check_health(storage_cluster::tests::cluster());
+    check_health(galera_cluster::fixture::cluster());
+}
+
+#[tokio::test]
+async fn all_objects_inherit_the_current_metadata() {
+    let api = cluster(1);
+    for inherited in ["a", "b"].map(|it| json!({"labels": {"team": it}, "annotations": {"cost": it}})) {
+        set_spec(&api, &json!({"size": 1, "inheritedMetadata": inherited}));
+        settle(&api).await;
+        for path in [CHILD, SECRET, &api.paths(REVISIONS)[0]] {
+            let metadata = &api.get(path).unwrap()["metadata"];
+            assert_eq!(metadata["labels"]["team"], inherited["labels"]["team"], "{path}");
+            assert_eq!(metadata["annotations"]["cost"], inherited["annotations"]["cost"], "{path}");
+        }
+    }
+}
+
+#[test]
+fn pods_have_the_account_environment_and_metadata_of_the_spec() {
+    let proxy = json!({"name": "HTTPS_PROXY", "value": "http://proxy:3128"});
+    let common = json!({"serviceAccountName": "backups", "env": [proxy],
+        "inheritedMetadata": {"labels": {"team": "a", "app.kubernetes.io/part-of": "shop"}},
+        "podTemplate": {"metadata": {"labels": {"team": "b"}}}});
+    let cluster = galera_cluster::fixture::cluster()
+        .with_spec(|spec| spec.common = serde_json::from_value(common).unwrap());
+    let plan = cluster.settled().plan();
+    let first =
+        |kind| plan.apply.iter().find(|it| it.object.kind() == kind).unwrap().object.to_value().unwrap();
+    for kind in [ObjectKind::StatefulSet, ObjectKind::Deployment] {
+        let pod = &first(kind)["spec"]["template"];
+        let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+        assert_eq!(
+            [&metadata["labels"]["team"], &metadata["labels"]["app.kubernetes.io/part-of"]],
+            ["b", "shop"]
+        );
+        assert_eq!(spec["serviceAccountName"], "backups");
+        assert!(spec["containers"][0]["env"].as_array().unwrap().contains(&proxy));
+        let disposable =
+            &metadata["annotations"]["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"];
+        for volume in spec["volumes"].as_array().unwrap() {
+            let is_listed = disposable.as_str().unwrap().split(',').any(|name| volume["name"] == name);
+            assert_eq!(is_listed, volume["emptyDir"].is_object(), "{volume}");
+        }
+    }
+    let istiod = json!({"ports": [{"port": 15012, "protocol": "TCP"}],
+        "to": [{"namespaceSelector": {}, "podSelector": {"matchLabels": {"app": "istiod"}}}]});
+    assert!(first(ObjectKind::NetworkPolicy)["spec"]["egress"].as_array().unwrap().contains(&istiod));
+}
+
+#[test]
+fn wrong_accounts_variables_and_labels_name_their_field() {
+    let common = json!({"serviceAccountName": "Backups", "env": [{"name": "QUARTET_DATA"}],
+        "inheritedMetadata": {"labels": {"app.kubernetes.io/instance": "other"}}});
+    let common: CommonSpec = serde_json::from_value(common).unwrap();
+    let fields: Vec<_> = faults::of_pods(&common).into_iter().map(|fault| fault.field).collect();
+    assert_eq!(fields, ["spec.inheritedMetadata.labels", "spec.env", "spec.serviceAccountName"]);
+}
