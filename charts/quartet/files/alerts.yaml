@@ -71,6 +71,24 @@ groups:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: the keys {{ $labels.pattern }} fill the room for durable keys"
   - name: quartet-storagecluster
     rules:
+      - alert: QuartetStorageVolumeFilling
+        expr: storage_volume_used_bytes / storage_volume_limit_bytes > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the space for files is used"
+      - alert: QuartetStorageInodesFilling
+        expr: storage_volume_used_inodes / storage_volume_limit_inodes > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the inodes are used"
+      - alert: QuartetStorageNamesFilling
+        expr: storage_records_bytes / storage_records_limit_bytes > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the memory for names is used"
       - alert: QuartetCopiesFailing
         expr: max by (namespace, resource) (storage_queue_failed) > 0
         for: 15m

@@ -147,3 +147,13 @@ seccompProfile: {type: RuntimeDefault}
   to: {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end -}}
+
+{{/* Istio's sidecar gets its settings and certificates from this port. */}}
+{{- define "quartet.istiodRule" -}}
+- to:
+    - namespaceSelector: {}
+      podSelector:
+        matchLabels: {app: istiod}
+  ports:
+    - {port: 15012, protocol: TCP}
+{{- end -}}

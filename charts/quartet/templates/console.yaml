@@ -174,5 +174,6 @@ spec:
         - {port: 3306, protocol: TCP}
         - {port: 5432, protocol: TCP}
         - {port: 8300, protocol: TCP}
+    {{- include "quartet.istiodRule" . | nindent 4 }}
 {{- end }}
 {{- end }}

@@ -40,4 +40,5 @@ spec:
               app.kubernetes.io/managed-by: quartet
       ports:
         - {port: 8199, protocol: TCP}
+    {{- include "quartet.istiodRule" . | nindent 4 }}
 {{- end }}
