@@ -19,6 +19,7 @@ use super::expression::{
 };
 use super::local::Rest;
 use super::moved::Stored;
+use super::scan::Scan;
 
 /// A result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,8 +86,9 @@ impl Merge {
     pub fn partial(&self, output: &[Column]) -> Result<String, SqlError> {
         let mut select = self.select.clone();
         let Some(aggregated) = &self.aggregated else {
+            let prefix = Scan::of(&NodeEnum::SelectStmt(Box::new(select.clone()))).unused_prefix();
             for (at, extra) in self.sort_only(output)?.into_iter().enumerate() {
-                select.target_list.push(target(extra, &format!("quartet_{at}")));
+                select.target_list.push(target(extra, &format!("{prefix}{at}")));
             }
             // The first rows of the whole result are among the first rows of each shard.
             if let Some(count) = first_rows(&select)? {
@@ -146,7 +148,7 @@ impl Merge {
         };
         let mut columns = Vec::new();
         match &self.aggregated {
-            None => columns.extend((0..output.len()).map(|at| format!("c{at}"))),
+            None => columns.extend((0..output.len()).map(merged_column)),
             Some(_) => {
                 for node in &self.select.target_list {
                     columns.push(rewrite(value(node).ok_or_else(|| multi_shard_error("this column"))?)?);
@@ -157,7 +159,7 @@ impl Merge {
         let mut text = format!("SELECT {distinct}{} FROM {source}", columns.join(", "));
         if let Some(aggregated) = self.aggregated.as_ref().filter(|aggregated| !aggregated.groups.is_empty())
         {
-            let groups: Vec<String> = (0..aggregated.groups.len()).map(|at| format!("c{at}")).collect();
+            let groups: Vec<String> = (0..aggregated.groups.len()).map(merged_column).collect();
             let _ = write!(text, " GROUP BY {}", groups.join(", "));
         }
         if let (Some(having), Some(_)) = (&self.select.having_clause, &self.aggregated) {
@@ -189,7 +191,7 @@ impl Merge {
                 (None, Some(_)) => rewrite(expression)?,
                 (None, None) => {
                     sort_only += 1;
-                    format!("c{}", sort_only - 1)
+                    merged_column(sort_only - 1)
                 }
             };
             let direction = match sort.sortby_dir() {
@@ -287,7 +289,7 @@ impl Aggregated {
     fn rewrite(&self, node: &Node, partial: &[Column]) -> Result<Node, SqlError> {
         let text = comparable(node, self.table.as_deref())?;
         if let Some(at) = self.groups.iter().position(|group| *group == text) {
-            return parse(&format!("c{at}"));
+            return parse(&merged_column(at));
         }
         let mut at = self.groups.len();
         for (known, call) in &self.calls {
@@ -305,6 +307,11 @@ impl Aggregated {
         }
         Ok(node)
     }
+}
+
+/// A column of the partial results. Without its qualifier, ORDER BY would take it for an output, such as `c0::text`.
+fn merged_column(at: usize) -> String {
+    format!("q.c{at}")
 }
 
 fn only_table(select: &SelectStmt) -> Option<&str> {

@@ -88,6 +88,15 @@ impl Scan {
         scan
     }
 
+    /// A prefix for names that the router adds to the statement. No name that it refers to begins with it.
+    pub(crate) fn unused_prefix(&self) -> String {
+        let taken: BTreeSet<&str> =
+            self.words.iter().filter_map(|it| it.split_inclusive('_').next()).collect();
+        let numbered = (1..=taken.len()).map(|number| format!("quartet{number}_"));
+        let mut prefixes = std::iter::once("quartet_".to_owned()).chain(numbered);
+        prefixes.find(|it| !taken.contains(&it[..])).unwrap_or_default()
+    }
+
     fn note(&mut self, node: NodeRef<'_>) {
         let last = |parts: &[Node], is: fn(&str) -> bool| names(parts).last().is_some_and(|name| is(name));
         match node {

@@ -70,11 +70,7 @@ fn join(schema: &Schema, scan: &Scan, inner: &mut SelectStmt, item: &mut Node) -
     let is_sharded =
         matches!(schema.location(&own.range.schemaname, &own.range.relname), Location::Sharded(_));
     (rest == bare && is_sharded && own.alias() != outer.alias() && check(target).is_ok()).then_some(())?;
-    // Each join makes the statement's list of words longer, so this name is new.
-    let name = format!(
-        "quartet_groups_{}",
-        scan.words.iter().filter(|it| it.starts_with("quartet_groups_")).count()
-    );
+    let name = scan.unused_prefix();
     let (mut columns, mut on, mut filters) = (Vec::new(), Vec::new(), vec!["true".to_owned()]);
     for condition in conjuncts(inner.where_clause.as_deref()?) {
         if own.computes(condition) {
@@ -89,14 +85,14 @@ fn join(schema: &Schema, scan: &Scan, inner: &mut SelectStmt, item: &mut Node) -
         let is_same = grouped.oid == other.oid || (is_integer(grouped) && is_integer(other));
         (is_same && KeyType::of_oid(grouped.oid).is_some() && grouped.deterministic && other.deterministic)
             .then_some(())?;
-        on.push(format!("{name}.quartet_{} = {}", columns.len(), sql(right).ok()?));
+        on.push(format!("{name}.{name}{} = {}", columns.len(), sql(right).ok()?));
         columns.push(sql(left).ok()?);
     }
     let (groups, mut target) = (columns.join(", "), target.clone());
     read_aggregates(&mut target, &own, &name, &mut columns)?;
     (!on.is_empty() && columns.len() > on.len()).then_some(())?;
     let list: Vec<_> =
-        columns.iter().enumerate().map(|(at, column)| format!("{column} AS quartet_{at}")).collect();
+        columns.iter().enumerate().map(|(at, column)| format!("{column} AS {name}{at}")).collect();
     let joined = format!(
         "SELECT FROM {} LEFT JOIN (SELECT {} FROM {} WHERE ({}) GROUP BY {groups}) AS {name} ON {}",
         outer.sql(),
@@ -122,7 +118,7 @@ fn read_aggregates(node: &mut Node, own: &Table<'_>, name: &str, columns: &mut V
         }
     };
     parts(node)?.into_iter().all(|part| own.computes(part) && is_harmless(part)).then_some(())?;
-    let column = format!("{name}.quartet_{}", columns.len());
+    let column = format!("{name}.{name}{}", columns.len());
     columns.push(sql(node).ok()?);
     let value = if function == "count" { format!("coalesce({column}, 0)") } else { column };
     // The column of the result keeps its name.

@@ -17,7 +17,7 @@ SELECT 1 FROM home h LEFT JOIN orders o ON o.a = h.k AND o.b = 1 AND h.b = 2 WHE
 SELECT sum(a) FROM (SELECT a FROM orders ORDER BY b LIMIT 3) AS first
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT a, b AS quartet_0 FROM orders ORDER BY b LIMIT GREATEST(LEAST(3::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS result
-  -- Fetched: SELECT sum(a) FROM ( SELECT c0 AS "a" FROM (SELECT c0 FROM ((SELECT * FROM (SELECT a, b AS quartet_0 FROM orders ORDER BY b LIMIT GREATEST(LEAST(3::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) ORDER BY c1 LIMIT 3) AS merged (c0) ) AS first
+  -- Fetched: SELECT sum(a) FROM ( SELECT c0 AS "a" FROM (SELECT q.c0 FROM ((SELECT * FROM (SELECT a, b AS quartet_0 FROM orders ORDER BY b LIMIT GREATEST(LEAST(3::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) ORDER BY q.c1 LIMIT 3) AS merged (c0) ) AS first
 SELECT twice(a) FROM orders WHERE random() < 0.5 AND b = 1
   -- primary of [0, 1, 2]
   -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (b = 1)

@@ -36,7 +36,7 @@ SELECT a FROM orders o WHERE EXISTS (SELECT FROM events e WHERE e.k = o.k)
 SELECT count(*) FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY i.k
   -- any instance of [0, 1, 2]
   -- each: SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1
-  -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY c0
+  -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0
 SELECT 1 FROM orders, (SELECT a FROM countries LIMIT 1) c
   -- any instance of [0, 1, 2]
   -- from each: SELECT "orders"."a" FROM "orders" AS "orders"
@@ -47,7 +47,7 @@ SELECT 1 FROM orders, (SELECT a FROM countries LIMIT 1) c
 SELECT EXISTS (SELECT 1 FROM orders)
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT true FROM (SELECT 1 FROM orders) tested LIMIT GREATEST(LEAST(1::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS result
-  -- Fetched: SELECT EXISTS ( SELECT c0 AS "true" FROM (SELECT c0 FROM ((SELECT * FROM (SELECT true FROM (SELECT 1 FROM orders) tested LIMIT GREATEST(LEAST(1::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0) LIMIT 1) AS merged (c0) )
+  -- Fetched: SELECT EXISTS ( SELECT c0 AS "true" FROM (SELECT q.c0 FROM ((SELECT * FROM (SELECT true FROM (SELECT 1 FROM orders) tested LIMIT GREATEST(LEAST(1::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0) LIMIT 1) AS merged (c0) )
 SELECT a FROM home WHERE a > (SELECT max(a) FROM orders)
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT max(a) AS quartet_0 FROM orders) AS result
@@ -61,7 +61,7 @@ SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
   -- from one: SELECT "h"."k" FROM "home" AS "h"
-  -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_groups_0.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY c0) AS merged (c0, c1) ) quartet_groups_0 ON quartet_groups_0.quartet_0 = h.k
+  -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) quartet_ ON quartet_.quartet_0 = h.k
 
 INSERT INTO items SELECT * FROM orders WHERE a > 1 OR b > 1
   -- primary of [0, 1, 2]

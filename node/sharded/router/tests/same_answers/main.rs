@@ -179,6 +179,11 @@ fn two_shards_return_the_same_results_as_one_server_in_the_extended_protocol() {
 }
 
 #[test]
+fn names_mean_what_they_mean_on_one_server() {
+    shared().block_on(check("names.sql", false));
+}
+
+#[test]
 fn stored_code_gives_the_result_of_one_server_or_is_rejected() {
     shared()
         .block_on(async { tokio::join!(check("stored_code.sql", false), check("stored_code.sql", true)) });
