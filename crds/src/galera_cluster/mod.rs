@@ -13,7 +13,8 @@ use crate::{
     quantity::Bytes,
 };
 pub use status::{
-    CONDITIONS, GaleraClusterStatus, Grant, MemberState, MemberStatus, Operation, OperationKind, SteppedOver,
+    CONDITIONS, GaleraClusterStatus, Grant, MemberState, MemberStatus, Operation, OperationKind, Resync,
+    SteppedOver,
 };
 
 /// Multi-master MariaDB with Galera, behind HAProxy.
@@ -107,6 +108,9 @@ pub struct GaleraClusterSpec {
     /// How a new member receives a full copy of the data (SST).
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub sst: Sst,
+    /// If true, members compare their rows in the background, and the condition `Degraded` names tables that differ.
+    #[serde(default = "default_compare_rows")]
+    pub compare_rows: bool,
     #[serde(default)]
     pub recovery: RecoverySpec,
     /// Image of MariaDB. Default: the operator's setting.
@@ -122,6 +126,10 @@ pub struct GaleraClusterSpec {
 
 fn default_replicas() -> i32 {
     3
+}
+
+fn default_compare_rows() -> bool {
+    true
 }
 
 fn default_version() -> String {
@@ -142,6 +150,7 @@ impl Default for GaleraClusterSpec {
             databases: Vec::new(),
             users: Vec::new(),
             sst: Sst::default(),
+            compare_rows: default_compare_rows(),
             recovery: RecoverySpec::default(),
             image: None,
             resources: Resources::default(),

@@ -76,10 +76,25 @@ pub struct GaleraClusterStatus {
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
+    /// Progress of the annotation `quartet.dev/resync-from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resync: Option<Resync>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
+}
+
+/// A resync gives all other members a full copy of one member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Resync {
+    /// The value of the annotation.
+    pub request: String,
+    /// Members that still need their copy. A member gets a new incarnation with it.
+    #[serde(default)]
+    #[schemars(length(max = 16))]
+    pub pending: Vec<common::OperationMember>,
 }
 
 /// A member that a manual recovery continued without.

@@ -4,6 +4,7 @@
 mod backups;
 mod lost_hosts;
 mod manual_recovery;
+mod resync;
 mod rollouts;
 
 use quartet_crds::{

@@ -18,7 +18,7 @@ use quartet_crds::{
 
 use super::{
     GaleraClusters, LABEL, LiveCluster, MEMBER,
-    plan::{self, ClusterView, schema_reports},
+    plan::{self, ClusterView, resync, schema_reports},
     user_secrets,
 };
 use crate::{
@@ -57,6 +57,7 @@ pub fn status(
         )
     }));
     faults.extend(verdict.valid.iter().flat_map(|valid| user_secrets::faults(&valid.spec, seen)));
+    faults.extend(view.as_ref().and_then(|view| resync::fault(obj, view)));
     let verdict = Verdict::<GaleraClusters> { faults: &faults, ..*verdict };
     let observed = match &view {
         Some(view) => Conditions { view, common: CommonConditions::new(&verdict) }.observations(),
@@ -75,6 +76,7 @@ pub fn status(
         begun_from: before.begun_from.clone(),
         stepped_over: before.stepped_over.clone(),
         operation: before.operation.clone(),
+        resync: view.as_ref().map_or_else(|| before.resync.clone(), |view| resync::progress(obj, view)),
         ..GaleraClusterStatus::default()
     };
     if let Some(view) = &view {
@@ -271,11 +273,13 @@ impl Conditions<'_> {
 
     fn table_problem(&self) -> Option<(Reason, String)> {
         let view = self.view;
-        if !view.seen.differing_tables.is_empty() {
+        if view.valid.spec.compare_rows && !view.seen.differing_tables.is_empty() {
             let message = format!(
                 "The members have different rows in these tables: {}. Clients get different results, depending on \
-                 their member. See \"Members with different rows\" in docs/galera-cluster.md.",
-                list(&view.seen.differing_tables)
+                 their member. See \"Members with different rows\" in docs/galera-cluster.md. This command keeps the \
+                 rows of the member that it names, and overwrites those of the others: {}",
+                list(&view.seen.differing_tables),
+                resync::command(view)
             );
             return Some((Reason::RowsDiffer, message));
         }

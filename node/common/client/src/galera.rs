@@ -7,6 +7,7 @@
 //! | `POST /v1/drain` [`Drain`] | 8199, token | moves clients to other members. Expires unless repeated |
 //! | `GET /peer` | 8200 | [`PeerReport`] |
 //! | `POST /checksums` | 8200, token | checksums of some rows of a table, for the next member |
+//! | `GET /copy`, `/events`, `/sequences`, `/votes` | 8200, token | for other members: the ID of the last full copy, and state that Galera does not replicate |
 //! | `POST /proxy/leaves` | 8200 | the requesting proxy is shutting down: closes its connections when they are idle |
 
 use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
@@ -359,6 +360,29 @@ pub struct Settings {
     /// from this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stepped_over: Vec<u16>,
+}
+
+/// How members find and repair different rows. It has its own file beside the [`Settings`], because managers refuse
+/// unknown settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Consistency {
+    pub skip_comparison: bool,
+    pub resync: Option<ResyncOrder>,
+}
+
+impl Consistency {
+    pub const FILE: &str = "consistency.json";
+}
+
+/// Tells members to replace their data with a full copy of the source. Each then gets a new incarnation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ResyncOrder {
+    /// The ordinal of the source.
+    pub source: u16,
+    /// The incarnations to replace. Only the first one acts. The others serve no clients while they wait.
+    pub pending: Vec<Uuid>,
 }
 
 /// A manual recovery: the data got the UUID `history` and continued from `position`. A member with the earlier UUID that is not beyond

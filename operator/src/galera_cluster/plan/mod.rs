@@ -7,12 +7,14 @@
 mod drain;
 pub(crate) mod recover;
 mod restart;
+pub(super) mod resync;
 mod scale;
 mod settle;
 mod view;
 
 use std::time::Duration;
 
+use quartet_client::galera::Consistency;
 use quartet_crds::{conditions::Reason, galera_cluster::GaleraCluster};
 
 pub use settle::{schema_error, schema_reports};
@@ -32,8 +34,8 @@ const POLL_UNSYNCED: Duration = Duration::from_secs(1);
 
 type Plan = plan::Plan<Call>;
 
-/// The first step that is due is taken.
-const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 7] = [
+/// The first step that is due is taken. A resync and the steps of [`settle`] come after these.
+const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 6] = [
     restart::replace_dead,
     |view| view.valid.spec.common.hibernated.then(|| hibernate::step(&view.seen.members)),
     |view| {
@@ -44,23 +46,25 @@ const STEPS: [fn(&ClusterView<'_>) -> Option<Plan>; 7] = [
     scale::step,
     restart::roll,
     |view| rollout::wait_for_controller(&view.seen.members),
-    settle::step,
 ];
 
 pub fn next(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster, inputs: &Inputs) -> Plan {
     let view = ClusterView::new(obj, valid, seen, inputs);
-    let step = STEPS.iter().find_map(|step| step(&view)).unwrap_or_else(Plan::settled);
+    let step = STEPS.iter().find_map(|step| step(&view)).or_else(|| resync::step(obj, &view));
+    let step = step.or_else(|| settle::step(&view)).unwrap_or_else(Plan::settled);
     let members = view.pods_wanted();
     let most_serve = 2 * view.unsynced(members).len() < usize::from(members);
     let max_delay = if most_serve || valid.spec.common.hibernated { IDLE } else { POLL_UNSYNCED };
     let mut plan = step.backing_off(&view.status.conditions, inputs.now, max_delay);
     plan.taken = volumes::taken(&valid.parent.set(Some(MEMBER)), &seen.members);
-    children(&view, &mut plan);
+    let consistency =
+        Consistency { skip_comparison: !valid.spec.compare_rows, resync: resync::order(obj, &view) };
+    children(&view, &consistency, &mut plan);
     plan
 }
 
 /// Adds all children, and the deletion of those that the spec no longer asks for.
-fn children(view: &ClusterView<'_>, plan: &mut Plan) {
+fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) {
     let (valid, seen, inputs) = (view.valid, view.seen, view.inputs);
     let fresh = inputs.secret.as_str();
     let members = view.pods_wanted();
@@ -68,10 +72,13 @@ fn children(view: &ClusterView<'_>, plan: &mut Plan) {
     let history = view.history_start();
     let passwords = build::secrets::passwords(valid, seen, fresh, inputs.now);
     let stats = build::secrets::stats(valid, seen, fresh);
-    let settings = build::settings::text(valid, addressed, &history);
-    let annotated = build::pod_annotations(valid, seen, &settings, &passwords, &stats);
+    let mut settings = build::settings::settings(valid, addressed, &history);
+    let files = settings.data.get_or_insert_default();
+    files.insert(Consistency::FILE.to_owned(), serde_json::json!(consistency).to_string());
+    let mounted: String = files.values().map(String::as_str).collect();
+    let annotated = build::pod_annotations(valid, seen, &mounted, &passwords, &stats);
     let mut apply = vec![
-        Child::new(build::settings::settings(valid, addressed, &history)),
+        Child::new(settings),
         Child::new(passwords),
         Child::new(stats),
         Child::new(admin(&valid.parent, seen.members.secret.as_ref(), fresh)),

@@ -147,5 +147,6 @@ fn tables_whose_rows_differ_are_named() {
     let (degraded, reason, message) = condition(&status, Type::Degraded);
     assert_eq!((degraded.as_str(), reason.as_str()), ("True", "RowsDiffer"));
     assert!(message.contains("beauty.a."), "{message}");
+    assert!(message.ends_with("galeracluster/shop quartet.dev/resync-from=shop-0"), "{message}");
     assert_eq!(condition(&status, Type::Ready).0, "True");
 }
