@@ -11,22 +11,22 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderValue, Method, Response, StatusCode, Uri, request::Builder};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::Digest as _;
-use object_store::ClientOptions;
-use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::aws::{AwsAuthorizer, AwsCredential, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use object_store::{ClientOptions, StaticCredentialProvider};
 use reqwest::Certificate;
 use tokio::time::Instant;
 
+use crate::environment::Environment;
 use crate::{Backups, Bucket, Error};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Also limits the upload of one object, because the answer follows it.
 const READ_TIMEOUT: Duration = Duration::from_mins(2);
-const PATIENCE: Duration = Duration::from_mins(5);
+const RETRY_TIME: Duration = Duration::from_mins(5);
 /// Long enough for the bucket's own failover. A request that fails for longer is reported.
-const SHORT_PATIENCE: Duration = Duration::from_secs(15);
+const SHORT_RETRY_TIME: Duration = Duration::from_secs(15);
 const ATTEMPTS_MIN: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -53,6 +53,7 @@ pub(crate) type Followed = (Backups, fn(&Backups) -> Option<Bucket>);
 #[derive(Clone)]
 pub(crate) struct Connection {
     followed: Option<Followed>,
+    environment: Arc<Environment>,
     access: Arc<Mutex<Access>>,
     pub(crate) answers: tokio::sync::watch::Sender<u32>,
 }
@@ -60,6 +61,7 @@ pub(crate) struct Connection {
 #[derive(Clone)]
 struct Access {
     s3: Bucket,
+    credentials: AwsCredentialProvider,
     http: HttpClient,
     has_worked: bool,
 }
@@ -79,9 +81,13 @@ pub(crate) fn is_same_place(one: &Bucket, other: &Bucket) -> bool {
 }
 
 impl Connection {
-    pub(crate) fn new(s3: &Bucket, followed: Option<Followed>) -> Result<Self, Error> {
-        let access = Arc::new(Mutex::new(Access::new(s3.clone())?));
-        Ok(Self { followed, access, answers: tokio::sync::watch::Sender::new(0) })
+    pub(crate) fn new(
+        s3: &Bucket,
+        followed: Option<Followed>,
+        environment: Arc<Environment>,
+    ) -> Result<Self, Error> {
+        let access = Arc::new(Mutex::new(Access::new(s3.clone(), &environment)?));
+        Ok(Self { followed, environment, access, answers: tokio::sync::watch::Sender::new(0) })
     }
 
     /// See [`crate::Folder::send`].
@@ -113,12 +119,13 @@ impl Connection {
             };
             attempts += 1;
             let settings = self.settings();
-            let patience = if settings.is_some() { PATIENCE } else { SHORT_PATIENCE };
+            let retry_time = if settings.is_some() { RETRY_TIME } else { SHORT_RETRY_TIME };
             let is_replaced = settings.is_some_and(|s3| s3 != access.s3);
-            if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > patience) {
+            if !(is_transient || is_replaced) || (attempts >= ATTEMPTS_MIN && began.elapsed() > retry_time) {
                 return Err(Error::new(why));
             }
-            if let Some((backups, _)) = self.followed.as_ref().filter(|_| began.elapsed() > SHORT_PATIENCE) {
+            if let Some((backups, _)) = self.followed.as_ref().filter(|_| began.elapsed() > SHORT_RETRY_TIME)
+            {
                 _reported =
                     Some(backups.report_retry(format!("cannot use {:?}: {why}; trying again", access.s3)));
             }
@@ -137,7 +144,7 @@ impl Connection {
         let settings = self.settings();
         let mut access = self.access();
         if let Some(s3) = settings.filter(|s3| *s3 != access.s3) {
-            *access = Access::new(s3)?;
+            *access = Access::new(s3, &self.environment)?;
         }
         Ok(access.clone())
     }
@@ -148,10 +155,9 @@ impl Connection {
 }
 
 impl Access {
-    fn new(s3: Bucket) -> Result<Self, Error> {
-        // object_store panics on values that are not valid in a URL or a header.
+    fn new(s3: Bucket, environment: &Environment) -> Result<Self, Error> {
         let words = [&s3.bucket, &s3.region, &s3.access_key_id].into_iter().chain(&s3.session_token);
-        if !words.flat_map(|word| word.bytes()).all(|byte| byte.is_ascii_graphic()) {
+        if !are_visible(words) {
             return Err(Error::new(
                 "bucket, region, key ID and token may contain only visible ASCII characters",
             ));
@@ -160,20 +166,31 @@ impl Access {
             Some(ca) => Certificate::from_pem_bundle(ca.as_bytes()),
             None => public_cas().map(Certificate::from_der).collect(),
         };
-        let http = quartet_client::http()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .timeout(PATIENCE);
+        let http = environment.http(&s3.endpoint)?.read_timeout(READ_TIMEOUT).timeout(RETRY_TIME);
         let http = cas.and_then(|cas| http.tls_certs_only(cas).build());
         let http = http.map_err(|error| Error::caused(format!("cannot use {s3:?}"), &error))?;
-        Ok(Self { s3, http: HttpClient::new(http), has_worked: false })
+        let credentials = if s3.access_key_id.is_empty() && s3.secret_access_key.is_empty() {
+            environment.role(&s3)?
+        } else {
+            let Bucket { access_key_id: key_id, secret_access_key: secret_key, session_token: token, .. } =
+                s3.clone();
+            Arc::new(StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token }))
+        };
+        Ok(Self { s3, credentials, http: HttpClient::new(http), has_worked: false })
+    }
+
+    async fn credential(&self) -> Result<Arc<AwsCredential>, String> {
+        let credential = self.credentials.get_credential().await.map_err(|error| root_cause(&error))?;
+        let is_valid = are_visible(credential.token.iter().chain([&credential.key_id]));
+        is_valid.then_some(credential).ok_or_else(|| "they contain invalid characters".to_owned())
     }
 
     async fn attempt(&self, mut request: HttpRequest, sha256: &[u8]) -> Result<HttpResponse, Failure> {
-        let Bucket { access_key_id: key_id, secret_access_key: secret_key, session_token: token, .. } =
-            self.s3.clone();
-        AwsAuthorizer::new(&AwsCredential { key_id, secret_key, token }, "s3", &self.s3.region)
+        let credential = self.credential().await.map_err(|why| Failure {
+            why: format!("cannot get the credentials of the cloud role: {why}"),
+            is_transient: true,
+        })?;
+        AwsAuthorizer::new(&credential, "s3", &self.s3.region)
             .try_authorize(&mut request, Some(sha256))
             .map_err(|error| Failure { why: root_cause(&error), is_transient: false })?;
         let root = match (request.method(), request.uri().query()) {
@@ -236,6 +253,11 @@ async fn with_checksum(request: HttpRequest) -> Result<(HttpRequest, Vec<u8>), a
         Ok((HttpRequest::from_parts(head, body.into()), sha256))
     };
     tokio::task::spawn_blocking(hash).await?
+}
+
+/// object_store panics on values that are not valid in a URL or a header.
+fn are_visible<'a>(words: impl Iterator<Item = &'a String>) -> bool {
+    words.flat_map(|word| word.bytes()).all(|byte| byte.is_ascii_graphic())
 }
 
 fn tag<'a>(text: &'a str, name: &str) -> Option<&'a str> {

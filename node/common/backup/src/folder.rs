@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 use crate::connection::{Connection, Followed, root_cause};
+use crate::environment::Environment;
 use crate::{Bucket, Error};
 
 const PACED_BYTES_PER_SECOND: u32 = 32 << 20;
@@ -46,14 +47,18 @@ pub struct Object {
 impl Folder {
     /// The folder of the bucket's prefix. Makes no request. Later ones are repeated for 15 s; see [`crate::Backups::open`].
     pub fn open(s3: &Bucket) -> Result<Self, Error> {
-        Self::connect(s3, None)
+        Self::connect(s3, None, Environment::of_process())
     }
 
-    pub(crate) fn connect(s3: &Bucket, followed: Option<Followed>) -> Result<Self, Error> {
+    pub(crate) fn connect(
+        s3: &Bucket,
+        followed: Option<Followed>,
+        environment: Arc<Environment>,
+    ) -> Result<Self, Error> {
         let unusable =
             |error: &(dyn std::error::Error + 'static)| Error::caused(format!("cannot use {s3:?}"), error);
         let endpoint = reqwest::Url::parse(&s3.endpoint).map_err(|error| unusable(&error))?;
-        let connection = Connection::new(s3, followed)?;
+        let connection = Connection::new(s3, followed, environment)?;
         let answers = connection.answers.clone();
         // The connection signs and repeats. With a key, object_store sets up no other source of credentials.
         let builder = AmazonS3Builder::new()
@@ -61,8 +66,8 @@ impl Folder {
             .with_endpoint(endpoint.as_str().trim_end_matches('/'))
             .with_region(&s3.region)
             .with_bucket_name(&s3.bucket)
-            .with_access_key_id(&s3.access_key_id)
-            .with_secret_access_key(&s3.secret_access_key)
+            .with_access_key_id("unused")
+            .with_secret_access_key("unused")
             .with_skip_signature(true)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let store = Arc::new(builder.build().map_err(|error| unusable(&error))?);

@@ -4,6 +4,7 @@
 //! PREFIX/CLUSTER/BACKUP/started          written first, deleted first
 //! PREFIX/CLUSTER/BACKUP/PART/00000000…   each part in pieces of 8 MiB
 //! PREFIX/CLUSTER/BACKUP/manifest.json    written last
+//! PREFIX/CLUSTER/BACKUP/verifying/…      how far it has been read back
 //! PREFIX/CLUSTER/BACKUP/verified         or `damaged`: the result of reading it back
 //! PREFIX/CLUSTER/…                       what a kind shares between its backups
 //! ```
@@ -21,12 +22,15 @@
 //! Knows no kind, and nothing about Kubernetes.
 
 mod agent;
+mod bookmark;
 pub mod catalog;
 mod checker;
 mod connection;
+mod environment;
 mod folder;
 mod inventory;
 mod parts;
+mod role;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -34,6 +38,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use async_trait::async_trait;
+pub use bookmark::Bookmark;
 pub use connection::public_cas;
 pub use folder::{Folder, Object};
 pub use parts::{Manifest, Reader, Writer};
@@ -63,7 +68,7 @@ pub trait Source: Send + Sync + 'static {
 
     /// Reads back what the backup needs beside its parts; [`Reader::cluster`] is [paced](Folder::paced). `verified` is
     /// another backup that has passed. [`Error::Failed`] leads to another attempt, and any other error marks the backup
-    /// as damaged for good. May run during a backup, and may be dropped.
+    /// as damaged for good. May run during a backup, and may be dropped: see [`Reader::bookmark`].
     async fn verify(&self, _backup: &Reader, _verified: Option<&Reader>) -> Result<(), Error> {
         Ok(())
     }

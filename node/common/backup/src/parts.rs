@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::{JoinError, JoinSet};
 
+use crate::bookmark::{Bookmark, Bookmarks};
 use crate::{Error, Folder, Object};
 
 pub(crate) const STARTED: &str = "started";
@@ -59,6 +60,7 @@ pub struct Reader {
     stored_at: Timestamp,
     verified: Option<Timestamp>,
     damage: Option<String>,
+    bookmarks: Bookmarks,
 }
 
 impl Writer {
@@ -130,8 +132,7 @@ impl Writer {
     pub async fn complete(mut self, details: Value) -> Result<Reader, Error> {
         let (manifest, now) = (&mut self.manifest, Timestamp::now());
         (manifest.details, manifest.summary.completed_at) = (details, now.max(manifest.summary.started_at));
-        let line = json!(manifest).to_string();
-        let text = format!("{line}\n{}\n", seal(&line));
+        let text = sealed(&json!(manifest).to_string());
         self.cluster.child(self.name()).put(MANIFEST, text).await?;
         Reader::open(self.cluster.clone(), self.name()).await
     }
@@ -143,9 +144,7 @@ impl Reader {
         let folder = cluster.child(name);
         let damaged = |name: &str| Error::Damaged(folder.child(name).to_string());
         let text = folder.get(MANIFEST).await?;
-        let lines = std::str::from_utf8(&text).ok().and_then(|text| text.trim_end().split_once('\n'));
-        let (line, _) =
-            lines.filter(|(line, sealed)| seal(line) == *sealed).ok_or_else(|| damaged(MANIFEST))?;
+        let line = unsealed(&text).ok_or_else(|| damaged(MANIFEST))?;
         let manifest = serde_json::from_str::<Manifest>(line).ok().filter(|it| it.format == FORMAT);
         let manifest =
             manifest.ok_or_else(|| Error::new(format!("{folder} needs a newer version of Quartet")))?;
@@ -169,7 +168,8 @@ impl Reader {
         let verified = objects.get(VERIFIED).map(|it| it.modified.max(manifest.summary.completed_at));
         let cause = if objects.contains_key(DAMAGED) { Some(folder.get(DAMAGED).await?) } else { None };
         let damage = cause.map(|it| String::from_utf8_lossy(&it).chars().take(CAUSE_CHARS_MAX).collect());
-        Ok(Self { cluster, manifest: Arc::new(manifest), stored_at, verified, damage })
+        let bookmarks = Bookmarks::among(objects.into_keys());
+        Ok(Self { cluster, manifest: Arc::new(manifest), stored_at, verified, damage, bookmarks })
     }
 
     /// When the manifest was written, by the bucket's clock.
@@ -213,22 +213,36 @@ impl Reader {
         into.flush().await.map_err(unwritten)
     }
 
-    /// Checks all pieces, one at a time.
+    /// Where the verification of a sequence of objects continues. `name`: a word for this sequence.
+    pub async fn bookmark(&self, name: &str) -> Result<Bookmark, Error> {
+        self.bookmarks.open(self.folder(), name).await
+    }
+
+    /// Checks the pieces that no earlier attempt has checked, one at a time.
     pub(crate) async fn read_back(&self) -> Result<(), Error> {
         for (part, pieces) in &self.manifest.parts {
+            let mut bookmark = self.bookmark(&format!("parts/{part}")).await?;
             for (number, piece) in pieces.iter().enumerate() {
-                piece.clone().read(self.folder(), key(part, number)).await?;
+                let key = key(part, number);
+                if key.as_str() > bookmark.start() {
+                    piece.clone().read(self.folder(), key.clone()).await?;
+                    bookmark.advance(&key).await?;
+                }
             }
         }
         Ok(())
     }
 
     pub(crate) async fn mark_verified(&self) -> Result<(), Error> {
-        self.folder().put(VERIFIED, format!("{}\n", Timestamp::now())).await
+        self.folder().put(VERIFIED, format!("{}\n", Timestamp::now())).await?;
+        self.bookmarks.remove(&self.folder()).await;
+        Ok(())
     }
 
     pub(crate) async fn mark_damaged(&self, why: &str) -> Result<(), Error> {
-        self.folder().put(DAMAGED, why.to_owned()).await
+        self.folder().put(DAMAGED, why.to_owned()).await?;
+        self.bookmarks.remove(&self.folder()).await;
+        Ok(())
     }
 
     /// `cluster`: the same folder, opened in another way.
@@ -268,6 +282,17 @@ impl Manifest {
 
 fn key(part: &str, number: usize) -> String {
     format!("{part}/{number:08}")
+}
+
+/// The line, and a second one with its checksum.
+pub(crate) fn sealed(line: &str) -> String {
+    format!("{line}\n{}\n", seal(line))
+}
+
+/// The first line, if it has the checksum in the second.
+pub(crate) fn unsealed(text: &[u8]) -> Option<&str> {
+    let (line, checksum) = std::str::from_utf8(text).ok()?.trim_end().split_once('\n')?;
+    (seal(line) == checksum).then_some(line)
 }
 
 fn seal(line: &str) -> String {

@@ -10,6 +10,7 @@ use quartet_supervise::files::{self, FileError};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use crate::environment::Environment;
 use crate::{Bucket, Chosen, Error, Folder, Reader, Restore, Source, Target, agent, catalog};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -28,7 +29,13 @@ impl Backups {
     /// Reads the files in this folder now, and then every second. Both may be missing.
     pub fn follow(folder: &Path) -> Result<Self, FileError> {
         let (target, restore) = (folder.join(BACKUP_FILE), folder.join(RESTORE_FILE));
-        let files = files::follow(move || Ok((optional(&target)?, optional(&restore)?)))?;
+        let files = files::follow(move || {
+            let (mut target, mut restore) = (optional::<Target>(&target)?, optional::<Restore>(&restore)?);
+            for s3 in target.iter_mut().map(|it| &mut it.s3).chain(restore.iter_mut().map(|it| &mut it.s3)) {
+                Environment::of_process().complete(s3);
+            }
+            Ok((target, restore))
+        })?;
         Ok(Self { files, restore_error: Arc::default(), retry: Arc::default() })
     }
 
@@ -44,12 +51,20 @@ impl Backups {
     /// The prefix of [`Self::target`]. While the settings name this place, each request is repeated for 5 minutes, with
     /// their current key.
     pub fn open(&self, s3: &Bucket) -> Result<Folder, Error> {
-        Folder::connect(s3, Some((self.clone(), |backups| backups.target().map(|it| it.s3))))
+        Folder::connect(
+            s3,
+            Some((self.clone(), |backups| backups.target().map(|it| it.s3))),
+            Environment::of_process(),
+        )
     }
 
     /// Like [`Self::open`], for [`Self::restore`].
     pub fn open_restore(&self, s3: &Bucket) -> Result<Folder, Error> {
-        Folder::connect(s3, Some((self.clone(), |backups| backups.restore().map(|it| it.s3))))
+        Folder::connect(
+            s3,
+            Some((self.clone(), |backups| backups.restore().map(|it| it.s3))),
+            Environment::of_process(),
+        )
     }
 
     /// Waits for a change since the last call.

@@ -1,3 +1,5 @@
+mod role;
+
 use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
@@ -153,6 +155,34 @@ async fn retention_without_a_source_keeps_the_last_readable_and_the_last_verifie
     second.mark_verified().await.unwrap();
     take(4).await;
     keeps(&[4, 2], 0).await;
+}
+
+/// No attempt lasts long enough to read all pieces.
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_verification_continues_and_skips_no_piece() {
+    for seed in 0..8 {
+        let (mut random, prefix) = (fastrand::Rng::with_seed(seed), Folder::in_memory());
+        begin(&prefix, "a", 1, &vec![7; 45_000]).await.complete(json!({})).await.unwrap();
+        let (folder, is_damaged) = (prefix.child("a").child(&name("a", 1)), seed % 4 > 0);
+        folder.put("verifying/parts/data", "data/99999999\nno checksum").await.unwrap();
+        if is_damaged {
+            let piece = random.usize(1..5) * 100 + random.usize(..3) - 1;
+            folder.put(&format!("data/{piece:08}"), vec![8; 100]).await.unwrap();
+        }
+        let mut attempts = 0;
+        let (backup, read) = loop {
+            attempts += 1;
+            assert!(attempts <= 5, "seed {seed}");
+            let backup = catalog::open(&prefix.paced(), &name("a", 1)).await.unwrap();
+            let time = std::time::Duration::from_millis(random.u64(1300..2500));
+            if let Ok(read) = tokio::time::timeout(time, backup.read_back()).await {
+                break (backup, read);
+            }
+        };
+        assert_eq!(read.is_err(), is_damaged, "seed {seed}");
+        backup.mark_verified().await.unwrap();
+        assert_eq!(folder.folders().await.unwrap(), ["data"]);
+    }
 }
 
 struct Hanging;

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use quartet_backup::{Error, Folder};
+use quartet_backup::{Bookmark, Error, Folder};
 use ruzstd::decoding::StreamingDecoder;
 use sha1::{Digest, Sha1};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -78,12 +78,20 @@ impl Store {
 
     /// Reads the base backup and the WAL up to the mark, and compares all checksums.
     pub async fn verify(&self, label: &str, mark: &Mark) -> Result<(), Error> {
+        self.verify_from(Bookmark::default(), label, mark).await
+    }
+
+    /// The same, without the objects of the base backup that an earlier attempt has checked.
+    pub async fn verify_from(&self, mut bookmark: Bookmark, label: &str, mark: &Mark) -> Result<(), Error> {
         let (contents, folder) = (self.complete_contents(label).await?, self.bases.child(label));
         if let Some(damage) = contents.damage() {
             return Err(Error::Unusable(format!("shard {}: {damage}", mark.stanza.shard())));
         }
         for (name, files) in &contents.objects {
-            verify_object(&folder, name, files).await?;
+            if name.as_str() > bookmark.start() {
+                verify_object(&folder, name, files).await?;
+                bookmark.advance(name).await?;
+            }
         }
         let wal = self.segments().await?;
         if let Some(name) = history(mark) {
