@@ -11,7 +11,7 @@
 //! | `leader` | what only the leader starts: upgrades, rebalancing, expiry |
 //! | `backup` | sends blocks to a bucket, and fetches them from there |
 //! | `mysql` | the copy of the metadata in MySQL |
-//! | `memory` | limits of files and transfers |
+//! | `memory`, `usage` | limits of files and transfers; warnings before they are reached |
 //! | `service`, `s3` | HTTP for clients and the operator; S3 |
 //!
 //! A file exists only after a majority of its copies is on disk. Not in this crate: consensus, Kubernetes.
@@ -39,6 +39,7 @@ mod service;
 mod storage;
 mod sweep;
 mod upload;
+mod usage;
 
 pub use run::{COPIES_MAX, RunError, S3, Settings, start, start_with_hosts, start_with_public};
 pub use s3::{check_s3_domains, check_s3_settings};

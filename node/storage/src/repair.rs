@@ -18,8 +18,8 @@ use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
 use crate::naming::File;
 use crate::naming::message::{Copy, Failed, Progress, Work, WorkList, answer, command, query};
 use crate::read::Reader;
-use crate::scrub;
 use crate::storage::Storage;
+use crate::{backup, scrub};
 
 /// Copies fetched at the same time.
 const PARALLEL_COPIES: usize = 8;
@@ -29,6 +29,8 @@ const BATCH_SIZE: u32 = 128;
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// How often to ask whether deleted blocks are still needed for a backup or a download.
 const STILL_NEEDED_MS: u64 = 1000;
+/// How often to ask whether another member has downloaded a block of a restore.
+const DOWNLOADED_MS: u64 = 250;
 /// With this much room, a volume of any size is not almost full.
 const ENOUGH_FREE_BYTES: u64 = 4 << 30;
 const RETRY_WITHOUT_LEADER: Duration = Duration::from_secs(1);
@@ -113,9 +115,16 @@ impl Repair {
             let has_advanced = cursor.is_some() && !waits_for_backup;
             removed_after = cursor.unwrap_or(removed_after);
             after = list.copy.last().map_or(after, |file| file.key.clone());
+            let queued = list.copy.len();
+            list.copy.retain(|file| {
+                !File::read(file.clone()).is_some_and(|file| backup::is_left_to_another(storage, &file))
+            });
+            if list.copy.len() < queued {
+                next_due = Some(next_due.unwrap_or(u64::MAX).min(now_ms() + DOWNLOADED_MS));
+            }
             let more = list.more;
             if list.copy.is_empty() && list.remove.is_empty() {
-                if more && has_advanced {
+                if more && (has_advanced || queued > 0) {
                     continue;
                 }
                 return Ok((failures, next_due));

@@ -25,7 +25,7 @@ use crate::naming::View;
 use crate::naming::message::NodeSummary;
 use crate::pins::Pins;
 use crate::repair::Repair;
-use crate::{Settings, backup, leader, mysql, s3, scrub, service, sweep};
+use crate::{Settings, backup, leader, mysql, s3, scrub, service, sweep, usage};
 
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The member that receives an upload ends it if its client is too slow. The slowest client that it accepts needs
@@ -198,6 +198,7 @@ impl Role for Storage {
 
     fn register(&self, _: &Report, registry: &mut Registry) {
         self.metrics.register(&self.view, &self.memory, registry);
+        usage::register(&self.store, registry);
         self.mysql.register(registry);
     }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::HttpClient;
 use quartet_backup::{Folder, Restore, Target, catalog};
 use quartet_client::StorageClient;
 use quartet_client::storage::FileEntry;
@@ -14,7 +16,8 @@ use super::model::{Model, Values};
 use super::{
     Remote, back_up_again, choose_backup, launch, own_bucket, restore_error, restored, with_wrong_key,
 };
-use crate::bucket::{back_up, checked, set_restore, set_target};
+use crate::bucket::{back_up, checked, set_restore, set_target, start_backup};
+use crate::faulty_bucket::Fault;
 
 const ROLE: &[&str] = &["storage"];
 const EMPTY: u64 = 0;
@@ -215,6 +218,52 @@ async fn deleted_blocks_wait_for_the_backup_and_the_bucket_gets_each_block_once(
     set_target(old.folder(), &own);
     let error = back_up(&admin, &own).await.unwrap_err();
     assert!(error.contains("a bucket of this cluster"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verification_resumes_and_a_restore_downloads_once_and_disables_lifecycle_rules() {
+    const BLOCKS: usize = 150;
+    let remote = Remote::start("storagecluster").await;
+    let target = remote.target("old");
+    let mut old = start(1, &target).await;
+    let (bucket, downloads) = (objects(&old, 0), || remote.proxy.count(&["GET", "/blocks/"]));
+    let put = async |number: usize| bucket.put(&number.to_string(), content(3)).await;
+    futures::future::try_join_all((0..BLOCKS).map(put)).await.unwrap();
+    let rules = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>\
+                 </LifecycleConfiguration>";
+    let lifecycle = async |members: &Cluster, method: &str, body: &str| {
+        let s3 = own_bucket(members, 0);
+        let key = AwsCredential { key_id: s3.access_key_id, secret_key: s3.secret_access_key, token: None };
+        let request = axum::http::Request::builder().method(method).uri(s3.endpoint + "/data?lifecycle");
+        let mut request = request.header("content-length", body.len()).body(body.to_owned().into()).unwrap();
+        AwsAuthorizer::new(&key, "s3", &s3.region).try_authorize(&mut request, None).unwrap();
+        let answer = HttpClient::new(quartet_client::http().build().unwrap()).execute(request).await.unwrap();
+        String::from_utf8(answer.into_body().bytes().await.unwrap().into()).unwrap()
+    };
+    assert_eq!(lifecycle(&old, "PUT", rules).await, "");
+
+    remote.proxy.rules().always = Some(("/verified".into(), Fault::Unavailable));
+    let name = start_backup(&old.admin(0), &target).await;
+    until("all blocks are read", async || (remote.proxy.count(&["/verified"]) > 0).then_some(())).await;
+    old.start_member(0);
+    remote.proxy.rules().always = None;
+    let verified =
+        async || old.admin(0).checked_backups(Some(true)).await.ok()?.checks.verified.remove(&name);
+    until("the backup is verified", verified).await;
+    let before = downloads();
+    assert!((BLOCKS..BLOCKS + 100).contains(&before), "{before} downloads");
+
+    let restore = remote.restore(&name);
+    let new = launch(&["storage", "--health-timeout", "1m"], 3, Founder::Peers, Some(&restore));
+    choose_backup(&new, &restore).await;
+    new.all_ready().await;
+    assert_eq!([downloads() - before, blocks(&new, 0), blocks(&new, 1), blocks(&new, 2)], [BLOCKS; 4]);
+    let disabled = async |member| new.admin(member).storage_warnings().await.unwrap().disabled_rules;
+    assert_eq!([disabled(0).await, disabled(2).await], [["data"]; 2]);
+    assert!(lifecycle(&new, "GET", "").await.contains("<Status>Disabled<"));
+    assert_eq!(lifecycle(&new, "PUT", rules).await, "");
+    assert!(lifecycle(&new, "GET", "").await.contains("<Status>Enabled<"));
+    until("the warning ends", async || disabled(2).await.is_empty().then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 mod hosts;
 pub(crate) mod tools;
+mod usage;
 
 use std::process::Command;
 

@@ -5,6 +5,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import unittest
@@ -233,6 +234,33 @@ class Promises(unittest.TestCase):
         s3.put_bucket_tagging(Bucket=B, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         self.assertEqual(s3.get_bucket_tagging(Bucket=B)["TagSet"], [{"Key": "a", "Value": "b"}])
 
+    def test_parameters_of_the_application_are_ignored(self):
+        for query in ["v=2", "1700000000", "utm_source=a&x-user=b"]:
+            self.assertEqual(signed("PUT", f"/{B}/linked?{query}", query.encode()).status, 200)
+            self.assertEqual(signed("DELETE", f"/{B}/linked?{query}").status, 501)
+            self.assertEqual(signed("HEAD", f"/{B}/linked?{query}").status, 200)
+            self.assertEqual(signed("GET", f"/{B}/linked?{query}").data, query.encode())
+        for query in ["uploadid=1", "versionId=1", "x-amz-server-side-encryption=AES256", "append"]:
+            self.assertEqual(signed("PUT", f"/{B}/linked?{query}").status, 501, query)
+
+    def test_an_unknown_part_at_any_place_of_a_lifecycle_rule_is_refused(self):
+        s3.create_bucket(Bucket="strict")
+        valid = (
+            '<LifecycleConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Rule><ID>a</ID><Status>Enabled</Status><Filter><And>'
+            "<Prefix>a&amp;b</Prefix><Tag><Key>k</Key><Value>v</Value></Tag><ObjectSizeLessThan>9</ObjectSizeLessThan></And></Filter>"
+            "<Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"
+        )
+        for tag in re.finditer("<[^>]*>", valid):
+            end, parts = tag.end(), ["<Other/>", "<Other>a</Other>", "<Filter/>", "<![CDATA[a]]>", "<?Prefix a?>"]
+            parts += ["a/", "&#97;"] if valid[end : end + 1] in "<" else []
+            changed = [valid[:end] + part + valid[end:] for part in parts]
+            changed += [valid[: end - 1] + part + valid[end - 1 :] for part in [' Prefix="a/"', " a", ' xmlns:p="b" p:Prefix="a"']]
+            for xml in changed:
+                self.assertEqual(signed("PUT", "/strict?lifecycle", xml.encode()).status, 400, xml)
+        saved = '\ufeff<?xml version="1.0"?>\r\n<!-- a > b -->' + valid.replace("><", ">\r\n  <") + "\r\n"
+        for xml in [valid, saved]:
+            self.assertEqual(signed("PUT", "/strict?lifecycle", xml.encode()).data, b"")
+
     def test_lifecycle_rules_delete_only_what_they_name(self):
         def listed():
             return [it["Key"] for it in s3.list_objects_v2(Bucket="aging")["Contents"]]
@@ -244,7 +272,9 @@ class Promises(unittest.TestCase):
         past = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>"
         filters = ["tmp/", "<prefix>tmp/</prefix>", "<Prefix><![CDATA[tmp/]]></Prefix>", "<Tag/>", "<And><Tags><Key>a</Key></Tags></And>"]
         ends = ["<Days>0</Days>", "<Days>-1</Days>", "<Days>1y</Days>", "<Days>1,000</Days>", "<Date>2020-01-01T01:00:00Z</Date>", "<Date>0001-01-01T00:00:00Z</Date>", ""]
-        for wrong in [f"<Filter>{it}</Filter>{past}" for it in filters] + [f"<Expiration>{it}</Expiration>" for it in ends]:
+        filters += ["<And/>"]
+        ends += [f"{it}<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>" for it in ["<Days>1</Days>", "<Date>2020-01-01T00:00:00Z</Date>"]]
+        for wrong in [f'<Filter Prefix="none/"/>{past}'] + [f"<Filter>{it}</Filter>{past}" for it in filters] + [f"<Expiration>{it}</Expiration>" for it in ends]:
             xml = f"<LifecycleConfiguration><Rule><Status>Enabled</Status>{wrong}</Rule></LifecycleConfiguration>"
             self.assertEqual(signed("PUT", "/aging?lifecycle", xml.encode()).status, 400, wrong)
         rules = [

@@ -21,7 +21,9 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use pool::Pool;
-pub(crate) use restore::{clear_error_at_end, has_all_members, refusal, refuse_while_restoring};
+pub(crate) use restore::{
+    clear_error_at_end, has_all_members, is_left_to_another, refusal, refuse_while_restoring,
+};
 
 use crate::names::NamingError;
 use crate::naming::message::{ObjectRead, Reason};

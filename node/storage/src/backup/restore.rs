@@ -1,5 +1,5 @@
 //! A restored cluster starts with all names and no copies. Rebalancing queues the copies as for new members, and the
-//! repair fetches them from the bucket. The cluster serves clients when the queue is empty.
+//! repair fetches the first of each block from the bucket. The cluster serves clients when the queue is empty.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -70,6 +70,15 @@ pub(crate) async fn clear_error_at_end(storage: &Storage) {
     storage.view.restoring(false).await;
     tracing::info!("the restore is complete");
     backups.set_restore_error(None);
+}
+
+/// Whether this member waits for another one to download the block, and then copies it from there.
+pub(crate) fn is_left_to_another(storage: &Storage, file: &File) -> bool {
+    let (layout, own) = (storage.view.layout(), storage.view.node);
+    let can_download = |node: &u16| *node == own || !storage.peers.health.is_down(*node);
+    layout.restoring
+        && file.held.count() == 0
+        && layout.rank(file.key, file.owners).into_iter().find(can_download).is_some_and(|node| node != own)
 }
 
 /// Copies are placed only then. Otherwise the first member would get them all.

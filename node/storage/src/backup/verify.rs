@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use quartet_backup::{Error, Object, Reader};
 use uuid::Uuid;
 
@@ -41,7 +41,8 @@ pub(super) async fn lacking(pool: &Pool, backups: &[Reader]) -> Result<BTreeMap<
     Ok(lacking)
 }
 
-/// Skips the blocks of the `verified` backup that were not written since. The names of the objects have the checksums, so
+/// Skips the blocks of the `verified` backup and of an earlier attempt, unless they were written since.
+/// The names of the objects have the checksums, so
 /// the snapshot need not fit into memory a second time.
 pub(super) async fn read_back(
     storage: &Arc<Storage>,
@@ -58,14 +59,26 @@ pub(super) async fn read_back(
     let has = |marks: &[Mark], it: &Object| marks.binary_search(&pool::mark(&it.name, it.bytes)).is_ok();
     let is_known =
         |it: &Object| has(&known, it) && verified.is_some_and(|other| it.modified < other.stored_at());
+    let mut bookmark = backup.bookmark("blocks").await?;
+    let start = bookmark.start().to_owned();
+    let was_read = |it: &Object| it.name <= start && it.modified <= backup.stored_at();
     let mut found = 0;
-    let check = |(id, mut pieces): Block| {
+    let unchecked = blocks(pool).try_filter_map(|(id, mut pieces): Block| {
         pieces.retain(|_, piece| has(&wanted, piece));
         found += pieces.len();
-        let is_checked = pieces.values().all(is_known);
-        async move { if is_checked { Ok(()) } else { check_or_repair(storage, pool, (id, pieces)).await } }
+        let is_checked = pieces.values().all(|piece| is_known(piece) || was_read(piece));
+        std::future::ready(Ok((!is_checked).then_some((id, pieces))))
+    });
+    let check = |block: Block| {
+        let last = block.1.values().map(|piece| piece.name.clone()).max().unwrap_or_default();
+        async move { check_or_repair(storage, pool, block).await.map(|()| last) }
     };
-    blocks(pool).try_for_each_concurrent(BLOCKS_AT_ONCE, check).boxed().await?;
+    // Results come in the order of the listing, which the bookmark needs.
+    let mut checked = unchecked.map_ok(check).try_buffered(BLOCKS_AT_ONCE).boxed();
+    while let Some(last) = checked.try_next().await? {
+        bookmark.advance(&last).await?;
+    }
+    drop(checked);
     // No lasting damage: `lacking` reports it, and the next backup may send them again.
     (found == wanted.len()).then_some(()).ok_or_else(|| Error::new(format!("{} lacks objects", pool.folder)))
 }

@@ -17,6 +17,7 @@ use super::batch::SmallBlock;
 use super::block::FORMAT_MARK;
 use super::journal::unless_missing;
 use super::{Block, BlockError, CHUNK_BYTES, Digests};
+use crate::usage::Usage;
 
 const TEMPORARY: &str = "tmp";
 /// File that contains the ID of the cluster that owns the blocks.
@@ -213,6 +214,22 @@ impl BlockStore {
         Ok((self.usable_bytes(&volume).unwrap_or(0), volume.f_blocks.saturating_mul(volume.f_frsize)))
     }
 
+    /// The bytes of the volume, and its inodes if it has a fixed number of them.
+    pub(crate) fn usage(&self) -> io::Result<(Usage, Option<Usage>)> {
+        let volume = statvfs(&*self.folder)?;
+        let usage = |used: u64, free: u64, reserved: u64| Usage {
+            used,
+            limit: used.saturating_add(free.saturating_sub(reserved)),
+        };
+        let used_bytes = volume.f_blocks.saturating_sub(volume.f_bfree).saturating_mul(volume.f_frsize);
+        let inodes =
+            usage(volume.f_files.saturating_sub(volume.f_ffree), volume.f_favail, reserved_inodes(&volume));
+        Ok((
+            usage(used_bytes, free_bytes(&volume), self.reserved_bytes()),
+            (volume.f_files > 0).then_some(inodes),
+        ))
+    }
+
     /// Fails if writing `bytes` would use the reserve.
     pub fn check_free_space(&self, bytes: u64) -> Result<(), BlockError> {
         let volume =
@@ -229,7 +246,7 @@ impl BlockStore {
 
     /// None if only reserved inodes are free. File systems without a fixed number of inodes report 0 of 0.
     fn usable_bytes(&self, volume: &StatVfs) -> Option<u64> {
-        let has_inodes = volume.f_favail >= (volume.f_files / 16).min(RESERVE_INODES_MAX);
+        let has_inodes = volume.f_favail >= reserved_inodes(volume);
         has_inodes.then(|| free_bytes(volume).saturating_sub(self.reserved_bytes()))
     }
 
@@ -256,6 +273,10 @@ impl BlockStore {
         // The last digits, because some kinds of UUIDs start with the time.
         self.folder.join(&name[name.len() - 2..]).join(name)
     }
+}
+
+fn reserved_inodes(volume: &StatVfs) -> u64 {
+    (volume.f_files / 16).min(RESERVE_INODES_MAX)
 }
 
 fn free_bytes(volume: &StatVfs) -> u64 {

@@ -32,7 +32,9 @@ impl Naming {
                 let policy = buckets.bucket(&name)?.policy.as_ref();
                 found.is_public = policy.is_some_and(|it| Pattern::any_matches(&it.objects, key_of(&name)));
                 found.objects.extend(buckets.objects.get(name.as_bytes()));
-                found.expiry = found.objects.first().and_then(|object| buckets.expiry(object));
+                let may_expire = !buckets.suspended.contains(super::bucket_of(&name));
+                found.expiry =
+                    found.objects.first().filter(|_| may_expire).and_then(|object| buckets.expiry(object));
                 let first = found.objects.first().and_then(|object| object.extents.first());
                 found.blocks.extend(first.and_then(|extent| self.files.records.get(&extent.block)));
             }

@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 pub(crate) use cursor::cursor;
-pub(crate) use expiry::DAY_MS;
+pub(crate) use expiry::{DAY_MS, is_ambiguous};
 pub use file::object_block_key;
 pub(crate) use file::{File, is_object_block};
 use message::{Answer, Command, Query, Reason, answer, command};
@@ -135,6 +135,7 @@ impl StateMachine for Naming {
     fn restore(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
         self.load(snapshot)?;
         self.publish_members();
+        self.view.suspended.send_replace(self.buckets.suspended.clone());
         self.update_counts();
         // The snapshot may contain new work for this member.
         self.view.work.notify_one();

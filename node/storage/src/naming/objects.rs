@@ -49,6 +49,8 @@ pub(super) struct Buckets {
     pub(super) uploads: Table<Multipart>,
     pub(super) parts: Table<Part>,
     pub(super) settings_bytes: usize,
+    /// The buckets whose lifecycle rules are suspended. Derived from `all`.
+    pub(super) suspended: BTreeSet<String>,
 }
 
 impl Bucket {
@@ -148,7 +150,10 @@ impl Naming {
                     bucket
                 });
             }
-            ObjectChange::DeleteBucket(name) => self.delete_bucket(&name)?,
+            ObjectChange::DeleteBucket(name) => {
+                self.delete_bucket(&name)?;
+                self.review_rules(&name);
+            }
             ObjectChange::SetCors(new) => self.buckets.configure(&new.name, |it| it.cors = new.cors)?,
             ObjectChange::Put(object) => {
                 self.buckets.check(&object.name, condition.as_ref())?;
@@ -182,6 +187,7 @@ impl Naming {
             ObjectChange::SetPolicy(new) => self.buckets.configure(&new.name, |it| it.policy = new.policy)?,
             ObjectChange::SetLifecycle(new) => {
                 self.buckets.configure(&new.name, |it| it.lifecycle = new.lifecycle)?;
+                self.review_rules(&new.name);
             }
             ObjectChange::SetBucketTags(new) => self.buckets.configure(&new.name, |it| it.tags = new.tags)?,
             ObjectChange::SetTags(Object { name, tags, .. }) => {

@@ -103,10 +103,14 @@ impl Naming {
     pub(super) fn load_backup(&mut self, snapshot: Pieces) -> Result<(), CorruptSnapshot> {
         let mut level = LEVEL;
         for part in parts(snapshot) {
-            let Snapshot { mut files, buckets, objects, uploads, parts, layout, .. } = part?;
+            let Snapshot { mut files, mut buckets, objects, uploads, parts, layout, .. } = part?;
             level = level.max(layout.map_or(0, |layout| layout.level));
             for file in &mut files {
                 (file.held, file.owners) = (0, 0);
+            }
+            // A mistaken rule may be the reason for the restore.
+            for lifecycle in buckets.iter_mut().filter_map(|bucket| bucket.lifecycle.as_mut()) {
+                lifecycle.rules.clear();
             }
             self.add(Snapshot { files, buckets, objects, uploads, parts, ..Snapshot::default() })?;
         }
@@ -141,6 +145,7 @@ impl Naming {
         let buckets = &mut self.buckets;
         for bucket in part.buckets {
             buckets.settings_bytes += bucket.settings_bytes();
+            buckets.suspended.extend(bucket.has_suspended_rules().then(|| bucket.name.clone()));
             buckets.all.insert(bucket.name.clone(), bucket);
         }
         part.objects.iter().for_each(|object| buckets.objects.insert(object));

@@ -1,6 +1,7 @@
 //! What a member's copy of the naming state shows to the rest of its process. It may lag behind the leader, so it is
 //! only used to find addresses and to start work, never for decisions that must be right.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,6 +36,7 @@ pub struct View {
     pub node: u16,
     pub(super) nodes: watch::Sender<Arc<Vec<KnownNode>>>,
     pub(super) layout: watch::Sender<Arc<Layout>>,
+    pub(super) suspended: watch::Sender<BTreeSet<String>>,
     /// Signals a new copy to make or a new block to delete on this member.
     pub work: Notify,
     pub counts: Counts,
@@ -82,8 +84,8 @@ impl Counts {
 
 impl View {
     pub fn new(node: u16) -> Self {
-        let (nodes, layout) = Default::default();
-        Self { node, nodes, layout, work: Notify::new(), counts: Counts::default() }
+        let (nodes, layout, suspended) = Default::default();
+        Self { node, nodes, layout, suspended, work: Notify::new(), counts: Counts::default() }
     }
 
     pub fn layout(&self) -> Arc<Layout> {
@@ -104,6 +106,11 @@ impl View {
     /// Returns when [`Layout::restoring`] has this value.
     pub async fn restoring(&self, wanted: bool) {
         let _ = self.layout.subscribe().wait_for(|layout| layout.restoring == wanted).await;
+    }
+
+    /// The buckets whose lifecycle rules are suspended.
+    pub(crate) fn suspended(&self) -> BTreeSet<String> {
+        self.suspended.borrow().clone()
     }
 
     pub fn nodes(&self) -> Arc<Vec<KnownNode>> {

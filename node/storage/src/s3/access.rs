@@ -114,6 +114,23 @@ fn is_common_parameter(name: &str, value: &str) -> bool {
         || (name.starts_with("x-amz-") && is_common_header(&name, value))
 }
 
+/// Whether a parameter is the application's own, such as `?v=2`. A word without a value may be a new operation of S3.
+/// Deletions and changes of settings ignore nothing.
+fn is_ignored(operation: &str, effect: Effect, name: &str, value: &str) -> bool {
+    const OF_S3: &str = "accelerate acl analytics attributes cors delete encryption intelligent-tiering inventory \
+                         legal-hold lifecycle list-type location logging metadatatable metrics notification object-lock \
+                         ownershipcontrols partnumber policy policystatus publicaccessblock renameobject replication \
+                         requestpayment restore retention select session tagging torrent uploadid uploads versionid \
+                         versioning versions website";
+    let name = name.to_ascii_lowercase();
+    let is_of_s3 =
+        name.starts_with("x-amz-") || name.starts_with("response-") || OF_S3.split(' ').any(|it| it == name);
+    let may_be_operation = value.is_empty() && name.bytes().all(|byte| !byte.is_ascii_digit());
+    !is_of_s3
+        && !may_be_operation
+        && (effect == Effect::Reads || matches!(operation, "PutObject" | "UploadPart"))
+}
+
 /// The error names the field that is wrong.
 pub fn check_s3_settings(S3Settings { buckets, keys }: &S3Settings) -> Result<(), String> {
     let mut names = buckets.iter().chain(keys.iter().flat_map(|key| key.buckets.iter().flatten()));
@@ -242,7 +259,9 @@ impl S3Access for Api {
             return Err(s3_error!(AccessDenied, "the access key may only read"));
         }
         for (name, value) in request.extensions_mut().get::<Parameters>().into_iter().flat_map(|it| &it.0) {
-            if !parameters.split_whitespace().any(|known| known == name) && !is_common_parameter(name, value)
+            if !parameters.split_whitespace().any(|known| known == name)
+                && !is_common_parameter(name, value)
+                && !is_ignored(&operation, effect, name, value)
             {
                 return Err(s3_error!(NotImplemented, "{operation} does not support the parameter {name:?}"));
             }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use percent_encoding::utf8_percent_encode;
-use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
+use s3s::xml::{Serialize, Serializer};
 use s3s::{S3Error, S3Request, S3Result, dto, s3_error};
 use uuid::Uuid;
 
 use super::gate::Xml;
-use super::{Api, list, sums, tags};
+use super::{Api, list, outline, sums, tags};
 use crate::names::timestamp;
-use crate::naming::DAY_MS;
 use crate::naming::message::{Bucket, Expiry, Lifecycle, LifecycleRule, ObjectChange};
+use crate::naming::{DAY_MS, is_ambiguous};
 
 const RULES_MAX: usize = 1000;
 const XML_BYTES_MAX: usize = 256 << 10;
@@ -33,12 +33,19 @@ impl Api {
         &self,
         request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
     ) -> S3Result<dto::GetBucketLifecycleConfigurationOutput> {
-        let found = self.bucket_settings(&request.input.bucket).await?.lifecycle;
-        let found = found
+        let bucket = self.bucket_settings(&request.input.bucket).await?;
+        let found = bucket
+            .lifecycle
+            .as_ref()
             .ok_or_else(|| s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"))?;
-        let read = dto::BucketLifecycleConfiguration::deserialize(&mut Deserializer::new(&found.xml));
+        let mut rules = found.document().map_err(S3Error::internal_error)?.rules;
+        if bucket.has_suspended_rules() {
+            for rule in &mut rules {
+                rule.status = "Disabled".to_owned().into();
+            }
+        }
         Ok(dto::GetBucketLifecycleConfigurationOutput {
-            rules: Some(read.map_err(S3Error::internal_error)?.rules),
+            rules: Some(rules),
             // The default of S3. Without transitions it has no effect.
             transition_default_minimum_object_size: Some("all_storage_classes_128K".to_owned().into()),
         })
@@ -54,13 +61,7 @@ impl Api {
         else {
             return Err(s3_error!(MalformedXML, "the body must have the rules, and must not be aws-chunked"));
         };
-        // `s3s` would read `<Filter>logs/</Filter>` as a filter for all objects.
-        if texts(&sent.lock().unwrap_or_else(PoisonError::into_inner))? != texts(&xml(&given)?)? {
-            return Err(s3_error!(
-                MalformedXML,
-                "the rules have text in an unknown place; a prefix belongs in Filter/Prefix"
-            ));
-        }
+        outline::check(&sent.lock().unwrap_or_else(PoisonError::into_inner), &xml(&given)?)?;
         let (name, lifecycle) = (request.input.bucket, Some(checked(given)?));
         self.configure(ObjectChange::SetLifecycle(Bucket { name, lifecycle, ..Bucket::default() })).await?;
         Ok(dto::PutBucketLifecycleConfigurationOutput::default())
@@ -83,18 +84,6 @@ fn xml(configuration: &dto::BucketLifecycleConfiguration) -> S3Result<Vec<u8>> {
     let mut xml = Vec::new();
     configuration.serialize(&mut Serializer::new(&mut xml)).map_err(S3Error::internal_error)?;
     Ok(xml)
-}
-
-/// The number of texts between tags. Also checks the numbers, because `s3s` would read `1y` as one day.
-fn texts(xml: &[u8]) -> S3Result<usize> {
-    let xml = String::from_utf8_lossy(xml);
-    let texts =
-        xml.split('<').filter_map(|it| it.split_once('>')).filter(|(_, text)| !text.trim().is_empty());
-    let is_number = |tag: &str| tag.starts_with("Days") || tag.starts_with("ObjectSize");
-    match texts.clone().find(|(tag, text)| is_number(tag) && text.trim().parse::<i64>().is_err()) {
-        Some((tag, _)) => Err(s3_error!(MalformedXML, "{tag} must be a whole number without a unit")),
-        None => Ok(texts.count()),
-    }
 }
 
 fn checked(mut given: dto::BucketLifecycleConfiguration) -> S3Result<Lifecycle> {
@@ -156,6 +145,12 @@ fn filter(given: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
 fn with_actions(mut rule: LifecycleRule, given: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
     if given.transitions.is_some() || given.noncurrent_version_transitions.is_some() {
         return Err(s3_error!(NotImplemented, "Transition is not supported: there is one storage class"));
+    }
+    if is_ambiguous(given) {
+        return Err(s3_error!(
+            MalformedXML,
+            "Days and Date delete objects; they cannot be used with ExpiredObjectDeleteMarker, or with an empty And"
+        ));
     }
     let days = |days: i32, field: &str| {
         let days = u32::try_from(days).ok().filter(|days| (1..=DAYS_MAX).contains(days));

@@ -21,6 +21,7 @@ mod lifecycle;
 mod list;
 mod multipart;
 mod operations;
+mod outline;
 mod policy;
 mod public;
 mod put;

@@ -3,25 +3,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::post;
-use quartet_client::storage::admin::{Arrange, MEMBERS_MAX, StorageReport};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use quartet_client::storage::admin::{Arrange, MEMBERS_MAX, StorageReport, Warnings};
 use quartet_serve::Refusal;
 use quartet_serve::body::{self, Body};
 
+use crate::blocks::{BlockError, blocking};
 use crate::names::{GROUP, NamingError};
 use crate::naming::File;
 use crate::naming::message::{self, command};
 use crate::storage::Storage;
+use crate::usage;
 
 /// Shorter than the operator waits for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 const LOST_NAMES_MAX: u32 = 10;
 
 pub(crate) fn routes(storage: Arc<Storage>) -> Router {
-    Router::new().route("/v1/storage/arrange", post(arrange)).with_state(storage)
+    Router::new()
+        .route("/v1/storage/arrange", post(arrange))
+        .route("/v1/storage/warnings", get(warnings))
+        .with_state(storage)
 }
 
 pub(crate) async fn report(storage: &Storage) -> Option<StorageReport> {
@@ -51,6 +56,11 @@ async fn read_report(storage: &Storage) -> Result<StorageReport, NamingError> {
         zones: layout.zones.into_iter().map(|(node, zone)| (ordinal(node), zone)).collect(),
         mysql: storage.settings.mysql_url_file.as_ref().map(|_| storage.mysql.report().unwrap_or_default()),
     })
+}
+
+async fn warnings(State(storage): State<Arc<Storage>>) -> Result<Json<Warnings>, Refusal> {
+    let unreadable = |source| BlockError::Io { operation: "get free space for", source };
+    Ok(Json(blocking(move || usage::warnings(&storage).map_err(unreadable)).await?))
 }
 
 async fn arrange(State(storage): State<Arc<Storage>>, body: Body) -> Result<StatusCode, Refusal> {

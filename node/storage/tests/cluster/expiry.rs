@@ -154,7 +154,7 @@ impl World {
 }
 
 #[test]
-fn exactly_what_is_due_expires_also_after_a_snapshot_or_a_backup() {
+fn exactly_what_is_due_expires_and_a_restore_disables_the_rules() {
     let (mut world, mut random, mut expired, mut spared) = (World::new(2), random(), 0, 0);
     for step in 3..sized(1000, 50_000) {
         // Just before midnight, at midnight, and just after it.
@@ -163,8 +163,12 @@ fn exactly_what_is_due_expires_also_after_a_snapshot_or_a_backup() {
         assert_eq!(names, world.due(now_ms));
         (0..8).for_each(|_| world.use_randomly(&mut random, now_ms));
         let snapshot = std::mem::replace(&mut world.naming, machine()).snapshot();
-        if random.bool() { world.naming.restore(snapshot) } else { world.naming.restore_backup(snapshot, 0) }
-            .unwrap();
+        if random.u8(..20) > 0 {
+            world.naming.restore(snapshot).unwrap();
+        } else {
+            world.naming.restore_backup(snapshot, 0).unwrap();
+            world.rules.clear();
+        }
         let (due, before) = (world.due(now_ms), world.objects.len());
         world.objects.retain(|name, _| !(names.contains(name) && due.contains(name)));
         expired += before - world.objects.len();
@@ -177,6 +181,27 @@ fn exactly_what_is_due_expires_also_after_a_snapshot_or_a_backup() {
         assert!(uploads.iter().map(|it| &it.id).eq(begun.iter().map(|it| &it.name)));
     }
     assert!(expired > 0 && spared > 0, "{expired} expired, {spared} spared");
+}
+
+#[test]
+fn an_ambiguous_rule_of_an_earlier_version_deletes_nothing() {
+    let mut world = World::new(2);
+    world.change(ObjectChange::Put(Object { name: "a/1".into(), ..Object::default() }));
+    for (marker, due) in [(true, 0), (false, 1), (true, 0)] {
+        let xml = format!(
+            "<LifecycleConfiguration><Rule><Expiration><Days>1</Days><ExpiredObjectDeleteMarker>{marker}\
+             </ExpiredObjectDeleteMarker></Expiration><Status>Enabled</Status></Rule></LifecycleConfiguration>"
+        );
+        let rules = vec![LifecycleRule { days: Some(1), ..LifecycleRule::default() }];
+        let lifecycle = Some(Lifecycle { xml: xml.into(), rules });
+        world.change(ObjectChange::SetLifecycle(Bucket { name: "a".into(), lifecycle, ..Bucket::default() }));
+        assert_eq!(world.search(9 * DAY_MS).len(), due);
+        world.naming.restore(world.naming.snapshot()).unwrap();
+        assert_eq!(world.search(9 * DAY_MS).len(), due);
+    }
+    // What an earlier leader has put into the log has the same effect on all members.
+    world.change(ObjectChange::Expire(Expire { now_ms: 9 * DAY_MS, names: vec!["a/1".into()] }));
+    assert!(world.state().objects.is_empty());
 }
 
 #[test]

@@ -43,10 +43,10 @@ impl Pattern {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Lifecycle {
-    /// For clients. Never evaluated.
+    /// The rules as the client has set them.
     #[prost(bytes = "vec", tag = "1")]
     pub xml: Vec<u8>,
-    /// Only the enabled ones.
+    /// The enabled rules. A restore leaves none.
     #[prost(message, repeated, tag = "2")]
     pub rules: Vec<LifecycleRule>,
 }
