@@ -70,7 +70,8 @@ impl Source for Coordinator {
     async fn verify(&self, backup: &Reader, _: Option<&Reader>) -> Result<(), Error> {
         let details = Details::of(backup.manifest())?;
         for (mark, base) in details.point.shards.iter().zip(&details.shards) {
-            Store::new(backup.cluster(), &mark.stanza).verify(&base.label, mark).await?;
+            let bookmark = backup.bookmark(&format!("shard-{}", mark.stanza.shard())).await?;
+            Store::new(backup.cluster(), &mark.stanza).verify_from(bookmark, &base.label, mark).await?;
         }
         Ok(())
     }
