@@ -23,6 +23,12 @@ pub(crate) struct Arguments {
     /// Format of the logs on standard error
     #[arg(long, env = "QUARTET_LOG_FORMAT", value_enum, default_value = "text", global = true)]
     pub(crate) log_format: LogFormat,
+    /// Namespace of this pod: a member connects only to members in it, and waits while its settings are for another
+    #[arg(long, env = "QUARTET_MEMBER_NAMESPACE")]
+    pub(crate) member_namespace: Option<String>,
+    /// With --member-namespace: the folder that contains the mounted ConfigMaps and Secrets
+    #[arg(long, env = "QUARTET_MOUNTS", default_value = "/etc/quartet")]
+    pub(crate) mounts: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -22,8 +22,14 @@ use std::process::ExitCode;
 /// Runs the program with the arguments of this process.
 #[tokio::main]
 pub async fn main() -> ExitCode {
-    let args::Arguments { command, log_format } = quartet_input::flags::parse();
+    let args::Arguments { command, log_format, member_namespace, mounts } = quartet_input::flags::parse();
     process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
+    if let Some(namespace) = member_namespace
+        && let Err(error) = quartet_security::namespace::enter(namespace, &mounts).await
+    {
+        eprintln!("quartet-node: --mounts: cannot read {}: {error}", mounts.display());
+        return ExitCode::FAILURE;
+    }
     let ended = match command {
         args::Command::Sync(sync) => sync::run(sync).await,
         args::Command::Storage(storage) => storage::run(storage).await,

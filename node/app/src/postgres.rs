@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quartet_postgres::inputs::Sources;
-use quartet_postgres::{AdminOptions, Options, Supervisor};
+use quartet_postgres::{AdminOptions, Options, Supervisor, contents};
 use quartet_supervise::files;
 
 use crate::member::BackupFiles;
@@ -55,6 +55,9 @@ pub(crate) struct Postgres {
     /// How long a primary waits on shutdown for another instance to take over
     #[arg(long, env = "QUARTET_DRAIN_TIMEOUT", value_parser = duration, default_value = "30s")]
     drain_timeout: Duration,
+    /// Only report what the volume contains, and do not start PostgreSQL
+    #[arg(long, env = "QUARTET_EXAMINE")]
+    examine: bool,
     #[command(flatten)]
     tls: Tls,
     #[command(flatten)]
@@ -66,6 +69,7 @@ fn address(text: &str) -> Result<String, String> {
 }
 
 pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
+    let record = postgres.settings.with_file_name(quartet_client::moves::RECORD_FILE);
     let sources = Sources {
         settings: postgres.settings,
         passwords: postgres.passwords,
@@ -86,6 +90,10 @@ pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
         security: postgres.tls.follow(None)?,
         drain_timeout: postgres.drain_timeout,
     };
+    if postgres.examine {
+        return Ok(contents::examine(options, stops()?).await?);
+    }
+    tokio::spawn(contents::keep_record(record, options.data.clone()));
     let inputs = files::follow(move || sources.read())?;
     Ok(quartet_postgres::run(options, inputs, Supervisor::FirstProcess, stops()?).await?)
 }

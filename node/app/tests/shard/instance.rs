@@ -96,6 +96,12 @@ impl Instance {
         self.admin().report().await.ok()
     }
 
+    /// None if the manager does not answer.
+    pub(crate) async fn contents(&self) -> Option<quartet_client::moves::Contents> {
+        let client = AdminClient::new(Duration::from_secs(5)).unwrap();
+        client.member(loopback(self.admin), "token").contents().await.ok()
+    }
+
     /// Whether PostgreSQL has these certificates.
     pub(crate) async fn has(&self, tls: &Certificates) -> bool {
         let file = |name: &str| std::fs::read_to_string(tls.file(name)).ok();

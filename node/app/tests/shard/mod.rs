@@ -18,6 +18,7 @@ mod router;
 mod sequences;
 mod space;
 mod tls;
+mod volumes;
 mod writer;
 
 use std::collections::BTreeSet;

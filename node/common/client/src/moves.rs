@@ -12,6 +12,11 @@ use crate::{
 /// On the authenticated port of a router: GET returns a [`Report`].
 pub const PATH: &str = "/v1/move";
 
+/// On the authenticated port of an instance: GET returns [`Contents`].
+pub const CONTENTS_PATH: &str = "/v1/contents";
+/// Beside the settings of an instance: the operator's record of all shards. The instance copies it to its volume.
+pub const RECORD_FILE: &str = "shards.json";
+
 /// Instances and the topology know a shard by its number plus this times its generation.
 pub const SHARD_IDS: u32 = 256;
 
@@ -114,6 +119,16 @@ pub struct Tables {
     pub unplaced: BTreeSet<String>,
 }
 
+/// What the volume of an instance contains.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Contents {
+    /// The major version of PostgreSQL's data. None if there is no data.
+    pub version: Option<String>,
+    /// The last [`RECORD_FILE`]. None if no manager has saved one.
+    pub record: Option<serde_json::Value>,
+}
+
 impl Layout {
     /// The field for which the data must move to new shards. Other differences take effect on these shards.
     pub fn needs_move(&self, wanted: &Self, tables: &Tables) -> Option<&'static str> {
@@ -166,6 +181,11 @@ impl fmt::Display for Progress {
 }
 
 impl MemberClient {
+    /// Asks an instance what its volume contains.
+    pub async fn contents(&self) -> Result<Contents, AdminError> {
+        self.ask(CONTENTS_PATH).await
+    }
+
     /// Of a router that is a member of the topology.
     pub async fn moves(&self) -> Result<Report, AdminError> {
         self.ask(PATH).await

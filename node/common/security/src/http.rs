@@ -58,7 +58,7 @@ impl MemberHttp {
         {
             *current = built;
         }
-        current.client.request(method, format!("{}://{target}", current.scheme))
+        current.client.request(method, format!("{}://{}", current.scheme, crate::namespace::local(target)))
     }
 }
 

@@ -6,13 +6,15 @@
 //! | [`Stream`] | a connection that may be encrypted |
 //! | [`MemberHttp`] | HTTP to other members |
 //! | [`certificate`] | creates and reads certificates |
+//! | [`namespace`] | keeps a copy of a cluster apart from the original |
 //!
-//! Knows no routes, and nothing about Kubernetes.
+//! Knows no routes, and has no Kubernetes client.
 
 pub mod certificate;
 mod configs;
 mod files;
 mod http;
+pub mod namespace;
 mod postgres;
 mod stream;
 #[cfg(test)]

@@ -22,6 +22,7 @@
 mod archive;
 mod collations;
 pub mod config;
+pub mod contents;
 mod control;
 pub mod decide;
 mod fence;

@@ -27,7 +27,7 @@ use crate::service::{self, ServiceState};
 use crate::sql::{Local, socket};
 use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
-use crate::{slots, tls};
+use crate::{contents, slots, tls};
 
 /// Command line options of an instance.
 #[derive(Clone, Debug)]
@@ -162,7 +162,8 @@ pub async fn run(
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
-        let router = service::admin(state, archiver.routes(), port.token_file.clone());
+        let more = archiver.routes().merge(contents::route(options.data.clone()));
+        let router = service::admin(state, more, port.token_file.clone());
         port.serve_with(router, move || revision.borrow().clone())
     }));
     let plain = tls::end_plain_sessions(local.clone(), options.security.clone());

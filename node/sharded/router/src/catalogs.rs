@@ -88,6 +88,7 @@ impl Catalogs {
         let (changes, settings) = (self.known().changes, self.shards.settings.borrow().clone());
         let snapshot = match self.snapshot(database, 0).await {
             Ok(snapshot) if snapshot.hash.is_some() && !snapshot.settings.contains_key(NEW_DATABASE) => {
+                guard::check_shards(&self.shards, database, &snapshot).await?;
                 // For example, initSql has created a table. The next check repeats a failed attempt.
                 let is_due = snapshot.guarded && !snapshot.settings.contains_key(PROBLEM);
                 let upgrades =

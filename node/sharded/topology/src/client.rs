@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use prost::Message;
-use quartet_security::{MemberHttp, Security};
+use quartet_security::{MemberHttp, Security, namespace};
 use reqwest::Method;
 
 use crate::message::{Answer, Assignment, Outcome, Overview, Report};
@@ -67,7 +67,12 @@ impl TopologyClient {
     pub async fn report(&self, access: &Access, report: &Report) -> Result<Assignment, TopologyError> {
         let (member, body) = self.request(access, "report", report.encode_to_vec().into()).await?;
         match Answer::decode(body).map(|answer| answer.outcome) {
-            Ok(Some(Outcome::Assignment(assignment))) => Ok(assignment),
+            Ok(Some(Outcome::Assignment(mut assignment))) => {
+                if let Some(primary) = &mut assignment.primary {
+                    primary.address = namespace::local(&primary.address).into_owned();
+                }
+                Ok(assignment)
+            }
             Ok(Some(Outcome::Refused(message))) => {
                 Err(TopologyError::Refused { member, status: 409, message })
             }
@@ -92,7 +97,11 @@ impl TopologyClient {
 
     pub async fn overview(&self, access: &Access) -> Result<Overview, TopologyError> {
         let (member, body) = self.request(access, "overview", Bytes::new()).await?;
-        Overview::decode(body).map_err(|_| TopologyError::Unreadable { member })
+        let mut overview = Overview::decode(body).map_err(|_| TopologyError::Unreadable { member })?;
+        for instance in overview.shards.values_mut().flat_map(|shard| &mut shard.instances) {
+            instance.report.address = namespace::local(&instance.report.address).into_owned();
+        }
+        Ok(overview)
     }
 
     /// Returns the first successful response of any member.

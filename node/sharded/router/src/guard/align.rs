@@ -9,7 +9,7 @@ use std::sync::Arc;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::{NEW_DATABASE, PROBLEM};
 use quartet_client::sharding::Settings;
-use quartet_pgwire::SqlState;
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Placement, Sharding};
@@ -60,6 +60,30 @@ impl Decision {
         }
         by_table
     }
+}
+
+/// Fails if the tables are distributed over another number of shards than the router has: it would miss rows.
+pub(crate) async fn check_shards(
+    shards: &Shards,
+    database: &str,
+    first: &Snapshot,
+) -> Result<(), QueryError> {
+    let mut counts = first.stored().into_values().filter_map(|it| Some(it.sharding?.shards));
+    let own = shards.count();
+    let Some(stored) = counts.find(|stored| *stored != own) else { return Ok(()) };
+    let why = format!(
+        "The data is on {stored} shards, but the resource has {own}. Keep the volumes, and create the resource \
+         again with spec.shards: {stored} and the volumes of all shards."
+    );
+    if first.settings.get(PROBLEM) != Some(&why) {
+        let (name, text) = (escape_identifier(database), escape_literal(&why));
+        shards
+            .admin(database, 0)
+            .await?
+            .query(&format!("ALTER DATABASE {name} SET {PROBLEM} = {text}"))
+            .await?;
+    }
+    Err(SqlError::new(SqlState::CONFIG_FILE_ERROR, why).into())
 }
 
 /// Sets `changed` if routers must read the catalog again, also if it fails afterwards.

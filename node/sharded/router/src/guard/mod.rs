@@ -18,7 +18,7 @@ mod workers;
 
 use std::sync::Arc;
 
-pub(crate) use align::{Effort, align};
+pub(crate) use align::{Effort, align, check_shards};
 pub(crate) use describe::snapshot;
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 use quartet_client::sharding::Settings;

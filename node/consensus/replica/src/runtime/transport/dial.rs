@@ -159,7 +159,7 @@ async fn handshake(
     hello: Hello,
 ) -> Result<(Hello, Incoming, WriteHalf), PeerError> {
     let connect = async {
-        let tcp = TcpStream::connect(address).await?;
+        let tcp = TcpStream::connect(&*quartet_security::namespace::local(address)).await?;
         tcp.set_nodelay(true)?;
         security.connect(tcp).await
     };
