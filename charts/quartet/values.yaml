@@ -73,6 +73,10 @@ replicas: 2
 # -- Number of resources of one kind that are reconciled at the same time, 1 to 64.
 concurrency: 8
 
+updates:
+  # -- Number of resources that restart at the same time after an upgrade of the operator. 0: all.
+  maxConcurrent: 3
+
 log:
   # -- Format of the logs: text or json.
   format: json

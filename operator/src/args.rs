@@ -173,6 +173,10 @@ pub struct Run {
     /// Number of resources of one kind that are reconciled at the same time
     #[arg(long, env = "QUARTET_CONCURRENCY", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub concurrency: u16,
+
+    /// Number of resources that restart at the same time after an upgrade of the operator; 0: all
+    #[arg(long, env = "QUARTET_MAX_CONCURRENT_UPDATES", default_value_t = 3)]
+    pub max_concurrent_updates: u16,
 }
 
 #[derive(Args, Debug)]

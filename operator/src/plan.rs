@@ -7,7 +7,7 @@ use std::{fmt, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::policy::v1::PodDisruptionBudget,
+    api::{apps::v1::StatefulSet, policy::v1::PodDisruptionBudget},
     apimachinery::pkg::apis::meta::v1::{Condition, Time},
 };
 use quartet_crds::{
@@ -141,6 +141,14 @@ impl<Call> Plan<Call> {
             self.reason = Reason::RollingOut;
             "The change is being applied.".clone_into(&mut self.message);
         }
+    }
+
+    /// The StatefulSet of this name among the children.
+    pub(crate) fn stateful_set(&mut self, name: &str) -> Option<&mut StatefulSet> {
+        self.apply.iter_mut().find_map(|child| match &mut child.object {
+            Object::StatefulSet(set) if set.metadata.name.as_deref() == Some(name) => Some(&mut **set),
+            _ => None,
+        })
     }
 
     /// Whether the plan does more than apply children.

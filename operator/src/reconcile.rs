@@ -29,11 +29,15 @@ use crate::{
     spec::faults,
 };
 
+mod admission;
 mod backups;
+mod causes;
+mod copies;
 mod drive;
 mod dry_run;
 #[cfg(test)]
 mod tests;
+pub mod updates;
 pub use crate::args::Settings;
 pub use drive::{Done, Situation, prepare, reconcile};
 
@@ -133,6 +137,11 @@ pub fn common<K: Kind>(obj: &K::Resource) -> &CommonSpec {
     obj.spec().as_ref()
 }
 
+/// The members of each StatefulSet.
+pub(crate) fn members_of<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Vec<&'a Members> {
+    K::secured(obj, seen).map(|secured| secured.members).unwrap_or_default()
+}
+
 /// The plan for a resource with this spec. Empty while it is paused.
 pub fn plan<K: Kind>(
     obj: &K::Resource,
@@ -142,6 +151,9 @@ pub fn plan<K: Kind>(
 ) -> Plan<K::Call> {
     let common = common::<K>(obj);
     let mut plan = if common.paused { Plan::paused() } else { K::plan(obj, valid, seen, inputs) };
+    for members in members_of::<K>(obj, seen) {
+        updates::request_restart(&mut plan, kube::Resource::meta(obj), members);
+    }
     if !common.network_policy.enabled {
         let policies = plan.apply.extract_if(.., |child| child.object.kind() == ObjectKind::NetworkPolicy);
         plan.unwanted.extend(policies);

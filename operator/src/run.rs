@@ -32,6 +32,7 @@ use crate::{
         watch::{self as watches, Routes},
     },
     metrics::Metrics,
+    reconcile::updates::Turns,
     telemetry,
 };
 
@@ -75,7 +76,8 @@ async fn run(options: Run) -> anyhow::Result<()> {
         Election::new(client.clone(), namespace, &options.lease, me.as_str(), attempts, api_responded);
     tracing::info!(me, "waiting for the Lease");
     if election.acquire(&stop).await {
-        let context = context(client, &options.settings, me.clone(), Arc::clone(&metrics)).await?;
+        let mut context = context(client, &options.settings, me.clone(), Arc::clone(&metrics)).await?;
+        context.turns = Arc::new(Turns::new(options.max_concurrent_updates, jiff::Timestamp::now()));
         tracing::info!(me, user_ids = ?context.settings.user_ids, "leading");
         metrics.set_leader(true);
         lead(&options, context, &mut election, &stop).await?;
@@ -169,6 +171,7 @@ async fn context(
         metrics,
         members: AdminClient::new(crate::members::observe::TIMEOUT)?,
         written: Arc::default(),
+        turns: Arc::default(),
     })
 }
 

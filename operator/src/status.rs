@@ -8,7 +8,7 @@ use crate::{
     failure::Class,
     names,
     plan::ObjectKind,
-    reconcile::{Fault, Kind, Outcome, Verdict},
+    reconcile::{Fault, Kind, Outcome, Verdict, updates},
 };
 
 /// The part of the conditions that is the same for every kind. Each kind adds the state of its members.
@@ -85,7 +85,8 @@ impl<'a> CommonConditions<'a> {
         if self.reason != Reason::Settled {
             return Observation::new(Type::Ready, false, self.reason, self.message());
         }
-        Observation::new(Type::Ready, true, Reason::AllMembersReady, settled)
+        let message = if self.message.starts_with(updates::WAITS) { self.message() } else { settled };
+        Observation::new(Type::Ready, true, Reason::AllMembersReady, message)
     }
 }
 

@@ -93,6 +93,8 @@ spec:
               value: {{ .Values.userIds | default "auto" }}
             - name: QUARTET_CONCURRENCY
               value: {{ .Values.concurrency | quote }}
+            - name: QUARTET_MAX_CONCURRENT_UPDATES
+              value: {{ dig "maxConcurrent" 3 (.Values.updates | default dict) | quote }}
             - name: QUARTET_LOG_FORMAT
               value: {{ .Values.log.format }}
             - name: QUARTET_LOG

@@ -35,9 +35,17 @@
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, patch, delete]
+# To check that a pod can return before it is stopped. Pods are created only as dry runs.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [create]
+- apiGroups: [""]
+  resources: [resourcequotas]
+  verbs: [list]
+# Warnings about missing and pending pods are copied to the status.
 - apiGroups: [events.k8s.io]
   resources: [events]
-  verbs: [create]
+  verbs: [create, list]
 {{- end -}}
 {{- define "quartet.clusterRules" -}}
 # To check that a StorageClass exists and allows expansion.

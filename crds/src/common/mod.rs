@@ -19,7 +19,7 @@ pub use backup::{
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 
-use crate::quantity::Bytes;
+use crate::{duration::Duration, quantity::Bytes};
 
 /// Rule of the whole resource. Its name is part of the names of its objects, which can have 63 characters.
 pub(crate) fn name_leaves_room() -> Rule {
@@ -34,12 +34,12 @@ pub(crate) fn name_is_a_label() -> Rule {
     )
 }
 
-/// Rule of the whole resource. A size that was refused never took effect, so it can be decreased.
+/// Rule of the whole resource. A size that was refused, or that the volumes have not reached, can be decreased.
 pub(crate) fn size_never_shrinks() -> Rule {
     Rule::new(
         "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
          (has(oldSelf.status) && has(oldSelf.status.conditions) && \
-         oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))",
+         oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))",
     )
     .message("storage.size may not shrink: only the current value or a larger one is allowed")
 }
@@ -109,6 +109,25 @@ pub struct CommonSpec {
     pub backup: Option<Backup>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<Updates>,
+}
+
+/// Restarts that a new version of the operator causes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Updates {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<UpdateWindow>,
+}
+
+/// When such restarts may begin. Default: at any time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpdateWindow {
+    /// When the window opens: five fields as in cron, in UTC.
+    #[schemars(length(min = 1, max = 128))]
+    pub schedule: String,
+    /// How long it stays open, at least `1m`.
+    pub duration: Duration,
 }
 
 /// A key of a Secret in the same namespace.

@@ -245,6 +245,21 @@ pub struct RouterSpec {
     /// Requests and limits of each router.
     #[serde(default)]
     pub resources: Resources,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<RouterStorage>,
+}
+
+/// The volume of each router.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RouterStorage {
+    /// At least `64Mi`. Volumes never shrink. Default: the first `storage.size`, but between `1Gi` and `10Gi`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Bytes>,
+    /// Default: that of `storage`. Cannot be changed once there are volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub storage_class_name: Option<String>,
 }
 
 fn default_routers() -> i32 {
@@ -253,7 +268,7 @@ fn default_routers() -> i32 {
 
 impl Default for RouterSpec {
     fn default() -> Self {
-        Self { replicas: default_routers(), image: None, resources: Resources::default() }
+        Self { replicas: default_routers(), image: None, resources: Resources::default(), storage: None }
     }
 }
 

@@ -4,7 +4,8 @@
 
 mod egress;
 mod restore;
-mod schedule;
+pub(crate) mod restored;
+pub(crate) mod schedule;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -138,12 +139,7 @@ pub fn complete<Call>(plan: &mut Plan<Call>, view: &View<'_>, seen: &Seen, now: 
     let (target, restore) =
         (settings::target(view, seen), restore::next(plan, view, seen, now, &mut decision));
     schedule::next(view, seen, target.as_ref(), now, &mut decision);
-    settings::add(
-        plan,
-        view,
-        target.and_then(|target| target.ok().or_else(|| view.live(BACKUP_FILE))),
-        restore,
-    );
+    settings::add(plan, view, target.and_then(|target| target.ok().or_else(|| view.last_target())), restore);
     let is_running = decision.status.last_backup_attempt.as_ref().is_some_and(|it| it.ended_at.is_none());
     if is_running || decision.is_listing || decision.restoring.is_some() {
         plan.recheck_after = Some(plan.recheck_after.map_or(WAITING, |planned| planned.min(WAITING)));

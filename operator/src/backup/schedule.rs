@@ -223,7 +223,7 @@ fn stored(backup: &Summary, checks: &Checks) -> StoredBackup {
 }
 
 /// The next time of the schedule. None if it is invalid, or has no such time.
-fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
+pub(crate) fn after(schedule: &str, since: Timestamp) -> Option<Timestamp> {
     let schedule = schedule.trim().to_ascii_uppercase();
     let fields = match schedule.as_str() {
         "@HOURLY" => "0 * * * *",

@@ -28,12 +28,12 @@ const UID_CHARS: usize = 8;
 
 /// None without `spec.backup`.
 pub(super) fn target(view: &View<'_>, seen: &Seen) -> Option<Result<Target, Fault>> {
-    let (spec, parent) = (view.spec.backup.as_ref()?, &view.parent);
+    let spec = view.spec.backup.as_ref()?;
     Some(bucket("spec.backup", &spec.s3, view, seen).map(|(s3, revision)| Target {
         revision: hash([revision, spec.keep.to_string()]),
         s3,
         kind: view.kind.to_owned(),
-        cluster: format!("{}-{}", parent.name, parent.uid.get(..UID_CHARS).unwrap_or(&parent.uid)),
+        cluster: view.folder(),
         keep: u16::try_from(spec.keep).unwrap_or(u16::MAX),
     }))
 }
@@ -152,6 +152,16 @@ pub(super) fn add<Call>(
 }
 
 impl View<'_> {
+    /// The only folder that this resource writes to.
+    fn folder(&self) -> String {
+        format!("{}-{}", self.parent.name, self.parent.uid.get(..UID_CHARS).unwrap_or(&self.parent.uid))
+    }
+
+    /// The last valid settings for backups. An adopted Secret has those of another resource.
+    pub(super) fn last_target(&self) -> Option<Target> {
+        self.live::<Target>(BACKUP_FILE).filter(|target| target.cluster == self.folder())
+    }
+
     /// The file that the members have now.
     pub(super) fn live<T: DeserializeOwned>(&self, file: &str) -> Option<T> {
         serde_json::from_slice(&value(self.members.secret.as_ref()?, file)?.0).ok()

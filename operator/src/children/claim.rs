@@ -18,7 +18,10 @@ use quartet_crds::{
 use super::{Parent, Set};
 use crate::{
     kube::apply::belongs_to_earlier_resource,
-    members::{Members, volumes::requested},
+    members::{
+        Members,
+        volumes::{is_below, is_pending, requested},
+    },
     names,
     plan::Child,
 };
@@ -67,8 +70,10 @@ fn claim(
     }
     let present = requested(live)?;
     let wanted = storage.size.as_str();
-    // Never smaller, and never omitted: a field that was applied once and is then omitted would be removed.
-    let size = if quantity::compare(wanted, present) == Some(Ordering::Greater) { wanted } else { present };
+    // Kubernetes lowers a request only to a size above that of the volume.
+    let changes = quantity::compare(wanted, present) == Some(Ordering::Greater) || is_below(live, wanted);
+    // Never omitted: a field that was applied once and is then omitted would be removed.
+    let size = if changes && !is_pending(live) { wanted } else { present };
     Some(PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: live.metadata.name.clone(),

@@ -49,8 +49,9 @@ pub fn template(
         let annotations = metadata.annotations.get_or_insert_default();
         annotations.entry(DISPOSABLE_VOLUMES.to_owned()).or_insert_with(|| names.join(","));
     }
-    for container in spec.containers.iter_mut().filter(|_| !common.env.is_empty()) {
-        container.env.get_or_insert_default().extend(common.env.clone());
+    for container in &mut spec.containers {
+        let namespace = field("QUARTET_MEMBER_NAMESPACE", "metadata.namespace");
+        container.env.get_or_insert_default().extend([namespace].into_iter().chain(common.env.clone()));
     }
     // The API server copies the name to this older field, and back if only the name is removed.
     spec.service_account.clone_from(&spec.service_account_name);

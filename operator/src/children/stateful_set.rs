@@ -11,7 +11,7 @@ use quartet_crds::common::{DeletionPolicy, StorageSpec};
 
 use super::{Set, claim};
 use crate::{
-    members::{Members, volumes},
+    members::{Members, resize, volumes},
     names,
     plan::{Child, Plan},
 };
@@ -29,8 +29,11 @@ impl Template<'_> {
     pub fn stateful_set(&self, replicas: u16, live: Option<&StatefulSet>) -> StatefulSet {
         let retain = || Some("Retain".to_owned());
         let live_claim = live.and_then(|set| set.spec.as_ref()?.volume_claim_templates.as_ref()?.first());
+        let mut metadata = self.set.parent.metadata(self.set.name.clone());
+        metadata.annotations =
+            Some([(resize::SIZE.to_owned(), self.storage.size.as_str().to_owned())].into());
         StatefulSet {
-            metadata: self.set.parent.metadata(self.set.name.clone()),
+            metadata,
             spec: Some(StatefulSetSpec {
                 replicas: Some(i32::from(replicas)),
                 service_name: Some(names::members(&self.set.name)),

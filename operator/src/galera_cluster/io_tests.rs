@@ -178,7 +178,7 @@ async fn only_owned_children_and_referenced_secrets_are_observed() {
     objects.insert(format!("{NAMESPACE}/secrets/mine"), referenced);
     // An object with a child's name and another owner.
     objects.get_mut(&format!("{NAMESPACE}/secrets/shop-proxy-stats")).unwrap()["metadata"]["ownerReferences"] =
-        json!(null);
+        json!([{"apiVersion": "v1", "kind": "Pod", "name": "theirs", "uid": "theirs"}]);
     let owner = objects[&format!("{NAMESPACE}/secrets/shop-user-app")]["metadata"]["ownerReferences"].clone();
     let labelled = |name: &str, owner: Value| json!({"metadata": {"name": name, "ownerReferences": owner}});
     let of_no_user = json!([labelled("shop-user-gone", owner), labelled("shop-user-theirs", json!(null))]);

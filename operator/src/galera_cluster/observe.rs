@@ -97,8 +97,12 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let (observed, proxies, others) = Box::pin(future::try_join3(members, proxies, others)).await?;
     let Observed { members, reports } = observed;
     let (proxy, proxy_budget, proxy_pods) = proxies;
-    let (own_secrets, user_secrets, storage) = others;
+    let (mut own_secrets, user_secrets, storage) = others;
     let storage_databases = storage_users::databases(name, &storage);
+    // Secrets that are not adopted yet are found only by their names.
+    let of_storage = storage_databases.keys().map(|cluster| names::user(name, &names::storage_user(cluster)));
+    let missing = of_storage.filter(|secret| !own_secrets.contains_key(secret)).collect();
+    own_secrets.extend(secrets(ctx, namespace, missing, Some(&parent)).await?);
     Ok(LiveCluster {
         members,
         differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),

@@ -92,6 +92,9 @@ pub async fn keep(
     if is_kept(kept, spec) {
         old = kept.get(1..).unwrap_or_default();
     } else {
+        if kept.is_empty() {
+            delete_orphans(ctx, parent).await?;
+        }
         // Create the new one before deleting the old ones, so that there is always one.
         match create(ctx, parent, name, generation, spec).await? {
             Applied::Written => {}
@@ -104,6 +107,18 @@ pub async fn keep(
         apply::delete(ctx, &parent.namespace, &old.deletion).await?;
     }
     Ok(true)
+}
+
+/// The revisions of an earlier resource would never be deleted otherwise.
+async fn delete_orphans(ctx: &Context, parent: &Parent) -> Result<(), Failure> {
+    for old in
+        store::list::<ControllerRevision>(ctx, &parent.namespace, &names::query(labels(parent))).await?
+    {
+        if let Some(old) = obsolete(&old.metadata).filter(|_| apply::is_orphan(&old.metadata, parent)) {
+            apply::delete(ctx, &parent.namespace, &old).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn create(

@@ -20,7 +20,8 @@ use super::{Context, FIELD_MANAGER, Refusal, fields, request, request_optional, 
 use crate::{
     children::Parent,
     failure::{Class, Failure},
-    plan::{Child, Deletion, Grounds},
+    names,
+    plan::{Child, Deletion, Grounds, ObjectKind},
 };
 
 /// Annotation of objects that the operator changes but did not create.
@@ -79,7 +80,7 @@ fn ownership(
     let ours = match existing {
         Some(uid) if live.uid.as_deref() != Some(uid) => return Ownership::Replaced,
         Some(_) => true,
-        None => is_owned(live, &parent.uid),
+        None => is_owned(live, &parent.uid) || is_orphan(live, parent),
     };
     match (ours, &live.deletion_timestamp) {
         (true, Some(_)) => Ownership::Deleting,
@@ -98,6 +99,18 @@ pub fn belongs_to_earlier_resource(live: &ObjectMeta, parent: &Parent) -> bool {
             && (&owner.kind, &owner.name, group(&owner.api_version))
                 == (&parent.kind, &parent.name, group(&parent.api_version))
     })
+}
+
+/// The object has all labels of a child of this resource, and no owner. The resource adopts it.
+pub(crate) fn is_orphan(live: &ObjectMeta, parent: &Parent) -> bool {
+    let has = |key: &str, value: &str| {
+        live.labels.as_ref().and_then(|all| all.get(key)).is_some_and(|it| it == value)
+    };
+    has(names::MANAGED_BY, names::QUARTET)
+        && has(names::INSTANCE, &parent.name)
+        && (has(names::NAME, parent.label) || has(super::accepted::KIND, parent.label))
+        && live.owner_references.as_ref().is_none_or(Vec::is_empty)
+        && live.deletion_timestamp.is_none()
 }
 
 /// The operator has written to this object, even if it did not create it.
@@ -223,7 +236,11 @@ impl Found<'_> {
             return Ok(Applied::Unchanged);
         }
         let existing = self.child.existing.is_some();
-        if let Some(entries) = fields::take_over(&live.metadata, &self.parent.uid, existing) {
+        let mut metadata = live.metadata.clone();
+        if !existing && !is_owned(&metadata, &self.parent.uid) {
+            fields::adopt(&mut metadata);
+        }
+        if let Some(entries) = fields::take_over(&metadata, &self.parent.uid, existing) {
             fields::write(&self.api, live, entries).await?;
         }
         let answer = self.change(live, false).await?;
@@ -315,12 +332,13 @@ fn complete(mut object: Value, parent: &Parent, existing: bool) -> Value {
 pub async fn delete(ctx: &Context, namespace: &str, deletion: &Deletion) -> Result<(), Failure> {
     let resource = store::api_resource(deletion.kind);
     let api = Api::<DynamicObject>::namespaced_with(ctx.client.clone(), namespace, &resource);
+    let keeps_pods = (deletion.kind, deletion.grounds) == (ObjectKind::StatefulSet, Grounds::Restart);
     let params = DeleteParams {
         preconditions: Some(Preconditions {
             uid: Some(deletion.uid.clone()),
             resource_version: Some(deletion.resource_version.clone()),
         }),
-        ..DeleteParams::background()
+        ..if keeps_pods { DeleteParams::orphan() } else { DeleteParams::background() }
     };
     let what = format!("delete {} {}", deletion.kind, deletion.name);
     request_optional(what, api.delete(&deletion.name, &params)).await.map(drop)

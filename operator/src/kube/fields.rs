@@ -57,6 +57,27 @@ pub(super) fn take_over(
     Some(others)
 }
 
+/// A tool that has restored an object owns all its fields. This counts its files and pod template as written by the
+/// operator, so that those of the earlier resource are removed, such as its bucket for backups.
+pub(super) fn adopt(metadata: &mut ObjectMeta) {
+    let (entries, mut ours) = (metadata.managed_fields.get_or_insert_default(), Vec::new());
+    let is_ours = |path: &[&str]| matches!(path, ["f:data"] | ["f:spec", "f:template"]);
+    for entry in entries.iter_mut().filter(|it| it.manager.as_deref() != Some(FIELD_MANAGER)) {
+        let Some(part) = entry.fields_v1.as_mut().and_then(|fields| take(&mut fields.0, &[], &is_ours))
+        else {
+            continue;
+        };
+        let (manager, operation) = (Some(FIELD_MANAGER.to_owned()), Some("Update".to_owned()));
+        ours.push(ManagedFieldsEntry {
+            manager,
+            operation,
+            fields_v1: Some(FieldsV1(part)),
+            ..entry.clone()
+        });
+    }
+    entries.extend(ours);
+}
+
 /// Removes the fields that must not remain from another manager's entry, and returns them.
 fn take_foreign(fields: &mut Value, owner_uid: &str, existing: bool) -> Value {
     let owner = format!("k:{}", json!({"uid": owner_uid}));
@@ -121,6 +142,19 @@ mod tests {
     fn after(entries: &[Value], existing: bool) -> Option<Value> {
         let metadata = serde_json::from_value(json!({"managedFields": entries})).unwrap();
         take_over(&metadata, "ours", existing).map(|entries| json!(entries))
+    }
+
+    #[test]
+    fn the_files_of_a_restored_object_are_taken_over_but_not_its_labels() {
+        let (data, labels) = (json!({"f:backup.json": {}}), json!({"f:labels": {"f:restore": {}}}));
+        let entry = json!({"manager": "tool", "operation": "Update", "fieldsV1": {"f:data": data, "f:metadata": labels}});
+        let mut restored: ObjectMeta = serde_json::from_value(json!({"managedFields": [entry]})).unwrap();
+        adopt(&mut restored);
+        let expected = json!([
+            {"manager": "tool", "operation": "Update", "fieldsV1": {"f:metadata": labels}},
+            {"manager": FIELD_MANAGER, "operation": "Apply", "fieldsV1": {"f:data": data}},
+        ]);
+        assert_eq!(json!(take_over(&restored, "owner", false)), expected);
     }
 
     #[test]

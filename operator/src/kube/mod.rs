@@ -8,7 +8,7 @@ use quartet_client::admin::AdminClient;
 use crate::{
     failure::{Class, Failure},
     metrics::Metrics,
-    reconcile::Settings,
+    reconcile::{Settings, updates::Turns},
 };
 
 pub mod accepted;
@@ -38,6 +38,7 @@ pub struct Context {
     /// Sends requests and commands to members.
     pub members: AdminClient,
     pub written: Arc<apply::Written>,
+    pub turns: Arc<Turns>,
 }
 
 /// Sends a request with a timeout, and classifies its errors.

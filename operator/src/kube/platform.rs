@@ -1,7 +1,17 @@
 //! What the Kubernetes cluster offers or demands, apart from the objects of a resource.
 
-use k8s_openapi::api::{core::v1::Node, scheduling::v1::PriorityClass};
-use kube::{Api, Client};
+use k8s_openapi::{
+    api::{
+        core::v1::{Node, Pod},
+        events::v1::Event,
+        scheduling::v1::PriorityClass,
+    },
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
+use kube::{
+    Api, Client, ResourceExt,
+    api::{ListParams, PostParams},
+};
 
 use super::{request, request_optional};
 use crate::{args::UserIds, failure::Failure};
@@ -23,6 +33,32 @@ pub async fn user_ids(client: &Client, asked: UserIds) -> Result<UserIds, Failur
 pub async fn has_priority_class(client: &Client, name: &str) -> Result<bool, Failure> {
     let classes = Api::<PriorityClass>::all(client.clone());
     Ok(request_optional(format!("get PriorityClass {name}"), classes.get(name)).await?.is_some())
+}
+
+/// Creates the pod as a dry run.
+pub(crate) async fn try_pod(client: &Client, pod: &Pod) -> Result<(), Failure> {
+    let pods = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+    let params = PostParams { dry_run: true, field_manager: None };
+    request(format!("check Pod {}", pod.name_any()), pods.create(&params, pod)).await.map(drop)
+}
+
+/// The text of the newest warning about an object.
+pub(crate) async fn last_warning(client: &Client, about: &ObjectMeta) -> Result<Option<String>, Failure> {
+    let events = Api::<Event>::namespaced(client.clone(), about.namespace.as_deref().unwrap_or_default());
+    let params =
+        ListParams::default().fields(&format!("regarding.uid={}", about.uid.as_deref().unwrap_or_default()));
+    let found = request("list events", events.list(&params)).await?.items;
+    let time = |event: &Event| {
+        let repeated = event.series.as_ref().map(|series| series.last_observed_time.0);
+        repeated.max(
+            event.deprecated_last_timestamp.clone().or_else(|| event.creation_timestamp()).map(|it| it.0),
+        )
+    };
+    Ok(found
+        .into_iter()
+        .filter(|it| it.type_.as_deref() == Some("Warning"))
+        .max_by_key(time)
+        .and_then(|it| it.note))
 }
 
 /// None if the host does not exist or has no zone.

@@ -6,6 +6,7 @@ pub mod call;
 pub mod hibernate;
 pub mod observe;
 pub mod pods;
+pub(crate) mod resize;
 pub mod rollout;
 pub mod volumes;
 

@@ -104,7 +104,8 @@ where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
     let found = store::get::<K>(ctx, &parent.namespace, name).await?;
-    Ok(found.filter(|child| apply::is_owned(child.meta(), &parent.uid)))
+    Ok(found
+        .filter(|child| apply::is_owned(child.meta(), &parent.uid) || apply::is_orphan(child.meta(), parent)))
 }
 
 /// The Secrets that exist. With an `owner`: only those that belong to it.

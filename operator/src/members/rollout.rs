@@ -153,7 +153,12 @@ pub fn remaining_rollout(deployment: &Deployment) -> Option<String> {
         (count(|status| status.updated_replicas), count(|status| status.available_replicas));
     let old = count(|status| status.replicas) - updated;
     if updated < wanted {
-        Some(format!("{updated} of {wanted} are updated"))
+        let mut conditions = status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let failure = conditions.find(|it| it.type_ == "ReplicaFailure").and_then(|it| it.message.as_ref());
+        Some(format!(
+            "{updated} of {wanted} are updated{}",
+            failure.map(|why| format!(" ({why})")).unwrap_or_default()
+        ))
     } else if old > 0 {
         Some(format!("{old} old ones are still running"))
     } else {

@@ -64,6 +64,23 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     volume.is_some_and(|volume| !volume.is_empty())
 }
 
+/// The claim is waiting for a volume. Its size cannot be changed.
+pub(crate) fn is_pending(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Pending"))
+}
+
+/// The claim is not being deleted, and will not be deleted with an earlier resource.
+pub(crate) fn stays(parent: &Parent, claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.deletion_timestamp.is_none()
+        && !apply::belongs_to_earlier_resource(&claim.metadata, parent)
+}
+
+/// Whether the claim has a volume that is smaller than this.
+pub(crate) fn is_below(claim: &PersistentVolumeClaim, size: &str) -> bool {
+    let capacity = claim.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
+    capacity.is_some_and(|capacity| quantity::compare(&capacity.0, size) == Some(Ordering::Less))
+}
+
 /// Waits until the volumes have the requested size.
 pub fn resizing<Call>(members: &Members, replicas: u16) -> Option<Plan<Call>> {
     let growing = growing(members, replicas);
@@ -73,20 +90,14 @@ pub fn resizing<Call>(members: &Members, replicas: u16) -> Option<Plan<Call>> {
     })
 }
 
-/// Members whose volumes are smaller than requested.
+/// Members whose volumes are smaller than requested. Kubernetes keeps a request that the spec has taken back.
 fn growing(members: &Members, replicas: u16) -> Vec<u16> {
-    members
-        .claims
-        .iter()
-        .filter(|(ordinal, claim)| {
-            let capacity = claim.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
-            let smaller = capacity.zip(requested(claim)).is_some_and(|(capacity, requested)| {
-                quantity::compare(&capacity.0, requested) == Some(Ordering::Less)
-            });
-            **ordinal < replicas && smaller
-        })
-        .map(|(ordinal, _)| *ordinal)
-        .collect()
+    let wanted = members.stateful_set.as_ref().and_then(super::resize::wanted);
+    let grows = |claim: &PersistentVolumeClaim| {
+        requested(claim).is_some_and(|size| is_below(claim, size))
+            && wanted.is_none_or(|size| is_below(claim, size))
+    };
+    members.claims.range(..replicas).filter(|(_, claim)| grows(claim)).map(|(ordinal, _)| *ordinal).collect()
 }
 
 /// Waits for members that still run on volumes of an earlier resource. These are deleted, so their reports do not

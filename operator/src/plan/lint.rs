@@ -27,7 +27,7 @@ pub enum Violation {
     NotRecorded { kind: ObjectKind, name: String, operation: Uuid },
     #[error("deletion of {0} {1} has no precondition")]
     Unguarded(ObjectKind, String),
-    #[error("{0} {1} would be deleted to restart it, but only pods are created again")]
+    #[error("{0} {1} would be deleted to restart it, but only pods and StatefulSets are created again")]
     NotAPod(ObjectKind, String),
     #[error("{0} {1} appears twice")]
     Duplicate(ObjectKind, String),
@@ -55,7 +55,7 @@ impl<Call> Plan<Call> {
                 return Err(Violation::Unguarded(deletion.kind, name()));
             }
             match deletion.grounds {
-                Grounds::Restart if deletion.kind != ObjectKind::Pod => {
+                Grounds::Restart if !matches!(deletion.kind, ObjectKind::Pod | ObjectKind::StatefulSet) => {
                     return Err(Violation::NotAPod(deletion.kind, name()));
                 }
                 Grounds::MemberRemoved { operation } if recorded != Some(operation) => {

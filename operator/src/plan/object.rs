@@ -5,7 +5,7 @@ use std::fmt;
 use k8s_openapi::{
     api::{
         apps::v1::{ControllerRevision, Deployment, StatefulSet},
-        core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service},
+        core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodTemplateSpec, Secret, Service},
         networking::v1::NetworkPolicy,
         policy::v1::PodDisruptionBudget,
     },
@@ -71,11 +71,11 @@ impl Deletion {
 /// Why the operator may delete an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grounds {
-    /// A pod that its StatefulSet creates again.
+    /// A pod that its StatefulSet creates again, or a StatefulSet that the operator creates again for its pods.
     Restart,
     /// The volume of a member that was removed by the recorded operation.
     MemberRemoved { operation: Uuid },
-    /// The volume of a shard that the status records as retired by a move.
+    /// The claim of a retired shard or a removed replica, or one that never had a volume.
     Retired,
     /// A child that the spec no longer needs. A volume only with `deletionPolicy: Delete`.
     Obsolete,
@@ -86,7 +86,7 @@ impl fmt::Display for Grounds {
         match self {
             Self::Restart => f.write_str("restart"),
             Self::MemberRemoved { operation } => write!(f, "its member was removed by operation {operation}"),
-            Self::Retired => f.write_str("its shard is retired"),
+            Self::Retired => f.write_str("it has no data that is needed"),
             Self::Obsolete => f.write_str("no longer needed"),
         }
     }
@@ -168,6 +168,17 @@ objects! {
     PersistentVolumeClaim: "", "persistentvolumeclaims";
     Pod: "", "pods";
     ControllerRevision: "apps", "controllerrevisions";
+}
+
+impl Object {
+    /// The pod template of a StatefulSet or Deployment.
+    pub(crate) fn template(&self) -> Option<&PodTemplateSpec> {
+        match self {
+            Self::StatefulSet(set) => Some(&set.spec.as_ref()?.template),
+            Self::Deployment(deployment) => Some(&deployment.spec.as_ref()?.template),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for ObjectKind {

@@ -1,11 +1,12 @@
 //! Connects backups to the control loop.
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use quartet_crds::conditions::{Reason, Status, Type};
 
-use super::{Kind, common, status_of};
+use super::{Kind, common, members_of, status_of};
 use crate::{
-    backup::{ANNOTATION, Decision, View},
+    backup::{ANNOTATION, Decision, View, restored},
     children::Parent,
     kube::Context,
 };
@@ -18,7 +19,8 @@ pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> 
         let reason = reported.into_iter().find(|it| condition["reason"] == it.as_str())?;
         Some((reason, condition["message"].as_str()?.to_owned()))
     });
-    Some(View {
+    let claims = claims::<K>(obj, seen);
+    let mut view = View {
         parent: Parent::of(obj, K::LABEL),
         kind: K::LABEL,
         restores_to_time: K::RESTORES_TO_TIME,
@@ -28,8 +30,19 @@ pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> 
         status: serde_json::from_value(status).unwrap_or_default(),
         members,
         taker,
-        has_volumes: K::secured(obj, seen)?.members.iter().any(|members| !members.claims.is_empty()),
-    })
+        has_volumes: !claims.is_empty(),
+    };
+    if view.status.restore.is_none() {
+        view.status.restore = restored::recall(&view, &claims);
+    }
+    Some(view)
+}
+
+pub(super) fn claims<'a, K: Kind>(
+    obj: &'a K::Resource,
+    seen: &'a K::Observed,
+) -> Vec<&'a PersistentVolumeClaim> {
+    members_of::<K>(obj, seen).into_iter().flat_map(|members| members.claims.values()).collect()
 }
 
 /// As events and metrics.

@@ -1,5 +1,7 @@
 //! One reconciliation, for all kinds.
 
+mod prepare;
+
 use std::{fmt::Write, time::Duration};
 
 use futures::future;
@@ -11,14 +13,12 @@ use k8s_openapi::{
 use kube::{Resource, api::DynamicObject, core::ApiResource, runtime::events::EventType};
 use quartet_crds::conditions::{self, Observation, Reason, Status, Type};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
-use super::{
-    Fault, Inputs, Kind, Outcome, Verdict, backups, common, dry_run, effective_spec, guard, plan, status_of,
-};
+pub use self::prepare::prepare;
+use super::{Fault, Inputs, Kind, Outcome, Verdict, backups, common, guard, status_of};
 use crate::{
     backup::{self, Decision},
-    children::{Parent, inherit},
+    children::Parent,
     failure::{Class, Failure},
     kube::{
         Context,
@@ -28,9 +28,7 @@ use crate::{
     },
     names,
     plan::{Grounds, ObjectKind, Plan},
-    security,
-    spec::faults::fault,
-    status::{describe, name_taken, stalled, with_warning},
+    status::{name_taken, stalled, with_warning},
 };
 
 /// Interval while a spec is rejected. The missing object (a StorageClass, a Secret of the user) may not be watched.
@@ -61,6 +59,8 @@ pub struct Situation<K: Kind> {
     valid: Option<K::Valid>,
     pub plan: Plan<K::Call>,
     backups: Option<Decision>,
+    /// The current spec is new, and changes pods.
+    changes_pods: bool,
     inputs: Inputs,
 }
 
@@ -109,114 +109,6 @@ async fn report_unreadable<K: Kind>(
     Ok(())
 }
 
-/// Observes, validates and plans, without changing anything. None if the resource does not exist or is being deleted:
-/// the garbage collector deletes its children.
-pub async fn prepare<K: Kind>(
-    ctx: &Context,
-    namespace: &str,
-    name: &str,
-) -> Result<Option<Situation<K>>, Failure> {
-    let resource = ApiResource::erase::<K::Resource>(&());
-    let Some(live) = store::raw(ctx, &resource, namespace, name).await? else { return Ok(None) };
-    if live.metadata.deletion_timestamp.is_some() {
-        return Ok(None);
-    }
-    let parent = Parent::new::<K::Resource>(&live.metadata, K::LABEL);
-    let inputs = inputs(ctx);
-    let mut faults = Vec::new();
-    let kept = accepted::load(ctx, &parent).await?;
-    let obj = match parse::<K>(&live) {
-        Ok(obj) => obj,
-        Err(error) => {
-            let unreadable = fault("spec", Reason::SpecInvalid, format!("cannot be read: {error}"));
-            let Some(obj) = last_accepted::<K>(&live, &kept) else {
-                publish_fault(ctx, &live.object_ref(&resource), &unreadable).await;
-                return Err(Failure::caused(Class::Invalid, format!("read {} {name}", K::LABEL), error));
-            };
-            faults.push(unreadable);
-            obj
-        }
-    };
-    let mut seen = K::observe(ctx, &obj).await?;
-    let mut secrets = secrets_of::<K>(ctx, &obj, &seen).await?;
-    faults.extend(K::secured(&obj, &seen).iter().flat_map(|secured| security::faults(secured, &secrets.0)));
-    faults.extend(backups::view::<K>(&obj, &seen).iter().flat_map(|view| backup::faults(view, &secrets.1)));
-    let mut decided = None;
-    match K::validate(&obj, &seen, &inputs) {
-        Err(found) => faults.extend(found),
-        Ok(_) if !faults.is_empty() => {}
-        Ok(valid) => {
-            let (plan, backups) = whole_plan::<K>(ctx, &obj, &valid, (&seen, &mut secrets), &inputs).await?;
-            if !common::<K>(&obj).paused && !accepted::is_kept(&kept, spec_of(&live)) {
-                faults = dry_run::check::<K>(ctx, &parent, common::<K>(&obj), &plan).await?;
-            }
-            decided = faults.is_empty().then_some((valid, plan, backups));
-        }
-    }
-    if decided.is_none()
-        && let Some(accepted) = last_accepted::<K>(&live, &kept)
-    {
-        let accepted = effective_spec::<K>(&obj, accepted);
-        seen = K::observe(ctx, &accepted).await?;
-        secrets = secrets_of::<K>(ctx, &accepted, &seen).await?;
-        if let Some(valid) = K::restore(&accepted, &inputs) {
-            let (plan, backups) =
-                whole_plan::<K>(ctx, &accepted, &valid, (&seen, &mut secrets), &inputs).await?;
-            decided = Some((valid, plan, backups));
-        }
-    }
-    let (valid, mut plan, backups) = if let Some((valid, plan, backups)) = decided {
-        (Some(valid), plan, backups)
-    } else {
-        let reason = faults.first().map_or(Reason::SpecInvalid, |fault| fault.reason);
-        (None, Plan::idle(reason, describe(&faults)), None)
-    };
-    for child in std::mem::take(&mut plan.unwanted) {
-        plan.delete.extend(apply::find(ctx, &parent, &child).await?.obsolete());
-    }
-    Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, backups, inputs }))
-}
-
-async fn secrets_of<K: Kind>(
-    ctx: &Context,
-    obj: &K::Resource,
-    seen: &K::Observed,
-) -> Result<(security::Seen, backup::Seen), Failure> {
-    let mut secrets = <(security::Seen, backup::Seen)>::default();
-    if let Some(secured) = K::secured(obj, seen) {
-        secrets.0 = security::observe(ctx, &secured).await?;
-    }
-    if let Some(view) = backups::view::<K>(obj, seen) {
-        secrets.1 = backup::observe(ctx, &view).await?;
-    }
-    Ok(secrets)
-}
-
-/// The kind's plan, with TLS, tokens and backups.
-async fn whole_plan<K: Kind>(
-    ctx: &Context,
-    obj: &K::Resource,
-    valid: &K::Valid,
-    (seen, (secrets, buckets)): (&K::Observed, &mut (security::Seen, backup::Seen)),
-    inputs: &Inputs,
-) -> Result<(Plan<K::Call>, Option<Decision>), Failure> {
-    let mut plan = plan::<K>(obj, valid, seen, inputs);
-    if let Some(secured) = K::secured(obj, seen) {
-        if matches!(plan.reason, Reason::Settled | Reason::Hibernated) {
-            secrets.ask(ctx, &secured).await;
-        }
-        security::complete(&mut plan, &secured, secrets, inputs)?;
-    }
-    // Pods inherit through their template.
-    for child in plan.apply.iter_mut().filter(|child| child.object.kind() != ObjectKind::Pod) {
-        inherit(child.object.metadata_mut(), common::<K>(obj).inherited_metadata.as_ref());
-    }
-    let Some(view) = backups::view::<K>(obj, seen) else { return Ok((plan, None)) };
-    buckets.ask(ctx, &view, &plan).await;
-    let decision = backup::complete(&mut plan, &view, buckets, inputs.now);
-    Ok((plan, Some(decision)))
-}
-
 async fn execute<K: Kind>(ctx: &Context, situation: &mut Situation<K>) -> Outcome {
     let mut outcome = Outcome::of(&situation.plan);
     if let Err(failure) = try_execute(ctx, situation, &mut outcome).await {
@@ -247,7 +139,9 @@ async fn try_execute<K: Kind>(
     }
     let children = apply_children(ctx, situation, outcome).await;
     // The API server rejected a child although the dry run succeeded. Do not store this spec as accepted.
-    let refused = children.as_ref().is_err_and(|failure| failure.class.is_refusal());
+    // A spec also stays new until its pod templates are written, so that they do not wait for `updates.window`.
+    let refused =
+        children.as_ref().is_err_and(|failure| failure.class.is_refusal() || situation.changes_pods);
     let kept = if refused { Ok(()) } else { keep(ctx, situation, outcome).await };
     let steps = take_steps(ctx, situation, children.is_ok()).await;
     outcome.steps_failed = steps.is_err();
@@ -445,15 +339,6 @@ fn last_accepted<K: Kind>(live: &DynamicObject, kept: &[Accepted]) -> Option<K::
     }
     object.data.as_object_mut()?.insert("spec".into(), spec.into());
     parse::<K>(&object).ok()
-}
-
-fn inputs(ctx: &Context) -> Inputs {
-    Inputs {
-        settings: ctx.settings.clone(),
-        now: Timestamp::now(),
-        ids: [Uuid::new_v4(), Uuid::new_v4()],
-        secret: format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple()),
-    }
 }
 
 impl<K: Kind> Situation<K> {

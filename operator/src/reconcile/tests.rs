@@ -2,9 +2,12 @@
 //! at every single request. The resource still reaches its desired state, and no operation runs twice.
 
 pub(crate) mod api;
+mod changes;
 mod common_fields;
 mod convergence;
 mod foreign_objects;
+mod histories;
+mod namespace;
 mod refusals;
 mod resource;
 mod tokens;

@@ -12,6 +12,7 @@ pub mod routers;
 pub mod secrets;
 pub mod settings;
 pub mod status;
+pub mod survey;
 pub mod switchover;
 pub mod validate;
 

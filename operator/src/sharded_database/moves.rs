@@ -14,10 +14,11 @@ use quartet_crds::{
 };
 use serde_json::json;
 
-use super::{Plan, Shard};
+use super::{Plan, Shard, survey::Survey};
 use crate::{
     children::Parent,
-    plan::{Record, WAITING},
+    members::volumes::stays,
+    plan::{IDLE, Record, WAITING},
     reconcile::Fault,
     spec::faults::fault,
 };
@@ -37,6 +38,8 @@ pub struct Moves {
     pub next: Vec<Shard>,
     /// In the order of the record.
     pub retired: Vec<Vec<Shard>>,
+    /// Set while the record is not known.
+    pub survey: Option<Survey>,
 }
 
 pub fn of_spec(spec: &ShardedDatabaseSpec, generation: i32) -> ShardSet {
@@ -51,15 +54,9 @@ pub fn layout(set: &ShardSet) -> Layout {
 
 /// For a resource whose status has no record. `claims`: those with its labels.
 pub fn recover(obj: &ShardedDatabase, parent: &Parent, claims: &[PersistentVolumeClaim]) -> MovesStatus {
-    let stay = claims.iter().map(|claim| &claim.metadata).filter(|it| {
-        it.deletion_timestamp.is_none()
-            && it.owner_references.iter().flatten().all(|owner| owner.uid == parent.uid)
-    });
+    let stay = claims.iter().filter(|claim| stays(parent, claim)).map(|claim| &claim.metadata);
     let copies = stay
         .filter_map(|it| serde_json::from_str::<MovesStatus>(it.annotations.as_ref()?.get(ANNOTATION)?).ok());
-    let age = |it: &MovesStatus| {
-        (it.serving.as_ref().map(|it| it.generation), it.r#move.as_ref().map(|it| it.to.generation))
-    };
     copies.max_by_key(age).unwrap_or_else(|| {
         // The spec may have changed since version 0.1 wrote this status.
         let serving = obj.status.as_ref().and_then(|status| {
@@ -70,6 +67,13 @@ pub fn recover(obj: &ShardedDatabase, parent: &Parent, claims: &[PersistentVolum
         });
         MovesStatus { serving, ..MovesStatus::default() }
     })
+}
+
+/// Orders copies of the record. One with a move is safe even if the move has ended, because the routers find that out.
+pub(super) fn age(record: &MovesStatus) -> (Option<i32>, Option<i32>, usize, impl Ord + use<>) {
+    let (serving, next) = (record.serving.as_ref(), record.r#move.as_ref().map(|it| it.to.generation));
+    let extent = serving.map(|it| (it.shards, it.sharding.len() + it.reference_tables.len()));
+    (serving.map(|it| it.generation), next, record.retired.len(), extent)
 }
 
 fn is_same(one: &ShardSet, other: &ShardSet) -> bool {
@@ -132,10 +136,12 @@ impl Moves {
         let (field, why) = if spec.version < serving.version {
             ("version", format!("cannot be lowered from {}", serving.version))
         } else if !spec.moves.enabled {
-            (
-                field,
-                "differs from status.serving. Set spec.moves.enabled to move the data to new shards".into(),
-            )
+            let stored = &json!(serving)[field];
+            let why = format!(
+                "differs from the data. Set spec.moves.enabled, which allows changes of this field. The data then \
+                 moves to new shards, unless you also set {field}: {stored}"
+            );
+            (field, why)
         } else if json!((&spec.sharding, &serving.sharding)).to_string().len() > 2 * RULES_BYTES_MAX {
             ("sharding", format!("must have at most {} KiB for a move", RULES_BYTES_MAX >> 10))
         } else {
@@ -198,6 +204,18 @@ impl Moves {
         Some(recording(&record, message))
     }
 
+    /// The routers know of newer shards than the record, so they serve nobody.
+    pub(super) fn outdated(&self) -> Option<Plan> {
+        let (serving, next, ..) = age(&self.record);
+        let newest = self.reports.iter().map(|it| it.serving.cast_signed()).max();
+        let newest = newest.filter(|it| *it > serving.max(next).unwrap_or(0))?;
+        let message = format!(
+            "The data has moved to the shards of generation {newest}, which this resource does not have. Keep the \
+             volumes, bring back the claims of those shards, and create the resource again."
+        );
+        Some(Plan::wait(Reason::ForeignMember, message).after(IDLE))
+    }
+
     /// What the move is doing.
     pub fn waiting(&self) -> Option<Plan> {
         let current = self.record.r#move.as_ref()?;
@@ -238,13 +256,16 @@ impl Moves {
         status
     }
 
-    /// The value of [`ANNOTATION`]. None if the spec alone describes the volumes.
+    /// The value of [`ANNOTATION`]. None while the record is not known.
     pub fn annotation(&self, spec: &ShardedDatabaseSpec) -> Option<String> {
-        let (serving, mut copy) = (self.serving(spec), self.record.clone());
-        let has_moved = serving.generation > 0 || copy.r#move.is_some() || !copy.retired.is_empty();
+        let (mut serving, mut copy) = (self.serving(spec), self.record.clone());
+        if json!(serving.sharding).to_string().len() > 2 * RULES_BYTES_MAX {
+            // The tables themselves have their rules.
+            serving.sharding.clear();
+        }
         copy.r#move =
             copy.r#move.map(|it| MoveStatus { to: it.to, canceled: it.canceled, ..MoveStatus::default() });
-        has_moved.then(|| json!(MovesStatus { serving: Some(serving), ..copy }).to_string())
+        self.survey.is_none().then(|| json!(MovesStatus { serving: Some(serving), ..copy }).to_string())
     }
 }
 
@@ -263,7 +284,7 @@ fn with_image(set: &ShardSet, spec: &ShardedDatabaseSpec) -> ShardSet {
     ShardSet { image, ..set.clone() }
 }
 
-fn recording(record: &MovesStatus, message: &str) -> Plan {
+pub(super) fn recording(record: &MovesStatus, message: &str) -> Plan {
     let status = json!({"serving": record.serving, "move": record.r#move, "retired": record.retired});
     Plan::wait(Reason::Moving, message).recording(Some(Record { status, operation: None }))
 }

@@ -4,16 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future;
 use k8s_openapi::api::core::v1::Secret;
-use quartet_client::database::{InstanceClient, InstanceReport, InstanceState};
-use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseSpec};
+use quartet_client::{
+    admin::{AdminError, MemberClient},
+    database::{InstanceClient, InstanceReport, InstanceState},
+    moves::Contents,
+};
+use quartet_crds::{
+    conditions::{self, Type},
+    sharded_database::{ShardedDatabase, ShardedDatabaseSpec},
+};
 
 use super::{
     LABEL, ROUTER,
     moves::{self, Moves},
     shard,
+    survey::{self, Survey},
 };
 use crate::{
-    children::Parent,
+    children::{Parent, Set},
     failure::Failure,
     kube::{Context, store},
     members::{observe, pods::is_ready},
@@ -33,9 +41,12 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// The shards that serve, and those of a move.
+    /// The shards that serve, and those of a move or a survey.
     pub fn running(&self) -> impl Iterator<Item = &Shard> {
-        self.shards.iter().chain(&self.moves.next)
+        self.shards
+            .iter()
+            .chain(&self.moves.next)
+            .chain(self.moves.survey.iter().flat_map(|it| it.shards.values()))
     }
 }
 
@@ -60,21 +71,17 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     let recorded = obj.status.as_ref().map_or(0, |status| status.topology_members);
     let set = parent.part(ROUTER);
     let routers = raft::observe(ctx, &set, spec.router.replicas, usize::try_from(recorded).unwrap_or(0));
-    let mut record = obj.status.as_ref().map(|status| status.moves.clone()).unwrap_or_default();
-    if record.serving.is_none() {
-        record =
-            moves::recover(obj, &parent, &store::list(ctx, &parent.namespace, &parent.query(None)).await?);
-    }
-    let mut moves = Moves { record, ..Moves::default() };
+    let mut moves = Box::pin(record(ctx, obj, &parent)).await?;
     let shards_of =
         |generation, count| Box::pin(shards(ctx, &parent, generation, count, spec.replicas_per_shard + 1));
     let serving = moves.serving(spec);
+    let count = if moves.survey.is_some() { 0 } else { serving.shards };
     let secrets = future::try_join(
         observe::secrets(ctx, &parent.namespace, own_secrets(spec, &parent.name), Some(&parent)),
         observe::secrets(ctx, &parent.namespace, user_secrets(spec), None),
     );
     // Boxed, because several concurrent requests are a large future.
-    let all = Box::pin(future::try_join3(routers, shards_of(serving.generation, serving.shards), secrets));
+    let all = Box::pin(future::try_join3(routers, shards_of(serving.generation, count), secrets));
     let (routers, shards, (own_secrets, user_secrets)) = all.await?;
     if let Some(next) = &moves.record.r#move {
         moves.next = shards_of(next.to.generation, next.to.shards).await?;
@@ -82,7 +89,11 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     for retired in &moves.record.retired {
         moves.retired.push(shards_of(retired.generation, retired.shards).await?);
     }
+    let ready = obj.status.as_ref().and_then(|status| conditions::find(&status.conditions, Type::Ready));
+    let may_become_ready =
+        ready.is_none_or(|it| it.status != "True") && shards.iter().all(|it| it.primary().is_some());
     if spec.moves.enabled
+        || may_become_ready
         || moves.record.r#move.is_some()
         || serving != moves::of_spec(spec, serving.generation)
     {
@@ -90,6 +101,48 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
         moves.reports = Box::pin(reports).await.into_values().collect();
     }
     Ok(Observed { routers, shards, moves, own_secrets, user_secrets })
+}
+
+/// Reads the record of the shards from the status, or else from the claims, or else from the volumes.
+async fn record(ctx: &Context, obj: &ShardedDatabase, parent: &Parent) -> Result<Moves, Failure> {
+    let known = |record| Moves { record, ..Moves::default() };
+    if let Some(status) = obj.status.as_ref().filter(|status| status.moves.serving.is_some()) {
+        return Ok(known(status.moves.clone()));
+    }
+    let claims = store::list(ctx, &parent.namespace, &parent.query(None)).await?;
+    let (annotated, found) = (moves::recover(obj, parent, &claims), survey::places(parent, &claims));
+    if !survey::is_needed(obj) || survey::check(parent, &annotated, &found).is_ok() {
+        return Ok(known(survey::listed(annotated, &obj.spec)));
+    }
+    let contents = |member: MemberClient| async move {
+        match member.contents().await {
+            // An older manager cannot tell, so its volume counts as one with data.
+            Err(AdminError::Refused { status: 404, .. }) => {
+                Ok(Contents { version: Some(obj.spec.version.clone()), record: None })
+            }
+            answer => answer,
+        }
+    };
+    let examine = |place: (u32, u16)| async move {
+        let seen = one_shard(ctx, &shard(parent, place.0, place.1), obj.spec.replicas_per_shard + 1).await?;
+        let answers = observe::ask_all(ctx, &seen.members, contents).await;
+        Ok::<_, Failure>((place, (seen, answers)))
+    };
+    let answers: BTreeMap<_, _> =
+        future::try_join_all(found.into_iter().map(examine)).await?.into_iter().collect();
+    Ok(match survey::conclude(obj, annotated, &answers) {
+        Ok(record) => known(survey::listed(record, &obj.spec)),
+        Err(obstacle) => {
+            let shards = answers.into_iter().map(|(place, (seen, _))| (place, seen)).collect();
+            Moves { survey: Some(Survey { shards, obstacle }), ..Moves::default() }
+        }
+    })
+}
+
+async fn one_shard(ctx: &Context, set: &Set, instances: i32) -> Result<Shard, Failure> {
+    let report = |member| async move { InstanceClient::new(member).report().await };
+    let ordinal = |report: &InstanceReport| u16::try_from(report.ordinal).unwrap_or(u16::MAX);
+    observe::observe(ctx, set, instances, 0, report, ordinal).await
 }
 
 async fn shards(
@@ -100,17 +153,7 @@ async fn shards(
     instances: i32,
 ) -> Result<Vec<Shard>, Failure> {
     let shards = (0..u16::try_from(count).unwrap_or(0)).map(async |number| {
-        let report = |member| async move { InstanceClient::new(member).report().await };
-        let ordinal = |report: &InstanceReport| u16::try_from(report.ordinal).unwrap_or(u16::MAX);
-        observe::observe(
-            ctx,
-            &shard(parent, generation.unsigned_abs(), number),
-            instances,
-            0,
-            report,
-            ordinal,
-        )
-        .await
+        one_shard(ctx, &shard(parent, generation.unsigned_abs(), number), instances).await
     });
     future::try_join_all(shards).await
 }

@@ -7,10 +7,11 @@ mod rebuild;
 mod retired;
 
 use k8s_openapi::api::core::v1::Pod;
+use quartet_client::moves::RECORD_FILE;
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
-    Call, Observed, Plan, Shard, instances, moves, recorded, routers, secrets, settings, switchover,
+    Call, Observed, Plan, Shard, instances, moves, recorded, routers, secrets, settings, survey, switchover,
     validate::Valid,
 };
 use crate::{
@@ -31,6 +32,9 @@ use crate::{
 };
 
 pub fn next(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inputs) -> Plan {
+    if let Some(survey) = &seen.moves.survey {
+        return survey::plan(survey, valid, seen, inputs);
+    }
     let spec = &valid.spec;
     let next = seen.moves.created(spec).map(|set| valid.on(&set, inputs));
     let valid = &valid.on(&seen.moves.serving(spec), inputs);
@@ -38,17 +42,22 @@ pub fn next(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inpu
     let view = ClusterView::new(&desired, recorded(obj), &seen.routers, inputs);
     let mut plan =
         step(obj, valid, next.as_ref(), seen, &view).backing_off(&view.recorded.conditions, inputs.now, IDLE);
-    children(valid, next.as_ref(), seen, &view, &mut plan);
-    retired::remove(obj, valid, seen, inputs, &mut plan);
-    if let Some(record) = seen.moves.annotation(spec) {
-        annotate_claims(&mut plan, seen, &record);
+    if survey::is_needed(obj) && seen.routers.members.stateful_set.is_none() && plan.record.is_none() {
+        // The shards are recorded before they get claims.
+        plan.record = moves::recording(&seen.moves.status(spec), "").record;
     }
+    let record = seen.moves.annotation(spec).unwrap_or_default();
+    children(valid, next.as_ref(), seen, &view, &record, &mut plan);
+    retired::remove_replicas(valid, seen, &mut plan);
+    retired::remove(obj, valid, seen, inputs, &mut plan);
+    annotate_claims(&mut plan, seen, &record);
     plan
 }
 
 /// Instances are stopped before the routers, because they need the topology to have a primary.
 pub fn desired_routers(valid: &Valid, seen: &Observed) -> Desired {
     let mut routers = valid.routers.clone();
+    routers.storage = routers::storage_of(&valid.spec, &seen.routers.members);
     routers.common.hibernated &= seen.running().all(|shard| shard.members.pods.is_empty());
     routers
 }
@@ -80,6 +89,7 @@ fn step(
     };
     if let Some(step) = of_shards(|valid, _, number, shard| {
         rollout::replace_dead(&shard.members, |ordinal| name(valid, number, ordinal))
+            .or_else(|| survey::replace_examiner(shard))
     }) {
         return step;
     }
@@ -102,7 +112,13 @@ fn step(
     let switchover =
         |(number, seen)| switchover::step(&valid.shard(number), number, seen, view.inputs.ids[0]);
     of_shards(|valid, _, _, shard| volumes::wait_for_deletion(&valid.parent, &shard.members))
-        .or_else(|| of_shards(roll).filter(|_| seen.moves.allows_restarts()))
+        .or_else(|| seen.moves.outdated())
+        .or_else(|| {
+            let restart = of_shards(|valid, seen, number, shard| {
+                roll(valid, seen, number, shard).filter(Plan::has_steps)
+            });
+            restart.or_else(|| of_shards(roll)).filter(|_| seen.moves.allows_restarts())
+        })
         .or_else(|| numbered(seen).find_map(switchover))
         .or_else(|| of_shards(|_, _, _, shard| rollout::wait_for_controller(&shard.members)))
         .or_else(|| of_shards(|valid, _, _, shard| volumes::resizing(&shard.members, valid.instances)))
@@ -125,7 +141,7 @@ fn step(
 
 /// For a new template or new parameters: restarts one instance at a time in the whole resource, and the primary of a
 /// shard last.
-fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan> {
+fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Plan> {
     let mut old = outdated(&shard.members);
     if old.is_empty() {
         let is_pending = |ordinal: u16| shard.report(ordinal).is_some_and(|report| report.pending_restart);
@@ -158,12 +174,27 @@ fn roll(valid: &Valid, _: &Observed, number: u16, shard: &Shard) -> Option<Plan>
         );
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     };
+    // Restarting an instance that is down stops nothing more.
+    if let Some(down) = seen.shards.iter().find_map(|other| down(valid, other)).filter(|_| unready.is_empty())
+    {
+        let message = format!("Rolling update of {set}, {} to go: waiting for {down}", old.len());
+        return Some(Plan::wait(Reason::RolloutWaiting, message));
+    }
     let message = format!(
         "Rolling update of {set}, {} to go: restarting {}.",
         old.len(),
         names::member(&set, *ordinal)
     );
     Some(Plan::wait(Reason::RollingOut, message).deleting(restart(pod)))
+}
+
+/// Names the instances of a shard that are not ready or do not answer.
+fn down(valid: &Valid, shard: &Shard) -> Option<String> {
+    let is_down = |ordinal: &u16| !shard.is_ready(*ordinal) || shard.report(*ordinal).is_none();
+    let down: Vec<u16> = (0..pods_wanted(valid, shard)).filter(is_down).collect();
+    let set = shard.members.stateful_set.as_ref().and_then(|set| set.metadata.name.as_deref());
+    let (set, why) = (set.unwrap_or("another shard"), explain(&shard.members.pods, &down));
+    (!down.is_empty()).then(|| format!("instance {} of {set} to become ready.{why}", list(&down)))
 }
 
 /// Waits for what instances do themselves: initialize or copy the data, and elect a new primary.
@@ -209,9 +240,12 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
     if valid.spec.common.hibernated {
         return hibernate::replicas(members);
     }
-    // The pods may have outlived their StatefulSet.
-    let pods = members.pods.last_key_value().map_or(0, |(ordinal, _)| ordinal + 1);
-    let live = members.live_replicas().unwrap_or(pods);
+    // Pods and volumes outlive their StatefulSet, and volumes a hibernation.
+    let claimed =
+        members.claims.iter().filter(|(_, it)| volumes::is_bound(it) && volumes::stays(&valid.parent, it));
+    let known =
+        claimed.map(|(ordinal, _)| ordinal).chain(members.pods.keys()).max().map_or(0, |last| last + 1);
+    let live = members.live_replicas().filter(|live| *live > 0).unwrap_or(known);
     let shrinks = live > valid.instances;
     if shrinks && (shard.primary().is_none() || !unready(shard, live).is_empty()) {
         live
@@ -221,10 +255,18 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
 }
 
 /// Adds all children, and the deletion of those that the spec no longer needs.
-fn children(valid: &Valid, next: Option<&Valid>, seen: &Observed, view: &ClusterView<'_>, plan: &mut Plan) {
+fn children(
+    valid: &Valid,
+    next: Option<&Valid>,
+    seen: &Observed,
+    view: &ClusterView<'_>,
+    record: &str,
+    plan: &mut Plan,
+) {
     let (inputs, moving) = (view.inputs, seen.moves.record.r#move.as_ref());
-    let (settings, passwords) =
+    let (mut settings, passwords) =
         (settings::config_map(valid, moving), secrets::passwords(valid, seen, &inputs.secret));
+    settings.data.get_or_insert_default().insert(RECORD_FILE.to_owned(), record.to_owned());
     let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);
     plan.apply.extend([
         Child::new(settings),

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::{core::v1::Service, networking::v1::NetworkPolicy};
 use quartet_client::admin;
-use quartet_crds::{common::StorageSpec, sharded_database::ShardedDatabaseSpec};
+use quartet_crds::{common::StorageSpec, quantity::Bytes, sharded_database::ShardedDatabaseSpec};
 
 use super::{
     PASSWORDS, PEER_PORT, POSTGRES_PORT, ROUTER, SETTINGS, SHARD_PORTS, TOPOLOGY_PORT, settings, shard,
@@ -15,6 +15,10 @@ use crate::{
         network::{allow_from, allow_to, pods, policy, tcp},
         pod,
         services::{exposed, port, service, to},
+    },
+    members::{
+        Members,
+        volumes::{is_pending, requested},
     },
     names,
     raft::Desired,
@@ -66,9 +70,22 @@ pub fn desired(spec: &ShardedDatabaseSpec, parent: &Parent, defaults: &Settings,
     }
 }
 
-/// The topology's log is small, whatever the size of the database.
+/// The volume of a new router. The topology's log is small, but some disks have a minimum size, which the instances'
+/// volumes are known to have.
 pub fn storage(spec: &ShardedDatabaseSpec) -> StorageSpec {
-    StorageSpec { storage_class_name: spec.storage.storage_class_name.clone(), ..StorageSpec::default() }
+    let own = spec.router.storage.clone().unwrap_or_default();
+    let mut sizes = [Bytes::new("1Gi"), spec.storage.size.clone(), Bytes::new("10Gi")];
+    sizes.sort_by_key(Bytes::bytes);
+    let [_, default, _] = sizes;
+    let storage_class_name = own.storage_class_name.or_else(|| spec.storage.storage_class_name.clone());
+    StorageSpec { size: own.size.unwrap_or(default), storage_class_name }
+}
+
+/// Without a size in the spec, routers that have volumes keep theirs.
+pub(super) fn storage_of(spec: &ShardedDatabaseSpec, members: &Members) -> StorageSpec {
+    let (new, is_set) = (storage(spec), spec.router.storage.as_ref().is_some_and(|it| it.size.is_some()));
+    let sizes = members.claims.values().filter(|claim| !is_set && !is_pending(claim)).filter_map(requested);
+    StorageSpec { size: sizes.map(Bytes::new).min_by_key(Bytes::bytes).unwrap_or(new.size), ..new }
 }
 
 /// In addition to the policy that all members of Raft groups have: instances report to the topology, and routers send

@@ -44,9 +44,10 @@ pub fn status(
         tls: crate::security::status(&seen.routers.members),
         backup: before.backup.clone(),
         moves: match verdict.valid {
-            // Otherwise the plan has just recorded a step.
+            // Otherwise the shards are not known, or the plan has just recorded a step.
             Some(valid)
-                if verdict.plan.record.as_ref().is_none_or(|it| it.status.get("serving").is_none()) =>
+                if seen.moves.survey.is_none()
+                    && verdict.plan.record.as_ref().is_none_or(|it| it.status.get("serving").is_none()) =>
             {
                 seen.moves.status(&valid.spec)
             }

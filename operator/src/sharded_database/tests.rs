@@ -1,5 +1,6 @@
 //! Tests of plans and statuses for different observations.
 
+mod changes;
 mod moves;
 mod rebuild;
 
@@ -19,7 +20,6 @@ use quartet_client::{
 };
 use quartet_crds::{
     conditions::{self, Reason, Type},
-    quantity::Bytes,
     sharded_database::{ShardedDatabase, ShardedDatabaseStatus},
 };
 use serde_json::{Value, json};
@@ -405,12 +405,6 @@ fn the_volumes_of_routers_do_not_grow_with_the_data() {
     seen.routers.members.claims.insert(0, serde_json::from_value(claim).unwrap());
     seen.routers.members.storage_classes.push(storage_class("fixed", false, false));
     assert!(ShardedDatabases::validate(&store, &seen, &inputs(100)).is_ok());
-}
-
-#[test]
-fn the_default_volume_of_a_router_is_small() {
-    let valid = ShardedDatabases::validate(&store(&json!({})), &nothing(2), &inputs(100)).ok().unwrap();
-    assert_eq!((valid.routers.storage.size, valid.spec.storage.size), (Bytes::new("1Gi"), Bytes::new("2Gi")));
 }
 
 #[test]

@@ -13,7 +13,10 @@ use quartet_crds::{
 
 use super::grammar;
 use crate::{
-    members::{Members, volumes::requested},
+    members::{
+        Members,
+        volumes::{is_pending, requested},
+    },
     names,
     plan::ObjectKind,
     reconcile::Fault,
@@ -98,7 +101,7 @@ pub fn of_storage(storage: &StorageSpec, replicas: i32, members: &Members) -> Ve
 
 /// The claim has to grow, but its StorageClass does not allow it.
 fn of_growth(storage: &StorageSpec, members: &Members, claim: &PersistentVolumeClaim) -> Option<Fault> {
-    let size = requested(claim)?;
+    let size = requested(claim).filter(|_| !is_pending(claim))?;
     if quantity::compare(storage.size.as_str(), size) != Some(Ordering::Greater) {
         return None;
     }

@@ -109,9 +109,7 @@ fn needed() -> BTreeMap<(String, String), BTreeSet<String>> {
             resource,
             match kind {
                 // Created by the StatefulSet controller.
-                ObjectKind::Pod | ObjectKind::PersistentVolumeClaim => {
-                    &["get", "list", "watch", "patch", "delete"]
-                }
+                ObjectKind::PersistentVolumeClaim => &["get", "list", "watch", "patch", "delete"],
                 // Immutable.
                 ObjectKind::ControllerRevision => &["get", "list", "watch", "create", "delete"],
                 _ => &["get", "list", "watch", "create", "patch", "delete"],
@@ -125,7 +123,8 @@ fn needed() -> BTreeMap<(String, String), BTreeSet<String>> {
         // For owner references with `blockOwnerDeletion`.
         add("quartet.dev", &format!("{kind}/finalizers"), &["update"]);
     }
-    add("events.k8s.io", "events", &["create"]);
+    add("events.k8s.io", "events", &["create", "list"]);
+    add("", "resourcequotas", &["list"]);
     needed
 }
 

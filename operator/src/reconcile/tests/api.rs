@@ -10,6 +10,8 @@ use json_patch::merge;
 use kube::{Client, client::Body};
 use serde_json::{Value, json};
 
+const MEMBER: &str = "/api/v1/namespaces/default/configmaps/member";
+
 /// What happens to one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -183,13 +185,24 @@ impl State {
         kind: Option<&str>,
         body: &Value,
     ) -> (u16, Value) {
-        let (before, version) = (self.objects.clone(), self.version);
+        if *method == Method::GET {
+            return self.carry_out(method, path, query, kind, body);
+        }
+        // A request changes only the object that it names, or the member.
+        let name = body["metadata"]["name"].as_str().unwrap_or_default();
+        let paths =
+            [path.trim_end_matches("/status").to_owned(), format!("{path}/{name}"), MEMBER.to_owned()];
+        let (before, version) = (paths.map(|path| (self.objects.get(&path).cloned(), path)), self.version);
         let answer = self.carry_out(method, path, query, kind, body);
         if query.is_some_and(|query| query.contains("dryRun=All")) {
-            (self.objects, self.version) = (before, version);
-        } else if *method != Method::GET {
+            self.version = version;
+            for (object, path) in before {
+                self.objects.remove(&path);
+                self.objects.extend(object.map(|object| (path, object)));
+            }
+        } else {
             let request = format!("{method} {path}");
-            if self.objects != before {
+            if before.iter().any(|(object, path)| self.objects.get(path) != object.as_ref()) {
                 self.writes.push(request.clone());
             }
             self.attempts.push(request);
@@ -331,7 +344,7 @@ impl State {
         let mut member = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "member"},
             "data": {"size": body["size"].to_string()}});
         self.stamp(&mut member);
-        self.objects.insert("/api/v1/namespaces/default/configmaps/member".into(), member);
+        self.objects.insert(MEMBER.into(), member);
         (200, json!({}))
     }
 }

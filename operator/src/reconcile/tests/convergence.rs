@@ -97,7 +97,7 @@ async fn nothing_is_written_for_a_resource_that_is_being_deleted() {
 #[tokio::test]
 async fn a_plan_can_be_printed_without_executing_it() {
     let api = cluster(3);
-    let situation = prepare::<ToyKind>(&context(&api), "default", "demo").await.unwrap().unwrap();
+    let situation = Box::pin(prepare::<ToyKind>(&context(&api), "default", "demo")).await.unwrap().unwrap();
     let text = situation.describe(&context(&api)).await.unwrap();
     assert!(text.contains("Resizing") && text.contains("apply ConfigMap/demo"), "{text}");
     assert!(text.contains("ConfigMap/demo: missing") && text.contains("call resize to 3"), "{text}");
@@ -105,7 +105,8 @@ async fn a_plan_can_be_printed_without_executing_it() {
 
     settle(&api).await;
     let shown = async || {
-        let situation = prepare::<ToyKind>(&context(&api), "default", "demo").await.unwrap().unwrap();
+        let situation =
+            Box::pin(prepare::<ToyKind>(&context(&api), "default", "demo")).await.unwrap().unwrap();
         situation.describe(&context(&api)).await.unwrap()
     };
     assert!(!Box::pin(shown()).await.contains("ConfigMap"), "unchanged children are left out");

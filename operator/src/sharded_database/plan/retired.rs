@@ -1,10 +1,11 @@
 //! Removes the shards that a move has left: their pods at once, and their volumes when they are no longer needed.
+//! Also deletes the volumes of removed replicas.
 
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use crate::{
     children::claim::claims,
-    plan::{Child, Deletion, Grounds, ObjectKind},
+    plan::{Child, Deletion, Grounds, ObjectKind, WAITING},
     reconcile::Inputs,
     sharded_database::{Observed, Plan, Valid, instances, moves::is_expired, routers, shard},
 };
@@ -53,4 +54,26 @@ pub(super) fn remove(
         seen.moves.retired.iter().filter_map(|shards| u16::try_from(shards.len()).ok()).max().unwrap_or(0);
     plan.unwanted
         .extend((valid.shards..most).map(|number| Child::new(routers::shard_service(valid, number))));
+}
+
+/// Deletes the claims of removed instances and routers, once their pods are gone and all others serve.
+pub(super) fn remove_replicas(valid: &Valid, seen: &Observed, plan: &mut Plan) {
+    if plan.reason != Reason::Settled || plan.has_steps() {
+        return;
+    }
+    let shards = seen.shards.iter().map(|shard| (&shard.members, valid.instances));
+    for (members, wanted) in shards.chain([(&seen.routers.members, valid.routers.pods())]) {
+        let is_stopped =
+            members.live_replicas() == Some(wanted) && members.pods.range(wanted..).next().is_none();
+        let removed = members.claims.range(wanted..).map(|(_, claim)| &claim.metadata);
+        for claim in removed.filter(|it| it.deletion_timestamp.is_none()) {
+            plan.delete.extend(
+                Deletion::new(ObjectKind::PersistentVolumeClaim, claim, Grounds::Retired)
+                    .filter(|_| is_stopped),
+            );
+            (plan.reason, plan.recheck_after) = (Reason::Shrinking, Some(WAITING));
+            "Deleting the pods of the removed replicas, and then their volumes."
+                .clone_into(&mut plan.message);
+        }
+    }
 }

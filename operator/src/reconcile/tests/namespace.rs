@@ -1,0 +1,194 @@
+//! A resource of a real kind on the API server in memory, with a StatefulSet controller and volumes. Its members only
+//! say what their volumes contain.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use axum::{
+    Json, Router,
+    http::{StatusCode, Uri},
+    routing::get,
+};
+use futures::{FutureExt, future::LocalBoxFuture};
+use kube::Resource;
+use quartet_client::{
+    admin::AdminClient,
+    moves::{CONTENTS_PATH, Contents},
+};
+use serde_json::{Value, json};
+
+use super::api::Api;
+use crate::{
+    children::hash,
+    failure::Failure,
+    fixture,
+    galera_cluster::GaleraClusters,
+    kube::Context,
+    names,
+    reconcile::{Done, Kind, reconcile},
+    sharded_database::ShardedDatabases,
+    storage_cluster::StorageClusters,
+    sync_cluster::SyncClusters,
+};
+
+pub(super) const CORE: &str = "/api/v1/namespaces/default";
+
+pub(super) struct Namespace {
+    pub(super) api: Api,
+    pub(super) ctx: Context,
+    /// The path of the resource, which is called `demo`.
+    pub(super) path: String,
+    /// By the name of the pod.
+    pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
+    reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
+}
+
+impl Namespace {
+    /// One resource of each kind, with these fields.
+    pub(super) async fn of_each_kind(common: &Value) -> [Self; 4] {
+        let with = |mut spec: Value| {
+            json_patch::merge(&mut spec, common);
+            spec
+        };
+        let mut database =
+            json!({"databases": [{"name": "app"}], "users": [{"name": "app", "database": "app"}]});
+        let galera = Self::new::<GaleraClusters>(with(database.clone())).await;
+        (database["shards"], database["router"]) = (json!(1), json!({"replicas": 1}));
+        [
+            Self::new::<SyncClusters>(with(json!({"auth": {"tokens": [{"name": "app"}]}}))).await,
+            Self::new::<StorageClusters>(with(json!({"s3": {"keys": [{"name": "app"}]}}))).await,
+            galera,
+            Self::new::<ShardedDatabases>(with(database)).await,
+        ]
+    }
+
+    pub(super) async fn new<K: Kind>(spec: Value) -> Self {
+        let (api, volumes) = (Api::default(), Arc::<Mutex<BTreeMap<String, Contents>>>::default());
+        let classes = json!({"metadata": {}, "items": [fixture::storage_class("standard", true, true)]});
+        api.put("/apis/storage.k8s.io/v1/storageclasses", classes);
+        let keys = json!({"AWS_ACCESS_KEY_ID": "YQ==", "AWS_SECRET_ACCESS_KEY": "YQ=="});
+        api.put(&format!("{CORE}/secrets/s3"), json!({"metadata": {"name": "s3"}, "data": keys}));
+        let (path, kind) = (K::Resource::url_path(&(), Some("default")) + "/demo", K::Resource::kind(&()));
+        api.put(&path, json!({"apiVersion": "quartet.dev/v1alpha1", "kind": kind, "metadata": {"name": "demo"}, "spec": spec}));
+        let known = volumes.clone();
+        let contents = move |uri: Uri| {
+            let all = known.lock().unwrap();
+            let found = all.iter().find(|(pod, _)| uri.host() == Some(&address(pod)));
+            std::future::ready(found.map(|(_, it)| Json(it.clone())).ok_or(StatusCode::BAD_GATEWAY))
+        };
+        // All requests to members go to this server.
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        tokio::spawn(axum::serve(listener, Router::new().route(CONTENTS_PATH, get(contents))).into_future());
+        let members =
+            AdminClient::with(quartet_client::http().proxy(proxy), "http", Duration::from_mins(1)).unwrap();
+        let ctx = Context { members, ..fixture::context(api.client()) };
+        Self {
+            api,
+            ctx,
+            path,
+            volumes,
+            reconcile: |ctx| reconcile::<K>(ctx, "default", "demo").boxed_local(),
+        }
+    }
+
+    /// Returns whether the operator has written nothing, and met no error.
+    pub(super) async fn operate(&self) -> bool {
+        let is_done = (self.reconcile)(&self.ctx).await.is_ok_and(|done| done.failure.is_none());
+        self.api.take_writes().iter().all(|write| write.contains("/events")) && is_done
+    }
+
+    pub(super) async fn round(&self) -> bool {
+        let is_idle = self.operate().await;
+        for (path, set) in self.all("/statefulsets/") {
+            self.control(&path, &set);
+        }
+        is_idle
+    }
+
+    pub(super) async fn settle(&self) {
+        for _ in 0..30 {
+            if self.round().await {
+                return;
+            }
+        }
+        let failure = (self.reconcile)(&self.ctx).await;
+        panic!("never settles: {failure:?} {:?} {}", self.api.take_writes(), self.condition("Ready"));
+    }
+
+    pub(super) fn all(&self, part: &str) -> BTreeMap<String, Value> {
+        self.api
+            .paths(part)
+            .into_iter()
+            .filter_map(|path| Some((path.clone(), self.api.get(&path)?)))
+            .collect()
+    }
+
+    pub(super) fn change(&self, patch: &Value) {
+        self.api.edit(&self.path, |resource| {
+            json_patch::merge(resource, patch);
+            resource["metadata"]["generation"] =
+                json!(resource["metadata"]["generation"].as_i64().unwrap() + 1);
+        });
+    }
+
+    /// Its reason and its message.
+    pub(super) fn condition(&self, name: &str) -> String {
+        let resource = self.api.get(&self.path).unwrap();
+        let all = resource["status"]["conditions"].as_array().into_iter().flatten();
+        let parts = all.filter(|it| it["type"] == name).flat_map(|it| [&it["reason"], &it["message"]]);
+        parts.filter_map(Value::as_str).collect::<Vec<_>>().join(": ")
+    }
+
+    /// Creates the resource again without its status. Those other objects return that `returns` accepts, without owners.
+    pub(super) fn restore(&self, mut returns: impl FnMut(&str, &mut Value) -> bool) {
+        for (path, mut object) in self.all("/demo").into_iter().chain(self.all("/data-")) {
+            self.api.remove(&path);
+            json_patch::merge(
+                &mut object,
+                &json!({"metadata": {"uid": null, "ownerReferences": null, "generation": null}}),
+            );
+            if path == self.path {
+                object.as_object_mut().unwrap().remove("status");
+            }
+            if path == self.path || returns(&path, &mut object) {
+                self.api.put(&path, object);
+            }
+        }
+    }
+
+    fn control(&self, path: &str, set: &Value) {
+        let (name, spec) = (set["metadata"]["name"].as_str().unwrap(), &set["spec"]);
+        let revision = hash([spec["template"].to_string()]);
+        self.api.edit(path, |set| {
+            set["status"] = json!({"observedGeneration": 1, "updateRevision": revision, "replicas": 0});
+        });
+        let create = |plural: &str, name: String, template: &Value, more: Value| {
+            let (path, mut object) = (format!("{CORE}/{plural}/{name}"), template.clone());
+            json_patch::merge(&mut object, &more);
+            object["metadata"]["name"] = json!(name);
+            if self.api.get(&path).is_none() {
+                self.api.put(&path, object);
+            }
+        };
+        for ordinal in 0..spec["replicas"].as_u64().unwrap() {
+            let (pod, claim) = (format!("{name}-{ordinal}"), &spec["volumeClaimTemplates"][0]);
+            let bound = json!({"spec": {"volumeName": pod, "storageClassName": "standard"},
+                "status": {"phase": "Bound", "capacity": claim["spec"]["resources"]["requests"]}});
+            create("persistentvolumeclaims", format!("data-{pod}"), claim, bound);
+            // Other pods have no address, so that no request leaves with a client for TLS.
+            let ip = spec["template"].to_string().contains("QUARTET_EXAMINE").then(|| address(&pod));
+            let status = json!({"podIP": ip, "conditions": [{"type": "Ready", "status": "True"}]});
+            let running = json!({"metadata": {"labels": {(names::REVISION): revision}}, "status": status});
+            self.volumes.lock().unwrap().entry(pod.clone()).or_default();
+            create("pods", pod, &spec["template"], running);
+        }
+    }
+}
+
+pub(super) fn address(pod: &str) -> String {
+    std::net::Ipv4Addr::from(127 << 24 | u32::from_str_radix(&hash([pod])[..6], 16).unwrap()).to_string()
+}
