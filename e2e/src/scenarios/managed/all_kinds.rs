@@ -67,7 +67,7 @@ impl AllKinds {
 
 /// What the four resources have acknowledged.
 pub(super) struct Data {
-    all: AllKinds,
+    pub(super) all: AllKinds,
     locks: HeldLocks,
     messages: Writes<()>,
     files: Writes<Uploaded>,

@@ -2,6 +2,7 @@
 
 mod all_kinds;
 mod earlier;
+mod recreated;
 mod settings;
 mod tables;
 mod tls;
@@ -19,6 +20,10 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "all kinds run, copy their data and restart with a user ID that no image knows";
     "managed-settings" = settings::changed_and_removed, within_mins(15):
         "Service types and annotations, priority and network policies of all kinds can be set, changed and removed";
+    "managed-adopted" = recreated::adopted, within_mins(20):
+        "all kinds adopt their objects after a deletion with --cascade=orphan, and keep data and passwords";
+    "managed-volumes" = recreated::elsewhere, on_kind, within_mins(25):
+        "all kinds serve their data from bare claims in another namespace; too few shards are refused";
     "managed-zones" = zones::spread, on_kind, exclusive:
         "members are spread over hosts without zones, and over zones of different sizes";
     "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):
