@@ -34,8 +34,6 @@ pub(crate) struct PendingRequest {
     attempts_left: u32,
     /// Whether an attempt may have been applied.
     uncertain: bool,
-    /// A leader has logged an attempt without its idempotency key.
-    key_dropped: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -105,7 +103,6 @@ impl Client {
             timeout_us: wait_us + rng.between(300_000, 2_500_000),
             attempts_left: u32::try_from(rng.between(2, 8)).unwrap_or(2),
             uncertain: false,
-            key_dropped: false,
         });
     }
 }
@@ -116,11 +113,6 @@ impl PendingRequest {
             Request::Execute { key, .. } => key.is_some() || !self.uncertain,
             Request::Query { .. } => true,
         }
-    }
-
-    pub(crate) fn forget_key(&mut self, name: &str) {
-        self.key_dropped |=
-            matches!(&self.request, Request::Execute { key: Some(key), .. } if key.name == name);
     }
 
     pub(crate) fn group(&self) -> GroupId {
@@ -149,7 +141,7 @@ impl PendingRequest {
     /// Records the outcome. Returns true if it is unknown.
     pub(crate) fn record(self, client: u32, answer: Option<&[u8]>, now: Micros, record: &mut Record) -> bool {
         let (group, start_us, uncertain) = (self.group(), self.started_us, self.uncertain);
-        let completion = Completion { client, start_us, now, uncertain, key_dropped: self.key_dropped };
+        let completion = Completion { client, start_us, now, uncertain };
         let answered = match self.task {
             Task::Register { register, request } => {
                 let reply = answer.and_then(register::value).map(|value| match request {
@@ -181,24 +173,13 @@ struct Completion {
     start_us: Micros,
     now: Micros,
     uncertain: bool,
-    key_dropped: bool,
 }
 
 impl Completion {
     /// `answer` is None for answers that are not final. Returns whether there was one.
-    fn record<Q: Clone, A>(self, request: Q, answer: Option<A>, history: &mut Vec<Operation<Q, A>>) -> bool {
-        let Self { client, start_us, now, uncertain, key_dropped } = self;
+    fn record<Q, A>(self, request: Q, answer: Option<A>, history: &mut Vec<Operation<Q, A>>) -> bool {
+        let Self { client, start_us, now, uncertain } = self;
         let answered = answer.is_some();
-        if answered && uncertain && key_dropped {
-            // Without the key, the attempt that got no answer is an operation of its own.
-            history.push(Operation {
-                client,
-                start_us,
-                end_us: None,
-                request: request.clone(),
-                outcome: Outcome::Unknown,
-            });
-        }
         let (end_us, outcome) = match answer {
             Some(answer) => (Some(now), Outcome::Answered(answer)),
             None if uncertain => (None, Outcome::Unknown),

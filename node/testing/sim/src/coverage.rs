@@ -25,7 +25,7 @@ pub struct Coverage {
     pub full: u64,
     /// Requests refused because of a full disk.
     pub refused: u64,
-    /// Idempotency keys that a full leader did not store.
+    /// Always 0: no leader drops an idempotency key.
     pub dropped_keys: u64,
     pub pauses: u64,
     pub snapshots: u64,
@@ -51,7 +51,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    fn each(&mut self) -> [(&mut u64, &'static str); 28] {
+    fn each(&mut self) -> [(&mut u64, &'static str); 27] {
         [
             (&mut self.elections, "elections"),
             (&mut self.crashes, "crashes"),
@@ -67,7 +67,6 @@ impl Coverage {
             (&mut self.torn, "torn writes"),
             (&mut self.full, "full disks"),
             (&mut self.refused, "requests refused for lack of space"),
-            (&mut self.dropped_keys, "dropped idempotency keys"),
             (&mut self.snapshots, "snapshots"),
             (&mut self.received_packs, "received packs"),
             (&mut self.reads, "reads of packs"),

@@ -8,7 +8,6 @@ use quartet_replica::store::{Batch, Opened, Store, StoreSettings, Written};
 use crate::rng::Rng;
 
 pub(crate) struct Volume {
-    pub(crate) was_filled: bool,
     pub(crate) disk: MemoryDisk,
     settings: StoreSettings,
     store: Option<Store<MemoryDisk>>,
@@ -18,7 +17,7 @@ const CAPACITY_BYTES: u64 = 1 << 30;
 
 impl Volume {
     pub(crate) fn new(settings: StoreSettings) -> Self {
-        Self { disk: MemoryDisk::new(CAPACITY_BYTES), settings, store: None, was_filled: false }
+        Self { disk: MemoryDisk::new(CAPACITY_BYTES), settings, store: None }
     }
 
     fn store(&mut self) -> Result<&mut Store<MemoryDisk>, String> {
@@ -59,7 +58,6 @@ impl Volume {
 
     /// Sets the free space in bytes. None: plenty.
     pub(crate) fn set_free_bytes(&mut self, free: Option<u64>) {
-        self.was_filled |= free.is_some();
         if let (Ok(total), Ok(before)) = (self.disk.total_bytes(), self.disk.free_bytes()) {
             self.disk.set_capacity(free.map_or(CAPACITY_BYTES, |free| total - before + free));
         }

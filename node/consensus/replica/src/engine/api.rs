@@ -199,7 +199,7 @@ pub struct Output {
     pub addresses: Option<Vec<(MemberId, String)>>,
     /// Groups whose role, term or known leader changed.
     pub stood: Vec<(GroupId, Standing)>,
-    /// Idempotency keys for which the capacity had no room. A repetition of their commands is applied again.
+    /// Always empty: a command whose idempotency key does not fit is refused.
     pub dropped_keys: Vec<String>,
     /// An unrecoverable error. The process must end.
     pub fatal: Option<String>,

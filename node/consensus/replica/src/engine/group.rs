@@ -269,7 +269,8 @@ impl<S: StateMachine> Group<S> {
         let Some(mut envelope) = Envelope::decode(data) else {
             return;
         };
-        // If the key table is full, commands that free resources are still applied, without their key.
+        // Leaders up to version 0.2 logged such commands although the table of keys was full. All members must apply
+        // them as that version did.
         if let Some(key) = &envelope.key
             && !self.once.has_room_for(at.time, key, self.settings.keys_max)
             && !self.machine.may_grow(&envelope.command)

@@ -200,7 +200,7 @@ impl<S: StateMachine> Engine<S> {
         let mut send = outbox.send;
         let mut output = Output {
             reads: outbox.reads,
-            dropped_keys: outbox.dropped_keys,
+            dropped_keys: Vec::new(),
             fatal: outbox.fatal,
             ..Output::default()
         };

@@ -146,6 +146,10 @@ impl Once {
             || key.as_ref().is_some_and(|key| self.keys.contains_key(&key.name))
     }
 
+    pub(super) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// The memory of the remembered answers to idempotency keys.
     pub(super) fn key_bytes(&self) -> u64 {
         self.key_bytes

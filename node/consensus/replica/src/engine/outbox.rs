@@ -35,7 +35,6 @@ pub(super) struct Outbox {
     /// Answers to queries, and refusals of requests that were not executed.
     pub(super) replies: Vec<(Requester, Outcome)>,
     pub(super) reads: Vec<Read>,
-    pub(super) dropped_keys: Vec<String>,
     pub(super) fatal: Option<String>,
 }
 

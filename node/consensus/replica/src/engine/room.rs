@@ -4,6 +4,9 @@
 //! A backlog may use most of each. The rest is kept for everything else,
 //! such as locks and idempotency keys, even if the backlog is larger than its share. The leader of a group
 //! decides by its own copy before it writes a command to the log, so members need not agree on the capacity.
+//!
+//! A command is applied with its idempotency key, or refused. Commands that free resources have a reserve for their
+//! keys, in bytes and in the table of keys.
 
 use bytes::Bytes;
 
@@ -18,12 +21,16 @@ use crate::wire::Failure;
 
 /// The part of the capacity that a backlog cannot use: one in this many bytes.
 const KEPT_FROM_BACKLOG: u64 = 16;
+/// One in this many places of the table of idempotency keys is kept for commands that free resources.
+const KEYS_KEPT: usize = 16;
 
 /// What a member can still take.
 #[derive(Clone, Copy)]
 struct Room {
     backlog: bool,
     other: bool,
+    /// The idempotency key of a command that frees resources fits.
+    key: bool,
 }
 
 impl<S: StateMachine> Engine<S> {
@@ -62,53 +69,53 @@ impl<S: StateMachine> Engine<S> {
         session: Session,
         entry: Bytes,
     ) -> Result<(), Failure> {
-        let entry = self.admit(group, entry)?;
+        self.admit(group, &entry)?;
         let group = self.groups.get_mut(&group).ok_or(Failure::Unavailable)?;
         group.enqueue(PendingCommand { requester, session, entry });
         Ok(())
     }
 
-    /// Returns the entry to propose.
-    fn admit(&mut self, group: GroupId, entry: Bytes) -> Result<Bytes, Failure> {
+    fn admit(&mut self, group: GroupId, entry: &Bytes) -> Result<(), Failure> {
         let room = self.room(entry.len() as u64);
-        if room.backlog && room.other && !self.short_of_space {
-            return Ok(entry);
+        let group = self.groups.get(&group).ok_or(Failure::Unavailable)?;
+        let (keys, keys_max) = (group.keys_at_most(), self.settings.keys_max);
+        let has_few_keys = keys < keys_max - keys_max / KEYS_KEPT;
+        if room.backlog && room.other && has_few_keys && !self.short_of_space {
+            return Ok(());
         }
-        let (Some(group), Some(mut envelope)) = (self.groups.get(&group), Envelope::decode(entry.clone()))
-        else {
-            return Err(Failure::Unavailable);
-        };
+        let envelope = Envelope::decode(entry.clone()).ok_or(Failure::Unavailable)?;
         // A repeated request gets its first answer.
         if group.once.knows(&envelope) {
-            return Ok(entry);
+            return Ok(());
         }
-        if !group.machine.may_grow(&envelope.command) {
-            // As when the table of keys is full: a command that frees resources is applied without its key.
-            let Some(key) = envelope.key.take_if(|_| !room.other && group.knows_earlier_terms()) else {
-                return Ok(entry);
-            };
-            self.outbox.dropped_keys.push(key.name);
-            return Ok(envelope.encode());
-        }
-        let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
-        if fits && !self.short_of_space {
-            return Ok(entry);
+        let has_key = envelope.key.is_some();
+        let (fits, fits_table) = if group.machine.may_grow(&envelope.command) {
+            let fits = if group.machine.adds_backlog(&envelope.command) { room.backlog } else { room.other };
+            (fits && !self.short_of_space, has_few_keys)
+        } else {
+            (!has_key || room.key || !group.knows_earlier_terms(), keys < keys_max)
+        };
+        if fits && (fits_table || !has_key) {
+            return Ok(());
         }
         self.refused_growth = true;
-        Err(Failure::NoSpace)
+        Err(if fits { Failure::Full } else { Failure::NoSpace })
     }
 
     /// Whether `bytes` more would fit.
     fn room(&self, bytes: u64) -> Room {
         let arriving = bytes + self.groups.values().map(Group::arriving_bytes).sum::<u64>();
-        let mut room = Room { backlog: self.can_write_snapshots(arriving), other: true };
+        let mut room = Room { backlog: self.can_write_snapshots(arriving), other: true, key: true };
+        let key_bytes: u64 = self.groups.values().map(|group| group.once.key_bytes()).sum();
         for (capacity, size) in [
             (self.volume_capacity_bytes(), self.size()),
             (self.settings.state_bytes_max, self.total(Group::memory_size)),
         ] {
             let kept = capacity / KEPT_FROM_BACKLOG;
             room.backlog &= size.backlog_bytes + arriving + size.other_bytes.max(kept) <= capacity;
-            room.other &= size.other_bytes + size.backlog_bytes.min(capacity - kept) < capacity;
+            let used = size.other_bytes + size.backlog_bytes.min(capacity - kept);
+            room.other &= used < capacity;
+            room.key &= used.saturating_sub(capacity).min(key_bytes) < kept;
         }
         room
     }
@@ -135,6 +142,14 @@ impl<S: StateMachine> Group<S> {
     pub(super) fn memory_size(&self) -> Size {
         let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
         Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }
+    }
+
+    /// The number of idempotency keys after all admitted commands, if each of them has a new key.
+    fn keys_at_most(&self) -> usize {
+        let unapplied = self.raft.last().index.0.saturating_sub(self.applied.0);
+        usize::try_from(unapplied)
+            .unwrap_or(usize::MAX)
+            .saturating_add(self.once.key_count() + self.commands.len())
     }
 
     /// Until then, the first attempt of a request may be in the log although its key is not known yet.

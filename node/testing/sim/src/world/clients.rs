@@ -89,19 +89,6 @@ impl World {
         }
     }
 
-    /// Only a member whose disk was filled may drop a key.
-    pub(super) fn key_dropped(&mut self, ordinal: u16, key: &str) -> Verdict {
-        if !self.hosts.get(&ordinal).is_some_and(|host| host.volume.was_filled) {
-            let detail = format!("m{ordinal} dropped the idempotency key {key}, although it has room");
-            return Err(Violation::new(Invariant::Linearizability, detail));
-        }
-        self.coverage.dropped_keys += 1;
-        for pending in self.clients.values_mut().filter_map(|client| client.current.as_mut()) {
-            pending.forget_key(key);
-        }
-        Ok(())
-    }
-
     pub(super) fn timed_out(&mut self, number: u32, attempt: RequestId) -> Verdict {
         if self.asking.remove(&attempt).is_some() { self.attempt_failed(number, None) } else { Ok(()) }
     }

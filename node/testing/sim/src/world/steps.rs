@@ -122,10 +122,7 @@ impl World {
     }
 
     pub(super) fn execute_output(&mut self, ordinal: u16, id: MemberId, output: Output) -> Verdict {
-        let Output { batch, reads, send, answers, stood, dropped_keys, fatal, .. } = output;
-        for key in dropped_keys {
-            self.key_dropped(ordinal, &key)?;
-        }
+        let Output { batch, reads, send, answers, stood, fatal, .. } = output;
         if let Some(why) = fatal {
             return Err(Violation::new(Invariant::Recovery, format!("{id} exited: {why}")));
         }

@@ -118,20 +118,26 @@ fn only_commands_that_may_grow_the_state_are_refused_when_the_disk_is_almost_ful
 }
 
 #[test]
-fn only_commands_that_may_grow_the_state_are_refused_when_the_key_table_is_full() {
+fn the_last_places_for_keys_are_kept_for_commands_that_free_resources() {
     let mut net = Net::empty(&[]);
-    net.settings.keys_max = 1;
+    net.settings.keys_max = 16;
     net.start(member(0), Opened::default());
     let found = MemberCommand::Found { cluster: CLUSTER, members: vec![address(member(0))] };
     net.command(member(0), found).unwrap();
-    let mut keyed = |command, name| {
+    let mut keyed = |command, name: &str| {
         let id = net.begin_keyed(member(0), command, Some(key(name, 1)));
         net.answer(id)
     };
-    assert_eq!(keyed("a", "first"), Ok("1".into()));
-    assert_eq!(keyed("grow", "second"), Err(Failure::Full));
-    assert_eq!(keyed("shrink", "second"), Ok("2".into()));
-    assert_eq!(keyed("a", "first"), Ok("1".into()), "stored keys remain");
+    for number in 1..=15 {
+        keyed("grow", &number.to_string()).unwrap();
+    }
+    assert_eq!(keyed("grow", "last"), Err(Failure::Full));
+    for _ in 0..2 {
+        assert_eq!(keyed("shrink", "last"), Ok("16".into()));
+        assert_eq!(keyed("shrink", "one more"), Err(Failure::Full));
+    }
+    assert_eq!(keyed("grow", "1"), Ok("1".into()), "stored keys remain");
+    assert_eq!(net.execute(member(0), "shrink"), Ok("17".into()));
 }
 
 #[test]

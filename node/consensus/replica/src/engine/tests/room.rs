@@ -23,7 +23,7 @@ fn a_member_without_room_for_a_snapshot_says_so_and_catches_up_later() {
 #[test]
 fn keys_that_fill_the_capacity_stop_growth_until_they_expire() {
     let mut net = Net::empty(&[]);
-    net.settings.state_bytes_max = 2000;
+    net.settings.state_bytes_max = 16_000;
     net.settings.key_lifetime = Duration::from_secs(30);
     net.start(member(0), Opened::default());
     let found = MemberCommand::Found { cluster: CLUSTER, members: vec![address(member(0))] };
@@ -35,10 +35,12 @@ fn keys_that_fill_the_capacity_stop_growth_until_they_expire() {
     let refused = (0..100).find(|number| keyed("grow", *number) == Err(Failure::NoSpace)).unwrap();
     assert!(refused > 0);
     assert_eq!(keyed("grow", 0), Ok("1".into()), "a repeated request gets its first answer");
-    for number in 100..200 {
-        keyed("shrink", number).unwrap();
-    }
-    assert!(net.nodes[&member(0)].engine.report().size.bytes() < 2500);
+    let answers: Vec<_> = (100..120).map(|number| keyed("shrink", number)).collect();
+    assert!(answers[0].is_ok() && answers[19] == Err(Failure::NoSpace), "{answers:?}");
+    assert_eq!((100..120).map(|number| keyed("shrink", number)).collect::<Vec<_>>(), answers);
+    let applied = refused as usize + answers.iter().flatten().count();
+    assert_eq!(net.execute(member(0), "shrink"), Ok((applied + 1).to_string()));
+    assert!(net.nodes[&member(0)].engine.report().size.bytes() < 17_500);
     net.until("there is room again", |net| net.execute(member(0), "grow").is_ok());
 }
 
