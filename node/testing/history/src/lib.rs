@@ -8,6 +8,7 @@ pub mod linear;
 pub mod lines;
 pub mod lock;
 mod operation;
+pub mod pipeline;
 pub mod queue;
 
 pub use operation::{Operation, Outcome};

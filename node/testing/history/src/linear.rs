@@ -37,6 +37,16 @@ pub fn check<M: Model>(
     initial: M::State,
     states_max: usize,
 ) -> Verdict {
+    search::<M>(history, initial, states_max, false)
+}
+
+/// With `keeps_order`, the answered operations of each client must also take effect in the order of the history.
+pub(crate) fn search<M: Model>(
+    history: &[Operation<M::Request, M::Answer>],
+    initial: M::State,
+    states_max: usize,
+    keeps_order: bool,
+) -> Verdict {
     let mut operations: Vec<_> = history.iter().filter(|op| !matches!(op.outcome, Outcome::Failed)).collect();
     operations.sort_by_key(|operation| operation.start_us);
     let must = operations.iter().filter(|operation| operation.answer().is_some()).count();
@@ -54,6 +64,7 @@ pub fn check<M: Model>(
         }
         // An operation that starts after another was answered must come after it.
         let mut first_end_us = u64::MAX;
+        let mut waiting_clients = BTreeSet::new();
         for (at, operation) in operations.iter().enumerate().skip(done.prefix) {
             if operation.start_us > first_end_us {
                 break;
@@ -61,11 +72,12 @@ pub fn check<M: Model>(
             if done.contains(at) {
                 continue;
             }
-            let answer = operation.answer();
+            let (answer, must_wait) = (operation.answer(), waiting_clients.contains(&operation.client));
             if answer.is_some() {
                 first_end_us = first_end_us.min(operation.end_us.unwrap_or(u64::MAX));
+                waiting_clients.extend(keeps_order.then_some(operation.client));
             }
-            if let Some(next) = M::step(&state, &operation.request, answer) {
+            if !must_wait && let Some(next) = M::step(&state, &operation.request, answer) {
                 open.push((done.with(at), answered + usize::from(answer.is_some()), next));
             }
         }
