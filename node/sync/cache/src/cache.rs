@@ -7,11 +7,11 @@ use bytes::Bytes;
 use quartet_raft::MemberId;
 
 use crate::home::Home;
-use crate::job::{Finished, IsDurable, Job};
+use crate::job::{Finished, IsDeclared, IsDurable, Job};
 use crate::lines::{Lines, Response};
 use crate::message::{Clear, Kind, Message, Recalled};
 use crate::pending::Pending;
-use crate::{Limits, NewValue, Outcome};
+use crate::{LOCK_TIMEOUT, Limits, NewValue, Outcome, millis};
 
 #[derive(Debug, PartialEq)]
 pub enum Effect {
@@ -30,7 +30,7 @@ pub struct Cache {
     own: MemberId,
     lines: Lines,
     home: Home,
-    /// Of the current call, with messages to this member itself.
+    /// The effects of the current call, including messages to this member itself.
     effects: Vec<Effect>,
     /// Reused by each call.
     unsorted: VecDeque<Effect>,
@@ -58,6 +58,13 @@ impl Cache {
         self
     }
 
+    /// Every write of these keys becomes a [`Job`], so that the caller can make them durable.
+    #[must_use]
+    pub fn with_declared_keys(mut self, is_declared: IsDeclared) -> Self {
+        self.home.set_declared_keys(is_declared);
+        self
+    }
+
     pub fn own(&self) -> MemberId {
         self.own
     }
@@ -75,6 +82,11 @@ impl Cache {
     /// A faster [`Self::get`] without effects. None: call that.
     pub fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
         self.lines.hit(now, key).or_else(|| self.home.hit(now, key))
+    }
+
+    /// The part of [`Self::deadline`] that [`Self::hit`] can change.
+    pub fn reads_due_at(&self) -> Option<Duration> {
+        self.lines.reads_due_at()
     }
 
     pub fn get(&mut self, now: Duration, partition: u32, key: &str, timeout: Duration) -> Response {
@@ -135,6 +147,57 @@ impl Cache {
         timeout: Duration,
     ) -> Response {
         let value = NewValue { value: Some(update), ..NewValue::default() };
+        self.send_update(now, partition, key, value, timeout)
+    }
+
+    /// Makes all requests for the key wait, except the transaction's [`Self::update_locked`]. To avoid deadlocks, lock
+    /// keys in their order. The answer is empty if the home is of an older version, which has no locks.
+    pub fn lock(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        transaction: &str,
+        timeout: Duration,
+    ) -> Response {
+        let value =
+            NewValue { value: None, ttl_ms: Some(millis(LOCK_TIMEOUT)), once: Some(transaction.into()) };
+        self.send_update(now, partition, key, value, timeout)
+    }
+
+    /// Like [`Self::update`], but fails without effect if the transaction has lost its lock.
+    pub fn update_locked(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        transaction: &str,
+        update: Bytes,
+        timeout: Duration,
+    ) -> Response {
+        let value = NewValue { value: Some(update), ttl_ms: None, once: Some(transaction.into()) };
+        self.send_update(now, partition, key, value, timeout)
+    }
+
+    /// Restarts the [`LOCK_TIMEOUT`] of a transaction in one partition.
+    pub fn renew_locks(&mut self, now: Duration, partition: u32, transaction: &str) {
+        self.lock(now, partition, "", transaction, LOCK_TIMEOUT);
+    }
+
+    /// Ends all locks of a transaction in one partition.
+    pub fn unlock(&mut self, now: Duration, partition: u32, transaction: &str) {
+        let value = NewValue { once: Some(transaction.into()), ..NewValue::default() };
+        self.send_update(now, partition, "", value, LOCK_TIMEOUT);
+    }
+
+    fn send_update(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        key: &str,
+        value: NewValue,
+        timeout: Duration,
+    ) -> Response {
         let write = Pending {
             is_update: true,
             without_line: true,
@@ -199,7 +262,7 @@ impl Cache {
     ) {
         members.insert(self.own);
         if let Some((leadership, mut step)) = self.home.step(now, partition, term, &mut self.effects) {
-            leadership.inherit(&mut step, previous_term, members);
+            leadership.begin_handover(&mut step, previous_term, members);
         }
         self.deliver_to_self(now);
     }

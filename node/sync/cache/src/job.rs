@@ -14,6 +14,9 @@ use crate::message::Refusal;
 /// Whether the log of a partition has a key. Must not block.
 pub type IsDurable = Box<dyn Fn(u32, &str) -> bool + Send>;
 
+/// Whether every write makes a key durable. Must not block.
+pub type IsDeclared = Box<dyn Fn(&str) -> bool + Send>;
+
 /// Must be ended with [`crate::Cache::finish`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
@@ -32,7 +35,7 @@ pub struct Job {
     pub(crate) once: Option<String>,
     /// Limit for the value that is read.
     pub(crate) bytes_max: Option<u64>,
-    /// For the value that the job loads or writes.
+    /// The version of the value that the job loads or writes.
     pub(crate) version: u64,
     /// See [`Job::next_tasks`].
     pub(crate) followers: Vec<Request>,

@@ -23,7 +23,8 @@ mod lines;
 mod lru;
 pub mod message;
 mod pending;
-mod tenancy;
+mod reads;
+mod shared_lease;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,9 @@ pub use pending::NewValue;
 /// The same on every member, independent of settings: a home relies on the longest lease of other homes.
 pub const LEASE_MAX: Duration = Duration::from_secs(2);
 
+/// The locks of a transaction end if it does not renew them for this long.
+pub const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// How long to wait until a lease has expired on another member. Clocks may drift by 5% in each direction.
 #[must_use]
 pub fn with_clock_drift(lease: Duration) -> Duration {
@@ -46,6 +50,11 @@ pub fn with_clock_drift(lease: Duration) -> Duration {
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Signed, because a value that was handed over may be older than this member's clock.
+fn micros(time: Duration) -> i64 {
+    i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
 }
 
 /// The lower bits of a version count writes, the upper ones are the term of the home. So the versions of a later home

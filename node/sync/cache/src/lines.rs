@@ -11,7 +11,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::lru::Lru;
 use crate::message::{Ask, Get, Kind, Recall, Recalled, Refusal, Reply, Write, ask, reply};
 use crate::pending::{Leader, NewValue, Pending};
-use crate::tenancy::Lease;
+use crate::reads::UnreportedReads;
+use crate::shared_lease::Lease;
 use crate::{Effect, Failure, Limits, Outcome, State};
 use held::Line;
 
@@ -28,10 +29,11 @@ const PENDING_MAX: usize = 1 << 14;
 
 pub(crate) struct Lines {
     held: Lru<Line>,
+    reads: UnreportedReads,
     homes: BTreeMap<u32, Leader>,
     /// By partition: everything that was granted before this term is invalid.
     cleared: BTreeMap<u32, u64>,
-    tenancies: BTreeMap<u32, Lease>,
+    shared_leases: BTreeMap<u32, Lease>,
     /// By the ID of the latest attempt.
     pending: BTreeMap<u64, Pending>,
     /// The hash of the key, and the ID.
@@ -56,9 +58,10 @@ impl Lines {
     pub(crate) fn new(limits: Limits, bytes_max: usize, first_id: u64) -> Self {
         Self {
             held: Lru::new(bytes_max),
+            reads: UnreportedReads::default(),
             homes: BTreeMap::new(),
             cleared: BTreeMap::new(),
-            tenancies: BTreeMap::new(),
+            shared_leases: BTreeMap::new(),
             pending: BTreeMap::new(),
             by_key: BTreeSet::new(),
             timers: BTreeSet::new(),
@@ -112,7 +115,24 @@ impl Lines {
     }
 
     pub(crate) fn write(&mut self, now: Duration, write: Pending, out: &mut Vec<Effect>) -> Response {
+        // The write may evict values, so its home must know of the reads before it.
+        self.report_reads(self.homes.get(&write.partition).map(|home| home.member), out);
         self.begin(now, write, true, out)
+    }
+
+    pub(crate) fn reads_due_at(&self) -> Option<Duration> {
+        self.reads.due_at
+    }
+
+    /// Sends the unreported reads to one member, or with None to all.
+    fn report_reads(&mut self, to: Option<MemberId>, out: &mut Vec<Effect>) {
+        let home = |partition: u32| self.homes.get(&partition).copied();
+        for (partition, key) in self.reads.take(|it| to.is_none() || home(it).map(|home| home.member) == to) {
+            let Some(Leader { term, member }) = home(partition) else { continue };
+            let ask = Ask { partition, term, id: self.next_id, key, what: None };
+            self.next_id += 1;
+            out.push(Effect::Send { to: member, message: Kind::Ask(ask) });
+        }
     }
 
     fn begin(&mut self, now: Duration, mut pending: Pending, waits: bool, out: &mut Vec<Effect>) -> Response {
@@ -306,6 +326,9 @@ impl Lines {
     }
 
     pub(crate) fn tick(&mut self, now: Duration, out: &mut Vec<Effect>) {
+        if self.reads.due_at.is_some_and(|at| at <= now) {
+            self.report_reads(None, out);
+        }
         while let Some((at, id)) = self.timers.first().copied()
             && at <= now
             && let Some(pending) = self.remove(id)
@@ -319,6 +342,6 @@ impl Lines {
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.reads.due_at).min()
     }
 }

@@ -37,8 +37,8 @@ impl<T> Lru<T> {
         self.entries.iter().map(|(key, (entry, _))| (key.as_str(), entry))
     }
 
-    /// Evicts entries until the rest fits. Evicts this entry too if it is too large. Returns what it has evicted.
-    pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) -> Vec<(String, T)> {
+    /// Evicts entries until the rest fits. Evicts this entry too if it is too large.
+    pub(crate) fn insert(&mut self, key: &str, entry: T, value_bytes: usize) {
         let bytes = key.len() + value_bytes + OVERHEAD_BYTES;
         let replaced = match self.entries.get_mut(key) {
             Some(known) => Some(std::mem::replace(known, (entry, bytes))),
@@ -46,37 +46,33 @@ impl<T> Lru<T> {
         };
         self.bytes += bytes;
         self.bytes -= replaced.map_or(0, |(_, bytes)| bytes);
-        self.limit(self.bytes_max)
+        self.limit(self.bytes_max);
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns what it has evicted.
-    pub(crate) fn limit(&mut self, bytes_max: usize) -> Vec<(String, T)> {
+    pub(crate) fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        let mut evicted = Vec::new();
-        while self.bytes > self.bytes_max
-            && let Some((key, (entry, bytes))) = self.entries.pop_lru()
-        {
-            self.bytes -= bytes;
-            evicted.push((key, entry));
-        }
-        evicted
+        while self.bytes > self.bytes_max && self.pop_oldest().is_some() {}
+    }
+
+    /// The least recently used entry.
+    pub(crate) fn oldest(&self) -> Option<&T> {
+        self.entries.peek_lru().map(|(_, (entry, _))| entry)
+    }
+
+    pub(crate) fn pop_oldest(&mut self) -> Option<(String, T)> {
+        let (key, (entry, bytes)) = self.entries.pop_lru()?;
+        self.bytes -= bytes;
+        Some((key, entry))
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<T> {
         let (entry, bytes) = self.entries.pop(key)?;
         self.bytes -= bytes;
         Some(entry)
-    }
-
-    /// Removes entries, and returns them with the least recently used first.
-    pub(crate) fn extract(&mut self, goes: impl Fn(&T) -> bool) -> Vec<(String, T)> {
-        let gone = self.entries.iter().rev().filter(|(_, (entry, _))| goes(entry));
-        let gone: Vec<String> = gone.map(|(key, _)| key.clone()).collect();
-        gone.into_iter().filter_map(|key| self.remove(&key).map(|entry| (key, entry))).collect()
     }
 }
 
@@ -104,7 +100,7 @@ mod tests {
         lru.insert("a", 2, 20);
         assert_eq!(lru.bytes, 1 + 20 + OVERHEAD_BYTES);
         lru.insert("b", 3, 5);
-        assert_eq!(lru.extract(|entry| *entry == 2), [("a".to_owned(), 2)]);
+        assert_eq!(lru.pop_oldest(), Some(("a".to_owned(), 2)));
         assert_eq!(lru.bytes, 1 + 5 + OVERHEAD_BYTES);
         assert_eq!(lru.remove("b"), Some(3));
         assert_eq!(lru.bytes, 0);

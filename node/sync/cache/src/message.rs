@@ -1,5 +1,7 @@
 //! Messages between members, as protobuf. Never reuse a tag.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -61,6 +63,8 @@ pub struct Ask {
     pub id: u64,
     #[prost(string, tag = "4")]
     pub key: String,
+    /// None reports reads of lines, and gets no reply. `key` then lists their keys, each after its length and a colon.
+    /// Homes of older versions ignore it.
     #[prost(oneof = "ask::What", tags = "5, 6, 7")]
     pub what: Option<ask::What>,
 }
@@ -73,6 +77,9 @@ pub mod ask {
         #[prost(message, tag = "6")]
         Write(super::Write),
         /// The value says what to do. Homes of older versions ignore it.
+        ///
+        /// `once` names the transaction that has locked the key. Without a value, the request locks the key for
+        /// `ttl_ms`. With the empty key, it renews all locks of the transaction, or ends them if it has no `ttl_ms`.
         #[prost(message, tag = "7")]
         Update(super::Write),
     }
@@ -165,7 +172,7 @@ pub struct Tenancy {
     pub number: u64,
     #[prost(uint64, tag = "2")]
     pub lease_ms: u64,
-    /// How long the granted line belongs to the tenancy.
+    /// How long the granted line belongs to the shared lease.
     #[prost(uint64, tag = "3")]
     pub line_ms: u64,
 }
@@ -243,7 +250,7 @@ pub struct Clear {
 pub struct Fetch {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Of the new home.
+    /// The term of the new home.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     #[prost(uint64, tag = "3")]
@@ -281,11 +288,23 @@ pub mod fetched {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Page {
-    /// The least recently used first.
+    /// The least recently used first. A last value with the empty key holds details of the page. It has expired, so
+    /// homes of older versions drop it.
     #[prost(message, repeated, tag = "1")]
     pub values: Vec<HandedValue>,
     #[prost(bool, tag = "2")]
     pub is_last: bool,
+}
+
+/// See [`Page::values`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct PageDetails {
+    /// For each value, the time since its last use.
+    #[prost(int64, repeated, tag = "1")]
+    pub(crate) idle_us: Vec<i64>,
+    /// Locked keys, each with its transaction.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub(crate) locks: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -7,7 +7,7 @@ use quartet_raft::MemberId;
 
 use crate::State;
 use crate::message::{Ask, Get, Write, ask};
-use crate::tenancy::{Kept, Tenants};
+use crate::shared_lease::{Coverage, SharedLeases};
 
 #[derive(Default)]
 pub(super) struct Entry {
@@ -16,6 +16,8 @@ pub(super) struct Entry {
     pub(super) active: Option<Box<ActiveRequest>>,
     /// All requests wait until the job is finished.
     pub(super) has_job: bool,
+    /// A transaction has locked the key. All other requests wait.
+    pub(super) is_locked: bool,
     pub(super) queue: VecDeque<Request>,
     /// When the entry is checked next.
     pub(super) wake: Option<Duration>,
@@ -27,13 +29,17 @@ pub(super) struct Holder {
     pub(super) id: u64,
     /// By then the lease has expired, whatever the drift of the holder's clock.
     pub(super) until: Duration,
-    pub(super) kept: Option<Kept>,
+    pub(super) coverage: Option<Coverage>,
     pub(super) state: State,
 }
 
 impl Holder {
-    fn end(&self, tenants: &Tenants) -> Duration {
-        self.until.max(self.kept.and_then(|kept| tenants.end_of(self.member, kept)).unwrap_or_default())
+    fn end(&self, shared_leases: &SharedLeases) -> Duration {
+        self.until.max(
+            self.coverage
+                .and_then(|coverage| shared_leases.end_of(self.member, coverage))
+                .unwrap_or_default(),
+        )
     }
 }
 
@@ -57,6 +63,8 @@ pub(crate) struct Request {
     pub(super) write: Option<Write>,
     /// The value of `write` is an update.
     pub(super) is_update: bool,
+    /// See [`ask::What::Update`].
+    pub(super) transaction: Option<String>,
     /// Empty for a write.
     pub(super) get: Get,
     /// When a write times out: it must not be applied from then on.
@@ -69,20 +77,37 @@ impl Request {
         let Ask { id, key, what, .. } = ask;
         let is_update = matches!(what, Some(ask::What::Update(_)));
         Some(match what? {
-            ask::What::Get(get) => {
-                Self { from, id, key, write: None, is_update, get, times_out_at: Duration::MAX }
-            }
-            ask::What::Write(write) | ask::What::Update(write) => {
+            ask::What::Get(get) => Self {
+                from,
+                id,
+                key,
+                write: None,
+                is_update,
+                transaction: None,
+                get,
+                times_out_at: Duration::MAX,
+            },
+            ask::What::Write(mut write) | ask::What::Update(mut write) => {
+                let transaction = write.once.take_if(|_| is_update);
                 let times_out_at = now.saturating_add(Duration::from_millis(write.timeout_ms));
-                Self { from, id, key, write: Some(write), is_update, get: Get::default(), times_out_at }
+                Self {
+                    from,
+                    id,
+                    key,
+                    write: Some(write),
+                    is_update,
+                    transaction,
+                    get: Get::default(),
+                    times_out_at,
+                }
             }
         })
     }
 }
 
 impl Entry {
-    pub(super) fn expire(&mut self, now: Duration, tenants: &Tenants) {
-        self.holders.retain(|holder| now < holder.end(tenants));
+    pub(super) fn expire(&mut self, now: Duration, shared_leases: &SharedLeases) {
+        self.holders.retain(|holder| now < holder.end(shared_leases));
         if let Some(active) = &mut self.active {
             active.unanswered.retain(|member| self.holders.iter().any(|holder| holder.member == *member));
         }
@@ -115,7 +140,8 @@ impl Entry {
     /// If this grant is lost, the member keeps its earlier line. So the longer lease counts.
     pub(super) fn grant(&mut self, new: Holder) {
         if let Some(old) = self.holders.iter_mut().find(|old| old.member == new.member) {
-            *old = Holder { until: new.until.max(old.until), kept: new.kept.max(old.kept), ..new };
+            *old =
+                Holder { until: new.until.max(old.until), coverage: new.coverage.max(old.coverage), ..new };
         } else {
             self.holders.reserve_exact(1);
             self.holders.push(new);
@@ -124,7 +150,7 @@ impl Entry {
 
     /// Whether new requests must wait.
     pub(super) fn is_busy(&self) -> bool {
-        self.active.is_some() || self.has_job
+        self.active.is_some() || self.has_job || self.is_locked
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -133,13 +159,16 @@ impl Entry {
 
     /// When to check the entry if no member responds: when the first lease that blocks the active request has expired,
     /// or otherwise the last of all leases.
-    pub(super) fn next_expiry(&self, tenants: &Tenants) -> Option<Duration> {
+    pub(super) fn next_expiry(&self, shared_leases: &SharedLeases) -> Option<Duration> {
         let holders = self.holders.iter();
         match &self.active {
-            None => holders.map(|it| it.kept.map_or(it.until, |kept| kept.until.max(it.until))).max(),
-            Some(active) => {
-                holders.filter(|it| active.unanswered.contains(&it.member)).map(|it| it.end(tenants)).min()
+            None => {
+                holders.map(|it| it.coverage.map_or(it.until, |coverage| coverage.until.max(it.until))).max()
             }
+            Some(active) => holders
+                .filter(|it| active.unanswered.contains(&it.member))
+                .map(|it| it.end(shared_leases))
+                .min(),
         }
     }
 }

@@ -2,26 +2,27 @@
 
 mod clearing;
 mod directory;
+mod handed_over;
 mod idempotency;
 mod leadership;
-mod legacy;
+mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
-use crate::job::{Finished, IsDurable, Job};
-use crate::lru::Lru;
+use crate::job::{Finished, IsDeclared, IsDurable, Job};
 use crate::message::{Ask, Fetch, Fetched, Kind, Refusal, Reply, reply};
 use crate::{Effect, LEASE_MAX, Limits, with_clock_drift};
 pub(crate) use directory::Request;
+use handed_over::HandedOverValues;
 use leadership::Leadership;
-use legacy::Legacy;
+use values::{Stored, Values};
 
-/// The directory may keep one line in a tenancy for so many bytes of the cache.
-const BYTES_PER_KEPT_LINE: usize = 1024;
+/// Shared leases may cover one line for so many bytes of the cache.
+const BYTES_PER_COVERED_LINE: usize = 1024;
 
 /// The values of all partitions that this member leads.
 pub(crate) struct Home {
@@ -29,30 +30,11 @@ pub(crate) struct Home {
     values: Values,
     leaderships: BTreeMap<u32, Leadership>,
     /// By partition and term.
-    legacies: BTreeMap<(u32, u64), Legacy>,
-    /// Of the whole cache.
+    handed_over: BTreeMap<(u32, u64), HandedOverValues>,
+    /// The limit of the whole cache.
     bytes_max: usize,
     /// See [`crate::Cache::set_fair_share`].
     fair_share: usize,
-}
-
-/// One size limit for all partitions.
-struct Values {
-    lru: Lru<Stored>,
-    expiring: BTreeSet<(Duration, String)>,
-    is_durable: Option<IsDurable>,
-    evictions: u64,
-    /// The size of a directory up to which lines join tenancies.
-    kept_max: usize,
-}
-
-struct Stored {
-    partition: u32,
-    value: Bytes,
-    version: u64,
-    expires_at: Option<Duration>,
-    /// See [`crate::job::Value`].
-    revision: u64,
 }
 
 /// What a step of a [`Leadership`] works with.
@@ -65,15 +47,15 @@ pub(crate) struct Step<'a> {
 
 impl Home {
     pub(crate) fn new(Limits { bytes_max, lease }: Limits) -> Self {
-        let values = Values {
-            lru: Lru::new(bytes_max / 2),
-            expiring: BTreeSet::new(),
-            is_durable: None,
-            evictions: 0,
-            kept_max: 0,
-        };
-        let (leaderships, legacies) = Default::default();
-        Self { lease: lease.min(LEASE_MAX), values, leaderships, legacies, bytes_max, fair_share: usize::MAX }
+        let (values, leaderships, handed_over) = Default::default();
+        Self {
+            lease: lease.min(LEASE_MAX),
+            values,
+            leaderships,
+            handed_over,
+            bytes_max,
+            fair_share: usize::MAX,
+        }
     }
 
     pub(crate) fn set_fair_share(&mut self, partitions: usize) {
@@ -83,56 +65,58 @@ impl Home {
 
     fn divide_memory(&mut self) {
         let (half, led) = (self.bytes_max / 2, self.leaderships.len().max(1));
-        let evicted =
-            self.values.lru.limit((half / self.fair_share).saturating_mul(led).clamp(half, self.bytes_max));
-        self.values.forget(evicted);
-        self.values.kept_max = self.bytes_max / BYTES_PER_KEPT_LINE / led;
+        self.values.limit((half / self.fair_share).saturating_mul(led).clamp(half, self.bytes_max));
+        self.values.covered_max = self.bytes_max / BYTES_PER_COVERED_LINE / led;
     }
 
     pub(crate) fn bytes_for_lines(&self) -> usize {
-        let used = self.values.lru.bytes() + self.legacies.values().map(|legacy| legacy.bytes).sum::<usize>();
+        let used = self.values.bytes() + self.handed_over.values().map(|handed| handed.bytes).sum::<usize>();
         self.bytes_max.saturating_sub(used)
     }
 
     pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
-        let stored = self.values.get(now, key)?;
-        self.leaderships.get(&stored.partition)?.serves(now, key).then(|| stored.value.clone())
+        let partition = self.values.partition_of(key)?;
+        self.leaderships.get(&partition).filter(|leadership| leadership.serves(now, key))?;
+        self.values.get(now, partition, key).map(|stored| stored.value.clone())
     }
 
     pub(crate) fn is_handing_over(&self, now: Duration) -> bool {
-        self.legacies.values().any(|legacy| legacy.is_awaited(now))
+        self.handed_over.values().any(|handed| handed.is_awaited(now))
     }
 
     pub(crate) fn fetch(&mut self, now: Duration, fetch: Fetch) -> Fetched {
-        let legacy = self.legacies.get_mut(&(fetch.partition, fetch.earlier_term));
-        Fetched { fetch, result: legacy.and_then(|legacy| legacy.page(now, fetch.offset)) }
+        let handed = self.handed_over.get_mut(&(fetch.partition, fetch.earlier_term));
+        Fetched { fetch, result: handed.and_then(|handed| handed.page(now, fetch.offset)) }
     }
 
     pub(crate) fn release(&mut self, partition: u32, before_term: u64) {
-        self.legacies.retain(|(of, term), _| *of != partition || *term >= before_term);
+        self.handed_over.retain(|(of, term), _| *of != partition || *term >= before_term);
     }
 
     pub(crate) fn finish(&mut self, now: Duration, job: &Job, finished: Finished, out: &mut Vec<Effect>) {
         if let Some((leadership, mut step)) = self.step(now, job.partition, job.term, out) {
             return leadership.finish_job(&mut step, job, finished);
         }
-        if let Some(legacy) = self.legacies.get_mut(&(job.partition, job.term)) {
-            legacy.finish(job, &finished);
+        if let Some(handed) = self.handed_over.get_mut(&(job.partition, job.term)) {
+            handed.finish(now, job, &finished);
         }
         job.finish_without_home(finished, out);
     }
 
     pub(crate) fn items(&self) -> usize {
-        self.values.lru.len()
+        self.values.len()
     }
 
     pub(crate) fn set_durable_keys(&mut self, is_durable: IsDurable) {
         self.values.is_durable = Some(is_durable);
     }
 
+    pub(crate) fn set_declared_keys(&mut self, is_declared: IsDeclared) {
+        self.values.is_declared = Some(is_declared);
+    }
+
     pub(crate) fn stored_keys(&self, now: Duration, partition: u32) -> impl Iterator<Item = &str> {
-        let stored = self.values.lru.iter();
-        stored.filter(move |(_, it)| it.partition == partition && it.is_alive(now)).map(|(key, _)| key)
+        self.values.keys(now, partition)
     }
 
     pub(crate) fn lent_keys(&self, partition: u32) -> impl Iterator<Item = &str> {
@@ -166,16 +150,13 @@ impl Home {
     /// This member no longer leads the partition. Pending requests were not applied.
     pub(crate) fn step_down(&mut self, now: Duration, partition: u32, out: &mut Vec<Effect>) {
         if let Some(leadership) = self.leaderships.remove(&partition) {
-            let (term, mut legacy) = (leadership.term, leadership.close(now, out));
-            for (key, stored) in self.values.lru.extract(|stored| stored.partition == partition) {
-                if let Some(at) = stored.expires_at {
-                    self.values.expiring.remove(&(at, key.clone()));
-                }
+            let (term, mut handed) = (leadership.term, leadership.close(now, out));
+            for (key, stored) in self.values.take(partition) {
                 if stored.is_alive(now) {
-                    legacy.add(key, stored);
+                    handed.add(key, stored);
                 }
             }
-            self.legacies.insert((partition, term), legacy);
+            self.handed_over.insert((partition, term), handed);
             self.divide_memory();
         }
     }
@@ -185,14 +166,16 @@ impl Home {
             refuse(from, ask.id, Refusal::NotHome, out);
             return;
         };
-        if let Some(request) = Request::new(now, from, ask) {
+        if ask.what.is_none() {
+            leadership.count_reads(&mut step, &ask.key);
+        } else if let Some(request) = Request::new(now, from, ask) {
             leadership.ask(&mut step, request);
         }
     }
 
     pub(crate) fn tick(&mut self, now: Duration, out: &mut Vec<Effect>) {
         self.values.expire(now);
-        self.legacies.retain(|_, legacy| now < legacy.expires_at());
+        self.handed_over.retain(|_, handed| now < handed.expires_at());
         for leadership in self.leaderships.values_mut() {
             leadership.tick(&mut Step { now, lease: self.lease, values: &mut self.values, out });
         }
@@ -202,8 +185,8 @@ impl Home {
     pub(crate) fn deadline(&self) -> Option<Duration> {
         let leaderships = self.leaderships.values().filter_map(Leadership::deadline);
         leaderships
-            .chain(self.legacies.values().map(Legacy::expires_at))
-            .chain(self.values.expiring.first().map(|(at, _)| *at))
+            .chain(self.handed_over.values().map(HandedOverValues::expires_at))
+            .chain(self.values.next_expiry())
             .min()
     }
 
@@ -217,61 +200,6 @@ impl Home {
     ) -> Option<(&'a mut Leadership, Step<'a>)> {
         let leadership = self.leaderships.get_mut(&partition).filter(|leadership| leadership.term == term)?;
         Some((leadership, Step { now, lease: self.lease, values: &mut self.values, out }))
-    }
-}
-
-impl Values {
-    fn is_durable(&self, partition: u32, key: &str) -> bool {
-        self.is_durable.as_ref().is_some_and(|is_durable| is_durable(partition, key))
-    }
-
-    /// Marks the value as used.
-    fn get(&mut self, now: Duration, key: &str) -> Option<&Stored> {
-        self.lru.get_mut(key).filter(|stored| stored.is_alive(now)).map(|stored| &*stored)
-    }
-
-    fn put(&mut self, key: &str, stored: Stored) {
-        if let Some(at) = self.lru.peek(key).and_then(|before| before.expires_at) {
-            self.expiring.remove(&(at, key.to_owned()));
-        }
-        if let Some(at) = stored.expires_at {
-            self.expiring.insert((at, key.to_owned()));
-        }
-        let bytes = stored.value.len();
-        let evicted = self.lru.insert(key, stored, bytes);
-        self.forget(evicted);
-    }
-
-    fn forget(&mut self, evicted: Vec<(String, Stored)>) {
-        self.evictions += evicted.len() as u64;
-        for (key, evicted) in evicted {
-            if let Some(at) = evicted.expires_at {
-                self.expiring.remove(&(at, key));
-            }
-        }
-    }
-
-    fn remove(&mut self, key: &str) -> Option<Stored> {
-        let stored = self.lru.remove(key)?;
-        if let Some(at) = stored.expires_at {
-            self.expiring.remove(&(at, key.to_owned()));
-        }
-        Some(stored)
-    }
-
-    fn expire(&mut self, now: Duration) {
-        while let Some((at, _)) = self.expiring.first()
-            && *at <= now
-            && let Some((_, key)) = self.expiring.pop_first()
-        {
-            self.lru.remove(&key);
-        }
-    }
-}
-
-impl Stored {
-    fn is_alive(&self, now: Duration) -> bool {
-        self.expires_at.is_none_or(|at| now < at)
     }
 }
 

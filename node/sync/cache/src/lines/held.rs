@@ -7,12 +7,12 @@ use bytes::Bytes;
 use super::Lines;
 use crate::message::{Granted, Tenancy};
 use crate::pending::{Leader, Pending};
-use crate::tenancy::Kept;
+use crate::shared_lease::Coverage;
 use crate::{Found, LEASE_MAX, State};
 
 pub(super) struct Line {
     partition: u32,
-    /// Of the home that granted it.
+    /// The term of the home that granted the line.
     term: u64,
     pub(super) value: Bytes,
     pub(super) version: u64,
@@ -22,16 +22,19 @@ pub(super) struct Line {
     until: Duration,
     /// From then on, the next read renews the lease, so that no client waits when it expires.
     renew_at: Duration,
-    kept: Option<Kept>,
+    coverage: Option<Coverage>,
+    /// See [`crate::reads::UnreportedReads::add`].
+    listed_in: Option<u64>,
 }
 
 impl Lines {
     /// The value of a valid line that needs no renewal.
     pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {
         let line = self.held.get_mut(key)?;
-        let tenancy = self.tenancies.get(&line.partition).zip(line.kept);
+        self.reads.add(now, line.partition, key, &mut line.listed_in);
+        let shared = self.shared_leases.get(&line.partition).zip(line.coverage);
         let is_fresh = now < line.renew_at.min(line.until)
-            || tenancy.is_some_and(|(lease, kept)| lease.is_fresh(now, line.term, kept));
+            || shared.is_some_and(|(lease, coverage)| lease.is_fresh(now, line.term, coverage));
         (is_fresh && Some(&line.term) >= self.cleared.get(&line.partition)).then(|| line.value.clone())
     }
 
@@ -39,12 +42,14 @@ impl Lines {
     pub(super) fn read_line(&mut self, now: Duration, key: &str) -> Option<(Found, bool)> {
         let line =
             self.held.get_mut(key).filter(|line| Some(&line.term) >= self.cleared.get(&line.partition))?;
-        let lease = self.tenancies.entry(line.partition).or_default();
-        if now >= line.until && !line.kept.is_some_and(|kept| lease.covers(now, line.term, kept)) {
+        let lease = self.shared_leases.entry(line.partition).or_default();
+        if now >= line.until && !line.coverage.is_some_and(|coverage| lease.covers(now, line.term, coverage))
+        {
             return None;
         }
-        let renews =
-            now >= line.renew_at && !line.kept.is_some_and(|kept| lease.is_fresh(now, line.term, kept));
+        self.reads.add(now, line.partition, key, &mut line.listed_in);
+        let renews = now >= line.renew_at
+            && !line.coverage.is_some_and(|coverage| lease.is_fresh(now, line.term, coverage));
         if renews {
             line.renew_at = now + LEASE_MAX / 2;
             lease.renews(now);
@@ -83,8 +88,8 @@ impl Lines {
         tenancy: Option<Tenancy>,
     ) {
         let Some((sent, Leader { term, .. })) = pending.sent.filter(|_| lease_ms > 0) else { return };
-        let kept =
-            tenancy.map(|it| self.tenancies.entry(pending.partition).or_default().extend(sent, term, it));
+        let coverage =
+            tenancy.map(|it| self.shared_leases.entry(pending.partition).or_default().extend(sent, term, it));
         let lease = Duration::from_millis(lease_ms).min(LEASE_MAX);
         let until = sent + lease;
         let known = self.held.peek(&pending.key);
@@ -103,7 +108,8 @@ impl Lines {
             id,
             until,
             renew_at: sent + lease / 2,
-            kept,
+            coverage,
+            listed_in: None,
         };
         self.held.insert(&pending.key, line, bytes);
     }

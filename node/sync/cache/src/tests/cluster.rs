@@ -25,7 +25,7 @@ pub(super) enum Broken {
     /// The clock of a suspended member stops.
     StopClockWhileSuspended,
     /// A new home takes the values of the home before the previous one.
-    InheritTooEarly,
+    FetchOlderValues,
 }
 
 pub(super) struct Node {
@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     /// Returns the ID to wait for.
-    fn answer_id(&mut self, at: u16, response: Response) -> u64 {
+    pub(super) fn answer_id(&mut self, at: u16, response: Response) -> u64 {
         let id = match response {
             Response::Waits(id) => id,
             Response::Done(outcome) => {
@@ -311,7 +311,7 @@ impl Cluster {
             Event::Standing { term, leader, .. } => {
                 cache.update_leader(now, PARTITION, Some((term, member(leader))));
                 let previous =
-                    term.saturating_sub(if self.broken == Some(Broken::InheritTooEarly) { 2 } else { 1 });
+                    term.saturating_sub(if self.broken == Some(Broken::FetchOlderValues) { 2 } else { 1 });
                 cache.inherit(now, PARTITION, term, previous, (0..members).map(member).collect());
                 if leader == ordinal && self.clears {
                     cache.clear(now, PARTITION, term, (0..members).map(member).collect());
@@ -333,7 +333,7 @@ impl Cluster {
         self.run_effects(ordinal);
     }
 
-    fn run_effects(&mut self, from: u16) {
+    pub(super) fn run_effects(&mut self, from: u16) {
         let since = self.clock(from);
         for effect in self.nodes[usize::from(from)].cache.take_effects() {
             match effect {
@@ -361,7 +361,7 @@ impl Cluster {
             self.plan(0, Event::Deliver { from: to, to: from, kind: answer });
         }
         if self.cut.contains(&(from, to))
-            || (self.broken == Some(Broken::InheritTooEarly) && matches!(kind, Kind::Release(_)))
+            || (self.broken == Some(Broken::FetchOlderValues) && matches!(kind, Kind::Release(_)))
         {
             return;
         }

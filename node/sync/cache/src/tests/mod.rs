@@ -1,6 +1,8 @@
 //! Tests with whole clusters: the states of lines, and random schedules that a checker verifies.
 
 mod cluster;
+mod eviction;
 mod handover;
+mod locks;
 mod random;
 mod states;

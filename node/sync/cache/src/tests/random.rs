@@ -233,7 +233,7 @@ fn the_checker_detects_each_broken_rule() {
         Broken::IgnoreRecalls,
         Broken::ConfirmAlways,
         Broken::StopClockWhileSuspended,
-        Broken::InheritTooEarly,
+        Broken::FetchOlderValues,
     ] {
         let detected = (0..100).any(|seed| Run::new(seed, Some(broken)).verdict().1.is_err());
         assert!(detected, "{broken:?}");

@@ -185,7 +185,7 @@ fn a_new_home_starts_immediately_when_all_members_respond() {
 }
 
 /// Member 1 has a line of `rare`, whose own lease has ended while it was reading `busy`.
-fn with_tenancy() -> Cluster {
+fn with_shared_lease() -> Cluster {
     let mut cluster = Cluster::with_home(3);
     for key in ["busy", "rare"] {
         write(&mut cluster, 0, key, Some("a"));
@@ -206,8 +206,8 @@ fn keep_reading(cluster: &mut Cluster, tenths_of_seconds: u32) {
 }
 
 #[test]
-fn a_member_that_misses_a_recall_loses_its_tenancy() {
-    let mut cluster = with_tenancy();
+fn a_member_that_misses_a_recall_loses_its_shared_lease() {
+    let mut cluster = with_shared_lease();
     cluster.cut.insert((0, 1));
     let id = cluster.put(2, "rare", "b");
     keep_reading(&mut cluster, 24);
@@ -218,8 +218,8 @@ fn a_member_that_misses_a_recall_loses_its_tenancy() {
 }
 
 #[test]
-fn no_tenancy_keeps_an_evicted_value() {
-    let mut cluster = with_tenancy();
+fn no_shared_lease_keeps_an_evicted_value() {
+    let mut cluster = with_shared_lease();
     for key in ["x", "y"] {
         write(&mut cluster, 0, key, Some(&key.repeat(300_000)));
     }

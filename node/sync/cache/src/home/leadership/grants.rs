@@ -8,13 +8,13 @@ use super::{DIRECTORY_MAX, Leadership};
 use crate::home::Step;
 use crate::home::directory::Holder;
 use crate::message::{Get, Granted, Tenancy, reply};
-use crate::tenancy::Kept;
+use crate::shared_lease::Coverage;
 use crate::{LEASE_MAX, State, millis, with_clock_drift};
 
-/// How long a line stays in a tenancy without a new grant.
-const KEPT_MAX: Duration = Duration::from_mins(1);
+/// How long a line stays in a shared lease without a new grant.
+const COVERED_MAX: Duration = Duration::from_mins(1);
 /// Longer keys would make the directory too large.
-const KEPT_KEY_BYTES_MAX: usize = 256;
+const COVERED_KEY_BYTES_MAX: usize = 256;
 
 impl Leadership {
     /// None if the home has no value.
@@ -26,7 +26,7 @@ impl Leadership {
         key: &str,
         get: &Get,
     ) -> Option<reply::Result> {
-        let stored = step.values.get(step.now, key)?;
+        let stored = step.values.get(step.now, self.partition, key)?;
         let (version, expires_at, bytes) = (stored.version, stored.expires_at, stored.value.len() as u64);
         let value = (get.have != Some(version)).then(|| stored.value.clone());
         if value.is_some() && get.bytes_max.is_some_and(|max| bytes > max) {
@@ -35,12 +35,12 @@ impl Leadership {
         let state = self.directory.get(key).map_or(State::Exclusive, |entry| entry.state_for(from));
         let lease_ms = self.hold(step, from, id, key, expires_at, state);
         let tenancy =
-            if get.is_tenant && lease_ms > 0 { self.keep(step, from, key, expires_at) } else { None };
+            if get.is_tenant && lease_ms > 0 { self.cover(step, from, key, expires_at) } else { None };
         Some(reply::Result::Found(Granted { version, state: state.into(), lease_ms, value, tenancy }))
     }
 
-    /// Extends the tenancy of a holder, and adds its line if there is room.
-    fn keep(
+    /// Extends the shared lease of a holder, and adds its line if there is room.
+    fn cover(
         &mut self,
         step: &Step,
         from: MemberId,
@@ -48,13 +48,14 @@ impl Leadership {
         expires_at: Option<Duration>,
     ) -> Option<Tenancy> {
         let lease = step.lease.min((self.confirmed? + LEASE_MAX).saturating_sub(step.now));
-        let number = self.tenants.extend(step.now, from, lease, step.values.evictions)?;
-        let has_room = self.directory.len() <= step.values.kept_max && key.len() <= KEPT_KEY_BYTES_MAX;
+        let number = self.shared_leases.extend(step.now, from, lease, step.values.evictions)?;
+        let has_room = self.directory.len() <= step.values.covered_max && key.len() <= COVERED_KEY_BYTES_MAX;
         // Less than the TTL, because the holder's clock may be slow.
-        let left = expires_at.map_or(KEPT_MAX, |at| KEPT_MAX.min(at.saturating_sub(step.now) / 8 * 7));
+        let left = expires_at.map_or(COVERED_MAX, |at| COVERED_MAX.min(at.saturating_sub(step.now) / 8 * 7));
         let line = if has_room { left } else { Duration::ZERO };
         let holder = self.directory.get_mut(key)?.holders.iter_mut().find(|holder| holder.member == from)?;
-        holder.kept = holder.kept.max(Some(Kept { number, until: step.now + with_clock_drift(line) }));
+        holder.coverage =
+            holder.coverage.max(Some(Coverage { number, until: step.now + with_clock_drift(line) }));
         Some(Tenancy { number, lease_ms: millis(lease), line_ms: millis(line) })
     }
 
@@ -82,7 +83,7 @@ impl Leadership {
             member: from,
             id,
             until,
-            kept: None,
+            coverage: None,
             state,
         });
         lease_ms

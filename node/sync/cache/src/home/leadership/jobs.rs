@@ -7,7 +7,7 @@ use crate::home::directory::Request;
 use crate::home::{Step, Stored, answer, refuse};
 use crate::job::{Change, Done, Finished, Job, Task, Value};
 use crate::message::{Get, Granted, Refusal, Write, Written, reply};
-use crate::{Effect, State};
+use crate::{Effect, State, micros};
 
 /// Limit for the writes that may join a job.
 const FOLLOWERS_MAX: usize = 128;
@@ -17,10 +17,12 @@ const FOLLOWER_TIME_MIN: Duration = Duration::from_secs(4);
 impl Leadership {
     /// Returns the request if it needs no job.
     pub(super) fn start_job(&mut self, step: &mut Step, request: Request) -> Option<Request> {
-        let stored = step.values.get(step.now, &request.key);
+        let stored = step.values.get(step.now, self.partition, &request.key);
         let (is_stored, is_copy) = (stored.is_some(), stored.is_some_and(|stored| stored.revision > 0));
         let must_load = !is_stored && step.values.is_durable(self.partition, &request.key);
-        let needs_job = must_load || request.is_update || (is_copy && request.write.is_some());
+        let needs_log =
+            |write: &Write| is_copy || (write.value.is_some() && step.values.is_declared(&request.key));
+        let needs_job = must_load || request.is_update || request.write.as_ref().is_some_and(needs_log);
         let once = request.write.as_ref().and_then(|write| write.once.as_deref());
         let keys = &mut self.idempotency_keys;
         let has_no_effect = step.now >= request.times_out_at
@@ -28,7 +30,7 @@ impl Leadership {
         if !needs_job || has_no_effect {
             return Some(request);
         }
-        let Request { from, id, key, write, is_update, mut times_out_at, get: Get { bytes_max, .. } } =
+        let Request { from, id, key, write, is_update, mut times_out_at, get: Get { bytes_max, .. }, .. } =
             request;
         let (task, once) = match write {
             None => (Task::Read, None),
@@ -41,10 +43,11 @@ impl Leadership {
             entry.holders.clear();
         }
         let mut followers = Vec::new();
-        if is_copy {
+        if is_copy && !entry.is_locked {
             // All waiting requests are concurrent, so writes may pass reads.
             let may_follow = |next: &Request| {
                 next.write.as_ref().is_some_and(|write| write.once.is_none())
+                    && next.transaction.is_none()
                     && next.times_out_at >= step.now + FOLLOWER_TIME_MIN
             };
             let others: Vec<_>;
@@ -53,7 +56,7 @@ impl Leadership {
             others.into_iter().rev().for_each(|other| entry.queue.push_front(other));
             times_out_at = followers.iter().map(|it| it.times_out_at).fold(times_out_at, Duration::min);
         }
-        let value = step.values.get(step.now, &key).map(|stored| Value {
+        let value = step.values.get(step.now, self.partition, &key).map(|stored| Value {
             bytes: stored.value.clone(),
             expires_at: stored.expires_at,
             revision: stored.revision,
@@ -96,7 +99,7 @@ impl Leadership {
             Err(refusal) => {
                 // The log may have another value now.
                 if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|it| it.revision > 0) {
-                    step.values.remove(&job.key);
+                    step.values.remove(self.partition, &job.key);
                 }
                 reply::Result::Refused(refusal.into())
             }
@@ -117,10 +120,14 @@ impl Leadership {
 
     fn apply(&mut self, step: &mut Step, job: &Job, done: Done) -> reply::Result {
         if job.must_load || done.change != Change::None {
-            step.values.remove(&job.key);
+            step.values.remove(self.partition, &job.key);
             if let Some(Value { bytes: value, expires_at, revision }) = done.value.clone() {
-                let (partition, version) = (self.partition, job.version_after(done.shared.len()));
-                step.values.put(&job.key, Stored { partition, value, version, expires_at, revision });
+                let (used_at_us, version) = (micros(step.now), job.version_after(done.shared.len()));
+                step.values.put(
+                    self.partition,
+                    &job.key,
+                    Stored { value, version, expires_at, revision, used_at_us },
+                );
             }
         }
         if job.task == Task::Read
@@ -160,7 +167,7 @@ impl Job {
         self.version + followers as u64
     }
 
-    /// Returns those that were not done.
+    /// Returns the followers that were not done.
     fn answer_followers(&self, finished: &Finished, out: &mut Vec<Effect>) -> &[Request] {
         for (at, request) in self.followers.iter().enumerate() {
             let result = match finished.as_ref().map(|done| done.shared.get(at)) {
@@ -200,7 +207,7 @@ impl Job {
         }
     }
 
-    /// For a member that is no longer the home.
+    /// Answers the job's requests after this member has stepped down.
     pub(crate) fn finish_without_home(&self, finished: Finished, out: &mut Vec<Effect>) {
         let finished = finished
             .and_then(|done| if done.change == Change::Committed { Ok(done) } else { Err(Refusal::NotHome) });

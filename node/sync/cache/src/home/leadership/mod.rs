@@ -1,25 +1,27 @@
 //! The home of one partition in one term.
 
 mod grants;
-mod inheritance;
+mod handover;
 mod jobs;
+mod locks;
 mod writes;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use quartet_raft::MemberId;
 
 use super::clearing::Clearing;
 use super::directory::{ActiveRequest, Entry, Request};
+use super::handed_over::HandedOverValues;
 use super::idempotency::IdempotencyKeys;
-use super::legacy::Legacy;
 use super::{Step, answer, refuse};
 use crate::job::{Done, Job};
 use crate::message::{Kind, Recall, Refusal, reply};
-use crate::tenancy::Tenants;
-use crate::{Effect, LEASE_MAX, State, VERSION_BITS};
-use inheritance::Inheritance;
+use crate::shared_lease::SharedLeases;
+use crate::{Effect, LEASE_MAX, State, VERSION_BITS, reads};
+use handover::Handover;
+use locks::Locks;
 
 /// Pause before a recall is repeated.
 const RECALL_RETRY: Duration = Duration::from_millis(100);
@@ -40,9 +42,9 @@ pub(crate) struct Leadership {
     writes: u64,
     recalls: u64,
     directory: HashMap<String, Entry>,
-    tenants: Tenants,
+    shared_leases: SharedLeases,
     /// All requests wait until it is complete.
-    inheritance: Option<Inheritance>,
+    handover: Option<Handover>,
     /// Requests that wait for a quorum, or until the home opens.
     waiting: VecDeque<Request>,
     /// Keys whose request is no longer blocked by other lines, but waits for a quorum.
@@ -51,6 +53,8 @@ pub(crate) struct Leadership {
     unconfirmed: Vec<(Job, Done)>,
     timers: BTreeSet<(Duration, String)>,
     idempotency_keys: IdempotencyKeys,
+    /// By transaction.
+    locks: BTreeMap<String, Locks>,
 }
 
 impl Leadership {
@@ -65,18 +69,20 @@ impl Leadership {
             writes: 0,
             recalls: 0,
             directory: HashMap::new(),
-            tenants: Tenants::default(),
-            inheritance: Some(Inheritance::new(partition, term, opens_at)),
+            shared_leases: SharedLeases::default(),
+            handover: Some(Handover::new(partition, term, opens_at)),
             waiting: VecDeque::new(),
             unblocked: BTreeSet::new(),
             unconfirmed: Vec::new(),
             timers: BTreeSet::new(),
             idempotency_keys: IdempotencyKeys::default(),
+            locks: BTreeMap::new(),
         }
     }
 
-    /// The legacy has no values yet.
-    pub(super) fn close(self, now: Duration, out: &mut Vec<Effect>) -> Legacy {
+    /// Refuses all waiting requests. The caller adds the values to the result.
+    pub(super) fn close(self, now: Duration, out: &mut Vec<Effect>) -> HandedOverValues {
+        let locks = self.locks_to_hand_over();
         let jobs = self
             .directory
             .values()
@@ -96,15 +102,22 @@ impl Leadership {
         for (from, id) in requests {
             refuse(from, id, Refusal::NotHome, out);
         }
-        Legacy::new(now, jobs, self.inheritance.map(|it| it.earlier_term()))
+        HandedOverValues::new(now, jobs, self.handover.map(|it| it.earlier_term()), locks)
     }
 
     /// Whether this member may read the stored value without a line, and without confirming its leadership.
     pub(super) fn serves(&self, now: Duration, key: &str) -> bool {
         let age_max = LEASE_MAX / if self.confirming { 2 } else { 4 };
         self.confirmed.is_some_and(|since| now <= since + age_max)
-            && self.inheritance.is_none()
-            && !self.directory.get(key).is_some_and(|entry| entry.has_job)
+            && self.handover.is_none()
+            && !self.directory.get(key).is_some_and(|entry| entry.has_job || entry.is_locked)
+    }
+
+    /// Marks values as used, except while older ones still arrive from the previous home.
+    pub(super) fn count_reads(&self, step: &mut Step, report: &str) {
+        for key in reads::keys(report).take_while(|_| self.handover.is_none()) {
+            step.values.get(step.now, self.partition, key);
+        }
     }
 
     pub(crate) fn clear(&mut self, step: &mut Step, members: BTreeSet<MemberId>) {
@@ -167,7 +180,7 @@ impl Leadership {
         self.confirming = false;
         self.confirmed = self.confirmed.max(since);
         if !self.may_act(step.now) {
-            if self.inheritance.is_some()
+            if self.handover.is_some()
                 || !self.waiting.is_empty()
                 || !self.unblocked.is_empty()
                 || !self.unconfirmed.is_empty()
@@ -198,9 +211,10 @@ impl Leadership {
         // Until it opens, the home has only values that no other home can change any more.
         let is_early = step.now < self.opens_at
             && (request.write.is_some() || step.values.is_durable(self.partition, &request.key));
-        if is_early || self.inheritance.is_some() {
+        if is_early || self.handover.is_some() {
             return self.wait(step, request);
         }
+        let Some(request) = self.admit_to_transaction(step, request) else { return };
         match self.directory.get_mut(&request.key) {
             Some(entry) if entry.is_busy() && entry.queue.len() < WAITING_MAX => {
                 entry.queue.push_back(request);
@@ -223,9 +237,9 @@ impl Leadership {
         let mut next = Some(request);
         while let Some(request) = next {
             let entry = self.directory.entry(key.clone()).or_default();
-            entry.expire(step.now, &self.tenants);
+            entry.expire(step.now, &self.shared_leases);
             let unanswered = entry.conflicting_holders(&request);
-            let known = step.values.get(step.now, &key).map(|stored| stored.version);
+            let known = step.values.get(step.now, self.partition, &key).map(|stored| stored.version);
             if !unanswered.is_empty() && (request.write.is_some() || known.is_some()) {
                 self.recalls += 1;
                 let version = known.unwrap_or(newest);
@@ -247,7 +261,7 @@ impl Leadership {
     }
 
     fn next_request(&mut self, key: &str) -> Option<Request> {
-        self.directory.get_mut(key).filter(|entry| !entry.has_job)?.queue.pop_front()
+        self.directory.get_mut(key).filter(|entry| !entry.has_job && !entry.is_locked)?.queue.pop_front()
     }
 
     pub(super) fn lent_keys(&self) -> impl Iterator<Item = &str> {
@@ -304,6 +318,7 @@ impl Leadership {
     }
 
     fn execute(&mut self, step: &mut Step, request: Request) {
+        let Some(request) = self.grant_lock(step, request) else { return };
         let Some(request) = self.start_job(step, request) else { return };
         let Request { from, id, key, write, get, times_out_at, .. } = request;
         let result = match write {
@@ -325,7 +340,7 @@ impl Leadership {
     /// requests.
     fn schedule(&mut self, key: &str, at: Option<Duration>) {
         let Some(entry) = self.directory.get_mut(key) else { return };
-        let next = entry.next_expiry(&self.tenants).into_iter().chain(at).min();
+        let next = entry.next_expiry(&self.shared_leases).into_iter().chain(at).min();
         // An earlier timer is rescheduled when it fires, so that not every use needs a new one.
         if !entry.is_idle() && (next.is_none() || entry.wake.is_some_and(|wake| Some(wake) <= next)) {
             return;
@@ -342,10 +357,11 @@ impl Leadership {
     }
 
     pub(super) fn tick(&mut self, step: &mut Step) {
-        self.tick_inheritance(step);
+        self.tick_handover(step);
+        self.expire_locks(step);
         if step.now >= self.opens_at {
             self.clearing = None;
-            if !self.confirming && self.inheritance.is_none() {
+            if !self.confirming && self.handover.is_none() {
                 self.open(step);
             }
         } else if let Some(clearing) = self.clearing.as_mut().filter(|clearing| clearing.retry_at <= step.now)
@@ -358,13 +374,13 @@ impl Leadership {
         {
             let Some(entry) = self.directory.get_mut(&key) else { continue };
             entry.wake = None;
-            entry.expire(step.now, &self.tenants);
+            entry.expire(step.now, &self.shared_leases);
             match &entry.active {
                 None => self.schedule(&key, None),
                 Some(active) if active.unanswered.is_empty() => self.finish(step, &key),
                 Some(active) => {
                     for member in &active.unanswered {
-                        self.tenants.suspend(*member, step.now + 2 * RECALL_RETRY);
+                        self.shared_leases.suspend(*member, step.now + 2 * RECALL_RETRY);
                     }
                     self.recall(step, &key);
                 }
@@ -374,8 +390,9 @@ impl Leadership {
 
     pub(super) fn deadline(&self) -> Option<Duration> {
         let opening = (!self.waiting.is_empty() && !self.confirming).then_some(self.opens_at);
-        let opening = self.inheritance.as_ref().map(Inheritance::deadline).or(opening);
+        let opening = self.handover.as_ref().map(Handover::deadline).or(opening);
         let clearing = self.clearing.as_ref().map(|clearing| clearing.retry_at);
-        opening.into_iter().chain(clearing).chain(self.timers.first().map(|(at, _)| *at)).min()
+        let locks = self.locks.values().map(|locks| locks.until);
+        opening.into_iter().chain(clearing).chain(locks).chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use quartet_raft::MemberId;
 
 use super::Leadership;
-use crate::State;
 use crate::home::{Step, Stored};
 use crate::message::{Write, Written};
+use crate::{State, micros};
 
 impl Leadership {
     /// None if too many idempotency keys are stored.
@@ -36,13 +36,17 @@ impl Leadership {
         if let Some(entry) = self.directory.get_mut(key) {
             entry.holders.clear();
         }
-        let existed = step.values.get(step.now, key).is_some();
+        let existed = step.values.get(step.now, self.partition, key).is_some();
         let Some(value) = write.value else {
-            step.values.remove(key);
+            step.values.remove(self.partition, key);
             return Written { version, lease_ms: 0, existed };
         };
         let expires_at = write.ttl_ms.and_then(|ttl| step.now.checked_add(Duration::from_millis(ttl)));
-        step.values.put(key, Stored { partition: self.partition, value, version, expires_at, revision: 0 });
+        step.values.put(
+            self.partition,
+            key,
+            Stored { value, version, expires_at, revision: 0, used_at_us: micros(step.now) },
+        );
         let lease_ms =
             if write.without_line { 0 } else { self.hold(step, from, id, key, expires_at, State::Modified) };
         Written { version, lease_ms, existed }

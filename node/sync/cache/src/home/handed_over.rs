@@ -1,21 +1,28 @@
 //! The values of a home that has stepped down. They no longer change, and wait for the next home to fetch them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use prost::Message as _;
 
 use super::Stored;
 use crate::job::{Change, Done, Finished, Job, Value};
 use crate::lru::OVERHEAD_BYTES;
-use crate::message::{HandedValue, Page, Refusal, fetched};
-use crate::millis;
+use crate::message::{HandedValue, Page, PageDetails, Refusal, fetched};
+use crate::{micros, millis};
 
 /// How long each side of a handover waits for the other.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
+pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A member that keeps running also waits for a slow election.
 const LIFETIME: Duration = Duration::from_secs(15);
 const PAGE_BYTES: usize = 256 << 10;
 
-pub(super) struct Legacy {
+pub(super) struct HandedOverValues {
     values: Vec<(String, Stored)>,
+    /// By the offset of each page so far: the index of its first value. Offsets also count the details of pages.
+    page_starts: BTreeMap<u64, usize>,
+    /// See [`PageDetails::locks`].
+    locks: BTreeMap<String, String>,
     pub(super) bytes: usize,
     /// Jobs that have not finished. They may still write their keys to the log.
     jobs: usize,
@@ -24,9 +31,22 @@ pub(super) struct Legacy {
     asked_at: Duration,
 }
 
-impl Legacy {
-    pub(super) fn new(now: Duration, jobs: usize, earlier_term: Option<u64>) -> Self {
-        Self { values: Vec::new(), bytes: 0, jobs, earlier_term, asked_at: now }
+impl HandedOverValues {
+    pub(super) fn new(
+        now: Duration,
+        jobs: usize,
+        earlier_term: Option<u64>,
+        locks: BTreeMap<String, String>,
+    ) -> Self {
+        Self {
+            values: Vec::new(),
+            page_starts: [(0, 0)].into(),
+            locks,
+            bytes: 0,
+            jobs,
+            earlier_term,
+            asked_at: now,
+        }
     }
 
     /// Copies of durable keys are left out: the next home reads the log.
@@ -37,7 +57,7 @@ impl Legacy {
         }
     }
 
-    pub(super) fn finish(&mut self, job: &Job, finished: &Finished) {
+    pub(super) fn finish(&mut self, now: Duration, job: &Job, finished: &Finished) {
         self.jobs = self.jobs.saturating_sub(1);
         let value = match finished {
             Ok(Done { change: Change::Committed, value, .. }) => value.clone(),
@@ -48,9 +68,9 @@ impl Legacy {
             self.values.retain(|(key, _)| *key != job.key);
         }
         if let Some(Value { bytes: value, expires_at, revision }) = value {
-            let (partition, version) =
-                (job.partition, job.version_after(finished.as_ref().map_or(0, |done| done.shared.len())));
-            self.add(job.key.clone(), Stored { partition, value, version, expires_at, revision });
+            let (used_at_us, version) =
+                (micros(now), job.version_after(finished.as_ref().map_or(0, |done| done.shared.len())));
+            self.add(job.key.clone(), Stored { value, version, expires_at, revision, used_at_us });
         }
     }
 
@@ -62,7 +82,8 @@ impl Legacy {
         if self.jobs > 0 {
             return Some(fetched::Result::NotYet(()));
         }
-        let rest = self.values.get(usize::try_from(offset).ok()?..)?;
+        let start = *self.page_starts.get(&offset)?;
+        let rest = self.values.get(start..)?;
         let (mut values, mut bytes) = (Vec::new(), 0);
         for (key, stored) in rest {
             let ttl_ms = stored.expires_at.map(|at| millis(at.saturating_sub(now)));
@@ -77,12 +98,24 @@ impl Legacy {
                 break;
             }
         }
-        Some(fetched::Result::Page(Page { is_last: values.len() == rest.len(), values }))
+        let count = values.len();
+        let details = PageDetails {
+            idle_us: rest[..count].iter().map(|(_, it)| micros(now).saturating_sub(it.used_at_us)).collect(),
+            locks: if offset == 0 { self.locks.clone() } else { BTreeMap::new() },
+        };
+        values.push(HandedValue {
+            value: details.encode_to_vec(),
+            ttl_ms: Some(0),
+            ..HandedValue::default()
+        });
+        self.page_starts.insert(offset + values.len() as u64, start + count);
+        Some(fetched::Result::Page(Page { is_last: count == rest.len(), values }))
     }
 
     /// Whether values would be lost if this member stopped now.
     pub(super) fn is_awaited(&self, now: Duration) -> bool {
-        (!self.values.is_empty() || self.earlier_term.is_some()) && now < self.asked_at + SILENCE_MAX
+        (!self.values.is_empty() || !self.locks.is_empty() || self.earlier_term.is_some())
+            && now < self.asked_at + HANDOVER_TIMEOUT
     }
 
     pub(super) fn expires_at(&self) -> Duration {

@@ -1,0 +1,108 @@
+//! Locks of transactions. While a key is locked, it has no lines, and only the updates of its transaction run.
+//!
+//! A lock ends early if its member stops renewing it, or if its home crashes. The transaction's updates of that key are
+//! then refused, so the clocks of members do not matter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Leadership;
+use crate::LOCK_TIMEOUT;
+use crate::home::{Request, Step, answer, refuse};
+use crate::message::{Refusal, Write, reply};
+
+/// Locks beyond this size are not handed over.
+const HANDED_BYTES_MAX: usize = 1 << 20;
+/// See [`crate::Cache::lock`].
+const LOCKED: reply::Result = reply::Result::Updated(Bytes::from_static(b"locked"));
+
+/// The locks of one transaction in this partition.
+#[derive(Default)]
+pub(super) struct Locks {
+    keys: BTreeSet<String>,
+    pub(super) until: Duration,
+}
+
+impl Leadership {
+    /// Handles the requests that need not wait for their key. Returns all others.
+    pub(super) fn admit_to_transaction(&mut self, step: &mut Step, request: Request) -> Option<Request> {
+        let (Some(transaction), Some(write)) = (&request.transaction, &request.write) else {
+            return Some(request);
+        };
+        let locks = self.locks.get_mut(transaction);
+        if request.key.is_empty() {
+            match (locks, write.ttl_ms) {
+                (Some(locks), Some(_)) => locks.until = lock_end(step.now, write),
+                _ => self.unlock(step, transaction),
+            }
+            answer(request.from, request.id, reply::Result::Updated(Bytes::new()), step.out);
+        } else if write.value.is_none() {
+            return Some(request);
+        } else if locks.is_some_and(|locks| locks.keys.contains(&request.key))
+            && self.directory.get(&request.key).is_some_and(|entry| !entry.has_job)
+        {
+            self.execute(step, request);
+        } else {
+            refuse(request.from, request.id, Refusal::Late, step.out);
+        }
+        None
+    }
+
+    /// Returns the request if it does not ask for a lock in time. All lines of its key must have been recalled.
+    pub(super) fn grant_lock(&mut self, step: &mut Step, request: Request) -> Option<Request> {
+        let (Some(transaction), Some(write @ Write { value: None, .. })) =
+            (&request.transaction, &request.write)
+        else {
+            return Some(request);
+        };
+        if step.now >= request.times_out_at {
+            return Some(request);
+        }
+        self.add_lock(transaction.clone(), request.key.clone(), lock_end(step.now, write));
+        answer(request.from, request.id, LOCKED, step.out);
+        None
+    }
+
+    pub(super) fn add_lock(&mut self, transaction: String, key: String, until: Duration) {
+        let entry = self.directory.entry(key.clone()).or_default();
+        entry.is_locked = true;
+        entry.holders.clear();
+        let locks = self.locks.entry(transaction).or_default();
+        locks.keys.insert(key);
+        locks.until = until;
+    }
+
+    pub(super) fn expire_locks(&mut self, step: &mut Step) {
+        while let Some((transaction, _)) = self.locks.iter().find(|(_, locks)| locks.until <= step.now) {
+            self.unlock(step, &transaction.clone());
+        }
+    }
+
+    pub(super) fn locks_to_hand_over(&self) -> BTreeMap<String, String> {
+        let all =
+            self.locks.iter().flat_map(|(id, locks)| locks.keys.iter().map(|key| (key.clone(), id.clone())));
+        let mut bytes = 0;
+        all.take_while(|(key, id)| {
+            bytes += key.len() + id.len();
+            bytes <= HANDED_BYTES_MAX
+        })
+        .collect()
+    }
+
+    fn unlock(&mut self, step: &mut Step, transaction: &str) {
+        for key in self.locks.remove(transaction).unwrap_or_default().keys {
+            let Some(entry) = self.directory.get_mut(&key) else { continue };
+            entry.is_locked = false;
+            for request in std::mem::take(&mut entry.queue) {
+                self.ask(step, request);
+            }
+            self.schedule(&key, None);
+        }
+    }
+}
+
+fn lock_end(now: Duration, write: &Write) -> Duration {
+    now.saturating_add(write.ttl_ms.map_or(LOCK_TIMEOUT, Duration::from_millis))
+}
