@@ -74,7 +74,7 @@ impl Queue {
     }
 }
 
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct Cache {
     /// Maximum size of the member's cache, at least 1Mi
     #[arg(id = "cache_max_bytes", long = "cache-max-bytes", env = "QUARTET_CACHE_MAX_BYTES", value_parser = large, default_value = "64Mi")]
@@ -82,10 +82,23 @@ pub(crate) struct Cache {
     /// How long a member can use its copy of a cached value without asking again, 100ms to 1m; at most 2s has an effect
     #[arg(long = "cache-lease", env = "QUARTET_CACHE_LEASE", value_parser = between("100ms", "1m"), default_value = "2s")]
     pub(crate) lease: Duration,
+    /// Keys that survive a crash and are never evicted: patterns like 'session:*,cart:*', or a JSON list of them
+    #[arg(long, env = "QUARTET_DURABLE_KEYS", value_name = "PATTERNS")]
+    durable_keys: Vec<String>,
+    /// Keys that are only kept in memory, even if they are set with NX; --durable-keys wins if both match
+    #[arg(long, env = "QUARTET_EVICTABLE_KEYS", value_name = "PATTERNS")]
+    evictable_keys: Vec<String>,
 }
 
 impl Cache {
-    pub(crate) fn limits(self) -> quartet_cache::Limits {
+    pub(crate) fn declared(&self) -> anyhow::Result<quartet_sync::DeclaredKeys> {
+        Ok(quartet_sync::DeclaredKeys::new(
+            patterns(&self.durable_keys).context("--durable-keys")?,
+            patterns(&self.evictable_keys).context("--evictable-keys")?,
+        ))
+    }
+
+    pub(crate) fn limits(&self) -> quartet_cache::Limits {
         let bytes_max = usize::try_from(self.max_bytes).unwrap_or(usize::MAX);
         quartet_cache::Limits { bytes_max, lease: self.lease }
     }
@@ -101,7 +114,7 @@ pub(crate) async fn run(Sync { member, http, redis, cluster, tokens, backups }: 
     settings.member.backups = backups;
     let listen = settings.member.listen;
     let stops = stops()?;
-    let member = quartet_sync::start(settings).await?;
+    let member = quartet_sync::start_with_keys(settings, cluster.cache.declared()?).await?;
     tracing::info!(id, %http, %listen, "serving");
     Ok(member.serve_until(stops).await?)
 }
@@ -127,9 +140,44 @@ impl Cluster {
     }
 }
 
+/// Each value is a JSON list, or has patterns between commas or line breaks.
+fn patterns(values: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut all = Vec::new();
+    for value in values.iter().map(|value| value.trim_start_matches('\u{feff}').trim()) {
+        if value.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['"', '\'', ']'])) {
+            let list = serde_json::from_str::<Vec<String>>(value);
+            all.extend(list.context(r#"a list must be JSON, like ["session:*", "cart:*"]"#)?);
+        } else {
+            all.extend(
+                value.split([',', '\n']).map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned),
+            );
+        }
+    }
+    let fits = |pattern: &String| (1..=256).contains(&pattern.chars().count());
+    anyhow::ensure!(
+        all.len() <= 64 && all.iter().all(fits),
+        "at most 64 patterns of 1 to 256 characters are allowed"
+    );
+    Ok(all)
+}
+
 fn large(text: &str) -> Result<u64, String> {
     match size(text)? {
         bytes if bytes >= 1 << 20 => Ok(bytes),
         _ => Err(format!("{text:?} must be at least 1Mi")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::patterns;
+
+    #[test]
+    fn patterns_are_separated_by_commas_or_in_a_json_list() {
+        let values = ["a:*, [bc]:*\r\n", "", "[]", r#"[ "d, e"]"#].map(String::from);
+        assert_eq!(patterns(&values).unwrap(), ["a:*", "[bc]:*", "d, e"]);
+        for invalid in ["['a']".to_owned(), r#"[""]"#.into(), "a".repeat(257), "a,".repeat(65)] {
+            assert!(patterns(&[invalid]).is_err());
+        }
     }
 }

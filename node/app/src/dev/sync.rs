@@ -51,10 +51,12 @@ impl Sync {
                 settings(started.data.join(&name), &cluster, groups, ordinal, http, peers.clone())
             })?;
             settings.redis = redis.get(usize::from(ordinal)).cloned();
-            let member = quartet_sync::start(settings).await.map_err(|error| match error {
-                StartError::Listen(_) => anyhow::Error::new(error).context("--http-base"),
-                StartError::Replica(_) => error.into(),
-            })?;
+            let member = quartet_sync::start_with_keys(settings, self.cluster.cache.declared()?)
+                .await
+                .map_err(|error| match error {
+                    StartError::Listen(_) => anyhow::Error::new(error).context("--http-base"),
+                    StartError::Replica(_) => error.into(),
+                })?;
             started.serve_member(member);
             members.push((name, http));
         }

@@ -28,7 +28,7 @@ def client(login):
 full = client(":full")
 assert full.set("k", "1") and client("b:reads").get("k") == b"1"
 commands = [name.decode() for name in full.command_list()]
-assert len(commands) == 80
+assert len(commands) == 112
 for name in set(commands) - {"quit"}:
     plain, nobody = Raw(tls=False), Raw()
     for arguments in ["", " k", " k 1", " k 1 2"]:
@@ -45,6 +45,7 @@ assert reader("auth reads") == "+OK"
 writes = "set mset setex setnx getdel getex del unlink expire pexpire persist incr decr incrby decrby append"
 writes += " psetex getset setrange incrbyfloat expireat pexpireat rename renamenx msetnx flushall publish"
 writes += " hset hmset hsetnx hdel hincrby hincrbyfloat"
+writes += " sadd srem spop zadd zincrby zrem zpopmin zpopmax zremrangebyrank zremrangebyscore zremrangebylex"
 for name in writes.split() + ["flushdb", "eval", "evalsha", "script"]:
     replies = {reader(name + arguments).split()[0] for arguments in ["", " k", " k 1", " k 1 2"]}
     assert replies - {"-ERR"} == {"-NOPERM"}, name

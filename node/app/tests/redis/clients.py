@@ -54,11 +54,30 @@ for key, is_durable in [("sum", False), ("durable sum", True)]:
             return add([key], client=member)
         if number % 4 == 1:
             return member.pipeline().incrby(key, 1000).decrby(key, 999).execute()[1]
+        if number % 4 == 2:
+            return member.pipeline().incrby(key, 1000).incr("other").decrby(key, 999).execute()[2]
         return member.incr(key)
 
     with ThreadPoolExecutor(9) as pool:
         assert sorted(pool.map(count, range(120))) == list(range(1, 121))
         assert [value for value in pool.map(lambda member: member.getdel(key), members * 3) if value] == [b"120"]
+
+# Sliding windows admit exactly their limit: one as a script with the server's time, and one as a transaction.
+WINDOW = """local time = redis.call('time') local now = time[1] * 1e6 + time[2]
+redis.call('zremrangebyscore', KEYS[1], 0, now - 3600e6)
+return redis.call('zcard', KEYS[1]) < 10 and redis.call('zadd', KEYS[1], now, ARGV[1]) or 0"""
+
+
+def enter(at):
+    pipeline = members[at % 3].pipeline().zremrangebyscore("log", 0, time.time() - 3600).zadd("log", {at: time.time()})
+    return members[at % 3].eval(WINDOW, 1, "window", at), pipeline.expire("log", 3600).zcard("log").execute()[3] <= 10
+
+
+assert a.zadd("window", {"old": 1}) and a.zadd("log", {"old": 1})
+with ThreadPoolExecutor(9) as pool:
+    assert list(map(sum, zip(*pool.map(enter, range(30))))) == [10, 10]
+assert abs(a.zpopmax("window")[0][1] / 1e6 - time.time()) < 3600
+assert a.sadd("set", *range(9)) and {a.spop("set"), *b.spop("set", 3)} ^ c.smembers("set") == {b"%d" % at for at in range(9)}
 
 # A pipeline whose replies are read only after all of it was sent.
 name, value = "p" * 1000, os.urandom(1000)
@@ -68,7 +87,7 @@ for _ in range(12000):
     pipeline.get(name)
 assert pipeline.execute() == [value] * 12000
 
-# Cached data is evicted, also with NX, and a possible lock is not.
+# Large values with NX are evictable once they have filled the room, and a durable key is not.
 large = b"x" * 300_000
 assert a.set("kept", "v", nx=True, ex=600) and a.set("evicted", "v")
 for number in range(80):

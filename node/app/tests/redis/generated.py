@@ -36,7 +36,7 @@ class Connection:
         kind, rest = chr(line[0]), line[1:]
         if kind == "$" and rest != b"-1":
             return kind, self.input.read(int(rest) + 2)[:-2]
-        if kind in "*%>":
+        if kind in "*%>~":
             return kind, [self.read() for _ in range(int(rest) * (2 if kind == "%" else 1))]
         return kind, rest
 
@@ -101,13 +101,61 @@ SCRIPTS = [
     "return {redis.status_reply('FINE'), redis.sha1hex(ARGV[1]), ARGV[1]:match('^(%a)(.-)$')}",
     "local t = {unpack(ARGV)} table.insert(t, 1, 'z') table.sort(t) table.remove(t) return #t",
     "return {err = 'MINE ' .. #ARGV}",
+    "local now = redis.call('time') return {#now, type(now[2]), #now[1], now[2] + 0 < 1e6}",
     "error('failed')",
     "return unknown",
     "return (",
 ]
 
 
+def score():
+    digits = repr(rng.uniform(-1, 1) * 10 ** rng.randint(-8, 22))
+    return pick([0, 1, 1, 2, -3, "0.1", "1e17", 1767225600123456, digits, digits, "+inf", "-inf", pick([fraction(), "1e999", "1e-999"])])
+
+
+def of_sets():
+    def some(make):
+        return [part for _ in range(rng.randint(1, 3)) for part in make()]
+
+    def member():
+        return pick(["a", "b", "ab", "c", 1, 10, "", b"\xff"])
+
+    def scores():
+        return pick([["-inf", "inf"], ["inf", "-inf"], *[[pick(["", "", "("]) + str(score()) for _ in "ab"]] * 3])
+
+    def names():
+        return rng.choices(["-", "+", "-", "+", "[a", "(a", "[b", "(c", "[", "a"], k=2)
+
+    s, z = pick(["s", "s", "s", key()]), pick(["z", "z", "z", key()])
+    more = pick([[], ["WITHSCORES"]]) + pick([[], [], ["LIMIT", index(), index()], pick([["REV"], ["LIMIT", 1]])])
+    return pick([
+        [pick("SADD SADD SADD SREM SMISMEMBER".split()), s, *some(lambda: [member()])],
+        pick([["SCARD", s], ["SISMEMBER", s, member()], ["SPOP", s, pick([0, -1, "x"])], ["TYPE", pick([s, z])]]),
+        ["ZADD", z, *some(lambda: [score(), member()])],
+        ["ZADD", z, *options("NX XX GT LT CH CH INCR"), *some(lambda: [score(), member()])],
+        pick([["ZINCRBY", z, score(), member()], [pick(["ZREM", "ZMSCORE"]), z, member(), member()]]),
+        [pick("ZSCORE ZRANK ZREVRANK".split()), z, member()],
+        pick([["ZCARD", z], ["ZSCAN", z, 0, "MATCH", "a*"], [pick(["ZPOPMIN", "ZPOPMAX"]), z, *pick([[], [index()]])]]),
+        [pick(["ZRANGE", "ZREVRANGE"]), z, index(), index(), *more],
+        pick([[pick(["ZRANGEBYSCORE", "ZREVRANGEBYSCORE"]), z, *scores()], ["ZRANGE", z, *scores(), "BYSCORE"]]) + more,
+        pick([[pick(["ZCOUNT", "ZREMRANGEBYSCORE"]), z, *scores()], ["ZREMRANGEBYRANK", z, index(), index()]]),
+        # Ranges of names are defined only if all scores are equal.
+        pick([["ZADD", "names", *some(lambda: [0, member()])], [pick(["ZLEXCOUNT", "ZREMRANGEBYLEX"]), "names", *names()]]),
+        pick([[pick(["ZRANGEBYLEX", "ZREVRANGEBYLEX"]), "names", *names()], ["ZRANGE", "names", *names(), "BYLEX"]]) + more,
+    ])
+
+
+def in_any_order():
+    s, count = pick(["s", key()]), pick([0, 9, 9, "x"])
+    return pick([
+        ["HRANDFIELD", hash_key(), count, *pick([[], ["WITHVALUES"], ["x"]])], ["ZRANDMEMBER", "z", count, *pick([[], ["WITHSCORES"]])],
+        ["SMEMBERS", s], [pick(["SRANDMEMBER", "SPOP"]), s, count], ["SSCAN", s, 0, "COUNT", 99, "MATCH", pick(["ab", "[c]"])],
+    ])
+
+
 def of_one_key():
+    if rng.random() < 0.4:
+        return of_sets()
     return pick([
         lambda: [pick("GET GET GETDEL DEL UNLINK EXISTS TTL PTTL PERSIST INCR DECR STRLEN TYPE".split()), key()],
         lambda: [pick("GET TTL PTTL EXPIRETIME PEXPIRETIME TOUCH".split()), key()],
@@ -139,8 +187,8 @@ def command():
     kind = rng.random()
     if kind < 0.04:
         return [pick(["RENAME", "RENAMENX"]), hash_key(), key()]
-    if kind < 0.06:
-        return ["HRANDFIELD", hash_key(), *pick([[0], [9], [9, "WITHVALUES"], [9, "x"], ["x"]])]
+    if kind < 0.1:
+        return in_any_order()
     if kind < 0.6:
         return of_one_key()
     if kind < 0.72:
@@ -161,7 +209,7 @@ def command():
 def same(command, ours, theirs):
     if ours[0] != theirs[0]:
         return False
-    if ours[0] == "*" and command[0] in ("KEYS", "HRANDFIELD"):
+    if ours[0] in "*~" and command[0] in ("KEYS", "HRANDFIELD", "ZRANDMEMBER", "SRANDMEMBER", "SMEMBERS", "SPOP"):
         return sorted(ours[1]) == sorted(theirs[1])
     if ours[0] == "*":
         return len(ours[1]) == len(theirs[1]) and all(map(same, [command] * len(ours[1]), ours[1], theirs[1]))
@@ -173,6 +221,9 @@ def same(command, ours, theirs):
     if command[0] in ("EVAL", "EVALSHA") and ours == (":", b"%d" % (2**63 - 1)):
         # In Lua this is 2^63, which Redis converts as the processor does.
         return abs(int(theirs[1])) >= 2**63 - 1
+    if "ZSCAN" in command and ours[0] == "$" and b"e+1" in ours[1]:
+        # Redis writes these scores with an exponent only in large sets.
+        return float(ours[1]) == float(theirs[1])
     return ours == theirs
 
 
@@ -193,7 +244,7 @@ for _ in range(ROUNDS):
         kinds[our[0]] += 1
     if rng.random() < 0.2:
         pattern = "".join(rng.choices(["*", "*", "?", "a", "b", "[a-b]", "[^a]", "\\*", "[b"], k=rng.randint(1, 3)))
-        kind = pick([[], [], ["TYPE", "hash"], ["TYPE", "string"]])
+        kind = pick([[], [], ["TYPE", pick(["hash", "set", "zset"])], ["TYPE", "string"]])
         ours, theirs = (connection.scan(pattern, *kind) - {("$", b"")} for connection in pairs[number])
         assert ours == theirs, (SEED, pattern, ours, theirs)
 assert kinds["-"] < kinds.total() / 2 and all(kinds[kind] > 10 for kind in "+-:$*_"), kinds

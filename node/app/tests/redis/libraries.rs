@@ -48,6 +48,7 @@ async fn redisson_and_spring_integration_keep_their_locks() {
 async fn flask_caching_django_redis_celery_socket_io_and_spring_work() {
     let cluster = Cluster::start(&["sync"]).await;
     run(&mut script("frameworks/python.py", &cluster));
+    run(&mut script("chords/chords.py", &cluster));
     run(&mut javascript("frameworks/socket_io.js", &cluster));
     run(&mut java("Spring.java", &cluster));
 }

@@ -3,22 +3,46 @@
 use std::process::Command;
 
 use quartet_test_support::installed::run;
-use quartet_test_support::{Cluster, Process, sized};
+use quartet_test_support::{Cluster, MEMBERS, Process, Signal, sized};
 
-use super::script;
+use super::{beside_redis, script};
 
 #[tokio::test]
 async fn caching_with_set_nx_evicts_and_every_lock_stays() {
     let cache = "QUARTET_CACHE_MAX_BYTES";
     let mut cluster = Cluster::start_with(&["sync", "--partitions", "1"], vec![(cache, "4Mi".into())]).await;
     run(script("caching.py", &cluster).env("STEP", "fill"));
-    // The cached data is now all that durable keys may use, as after an older version.
+    // The cached data now fills the room for durable keys.
     cluster.set_variable(cache, "1Mi");
     for step in ["flood", "check"] {
         cluster.start_all();
         cluster.all_ready().await;
         run(script("caching.py", &cluster).env("STEP", step).env("REPORTS", sized("60", "600")));
     }
+}
+
+#[tokio::test]
+async fn the_rule_for_durable_keys_says_what_survives_a_crash() {
+    let mut cluster = Cluster::start(&["sync", "--partitions", "1", "--cache-max-bytes", "1Mi"]).await;
+    run(script("durability.py", &cluster).env("STEP", "undeclared"));
+    cluster.set_variable("QUARTET_DURABLE_KEYS", "session:*, app:limit:kept");
+    cluster.set_variable("QUARTET_EVICTABLE_KEYS", r#"["app:limit:*"]"#);
+    for member in 0..MEMBERS {
+        cluster.members[member].signal(Signal::TERM);
+        assert!(cluster.members[member].ended().await.success());
+        cluster.start_member(member);
+        cluster.all_ready().await;
+    }
+    run(script("durability.py", &cluster).env("STEP", "declared"));
+    cluster.start_all();
+    cluster.all_ready().await;
+    run(script("durability.py", &cluster).env("STEP", "crashed"));
+}
+
+#[tokio::test]
+async fn a_skewed_load_has_the_hit_rate_of_redis() {
+    let cluster = Cluster::start(&["sync", "--partitions", "1", "--cache-max-bytes", "4Mi"]).await;
+    beside_redis(script("eviction.py", &cluster).env("READS", sized("3000", "100000"))).await;
 }
 
 #[tokio::test]

@@ -15,7 +15,8 @@ async function main() {
   const lock = await redlock.acquire(['orders'], HOUR);
   await mutex.acquire();
   await assert.rejects(redlock.acquire(['a', 'b'], HOUR));
-  await assert.rejects(new Semaphore(redis, 'pool', 2, options).acquire(), /unknown command/);
+  const enter = () => new Semaphore(redis, 'pool', 2, options).tryAcquire();
+  assert.deepEqual([await enter(), await enter(), await enter()], [true, true, false]);
   assert.equal(await redis.hsetnx('owners', 'import', 'me'), 1);
   assert.equal(await redis.msetnx('left', 'me', 'old', 'me'), 1);
   await redis.rename('old', 'right');
@@ -27,6 +28,7 @@ async function main() {
   assert.equal(await redis.hsetnx('owners', 'import', 'you'), 0);
   await assert.rejects(redlock.acquire(['orders'], HOUR));
   assert.equal(await new Mutex(redis, 'report', options).tryAcquire(), false);
+  assert.equal(await enter(), false);
   await (await lock.extend(HOUR)).release();
   await mutex.release();
   assert.equal(await redis.exists('orders', 'mutex:report'), 0);

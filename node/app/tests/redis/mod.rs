@@ -2,6 +2,7 @@
 
 mod libraries;
 mod limits;
+mod order;
 mod restarts;
 
 use std::io::{BufRead, BufReader, Write};
@@ -21,6 +22,7 @@ fn script(name: &str, cluster: &Cluster) -> Command {
     let mut command = Command::new(python(file.parent().unwrap()));
     command.arg(file).args(cluster.redis.iter().map(u16::to_string));
     command.env("PYTHONDONTWRITEBYTECODE", "1").env("HTTP", cluster.url(0)).env("no_proxy", "*");
+    command.env("MEMBERS", (0..MEMBERS).map(|member| cluster.url(member)).collect::<Vec<_>>().join(" "));
     command
 }
 
@@ -52,6 +54,18 @@ fn javascript(name: &str, cluster: &Cluster) -> Command {
     node
 }
 
+/// Runs a script with the port of a real Redis in `REDIS`.
+async fn beside_redis(script: &mut Command) {
+    let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
+    // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
+    let mut redis = Command::new("redis-check-rdb");
+    redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
+    redis.current_dir(&folder).stdout(Stdio::null());
+    let _redis = Process::spawn(redis);
+    until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
+    println!("{}", run(script.env("REDIS", port.to_string())));
+}
+
 fn cli(port: u16, arguments: &[&str]) -> String {
     run(Command::new("redis-cli").args(["-p", &port.to_string()]).args(arguments)).trim().to_owned()
 }
@@ -69,16 +83,9 @@ async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
 #[tokio::test]
 async fn generated_commands_get_the_replies_of_redis() {
     let cluster = Cluster::start(&["sync", "--partitions", "2"]).await;
-    let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
-    // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
-    let mut redis = Command::new("redis-check-rdb");
-    redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-    redis.current_dir(&folder).stdout(Stdio::null());
-    let _redis = Process::spawn(redis);
-    until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
-    let size = [("SEED", sized(1, fastrand::u32(..))), ("ROUNDS", sized(500, 5000))]
+    let size = [("SEED", sized(1, fastrand::u32(..))), ("ROUNDS", sized(800, 5000))]
         .map(|(name, it)| (name, it.to_string()));
-    println!("{}", run(script("generated.py", &cluster).envs(size).env("REDIS", port.to_string())));
+    beside_redis(script("generated.py", &cluster).envs(size)).await;
 }
 
 #[tokio::test]

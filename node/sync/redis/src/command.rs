@@ -23,7 +23,7 @@ pub enum Kind {
     Keys(&'static str, Combine),
     Script,
     Database,
-    /// Made of [several steps](crate::moving) that depend on each other.
+    /// Made of [several steps](crate::multi_key) that depend on each other.
     Moving,
     /// It goes to the subscribers on all members.
     Channels,
@@ -104,6 +104,38 @@ pub static COMMANDS: &[Command] = &[
     reads("hstrlen", 3, Kind::Key),
     reads("hscan", -3, Kind::Key),
     reads("hrandfield", -2, Kind::Key),
+    writes("sadd", -3, Kind::Key),
+    writes("srem", -3, Kind::Key),
+    writes("spop", -2, Kind::Key),
+    reads("scard", 2, Kind::Key),
+    reads("sismember", 3, Kind::Key),
+    reads("smismember", -3, Kind::Key),
+    reads("smembers", 2, Kind::Key),
+    reads("srandmember", -2, Kind::Key),
+    reads("sscan", -3, Kind::Key),
+    writes("zadd", -4, Kind::Key),
+    writes("zincrby", 4, Kind::Key),
+    writes("zrem", -3, Kind::Key),
+    writes("zpopmin", -2, Kind::Key),
+    writes("zpopmax", -2, Kind::Key),
+    writes("zremrangebyrank", 4, Kind::Key),
+    writes("zremrangebyscore", 4, Kind::Key),
+    writes("zremrangebylex", 4, Kind::Key),
+    reads("zcard", 2, Kind::Key),
+    reads("zscore", 3, Kind::Key),
+    reads("zmscore", -3, Kind::Key),
+    reads("zrank", 3, Kind::Key),
+    reads("zrevrank", 3, Kind::Key),
+    reads("zcount", 4, Kind::Key),
+    reads("zlexcount", 4, Kind::Key),
+    reads("zrange", -4, Kind::Key),
+    reads("zrevrange", -4, Kind::Key),
+    reads("zrangebyscore", -4, Kind::Key),
+    reads("zrevrangebyscore", -4, Kind::Key),
+    reads("zrangebylex", -4, Kind::Key),
+    reads("zrevrangebylex", -4, Kind::Key),
+    reads("zrandmember", -2, Kind::Key),
+    reads("zscan", -3, Kind::Key),
     reads("touch", -2, Kind::Keys("exists", Combine::Sum)),
     writes("rename", 3, Kind::Moving),
     writes("renamenx", 3, Kind::Moving),
@@ -158,7 +190,7 @@ impl Command {
         }
     }
 
-    /// For [`Kind::Key`] and [`Kind::Keys`].
+    /// Splits a command of [`Kind::Key`] or [`Kind::Keys`] into one step for each key.
     pub fn split(&self, arguments: Vec<Bytes>) -> Result<(Vec<Step>, Combine), Reply> {
         let Kind::Keys(name, combine) = self.kind else {
             return Ok((vec![Step { arguments }], Combine::First));

@@ -3,6 +3,7 @@
 //! Only the home of the keys writes them. It first *opens* a new epoch, and commands of other epochs are refused. So a
 //! late command of an earlier home cannot change a value that the new home has read. Never reuse a tag.
 
+mod prefix;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ pub struct Put {
     pub epoch: u64,
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Of the value that this replaces; 0 for none.
+    /// The revision of the value that this replaces; 0 for none.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
     /// None deletes the key. Not `Bytes`, which would keep the log's buffer in memory.
@@ -66,7 +67,7 @@ pub struct Answer {
     /// 0: it has expired, but the log does not say so yet.
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: Option<u64>,
-    /// Only for a query.
+    /// Empty after a command.
     #[prost(bytes = "bytes", tag = "5")]
     pub value: Bytes,
 }
@@ -123,6 +124,19 @@ impl Keys {
             entries.iter().filter(|(name, entry)| is_large_data(name, &entry.value)).collect();
         data.sort_unstable_by_key(|(_, entry)| entry.value.len());
         data.into_iter().rev().take(count).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// A pattern for the keys that use the most room.
+    pub fn largest_pattern(&self) -> String {
+        const SAMPLES: u64 = 512;
+        let interval = self.usage().bytes / SAMPLES + 1;
+        let (mut samples, mut bytes) = (Vec::new(), 0);
+        for (name, entry) in self.entries().iter() {
+            bytes += size(name, &entry.value);
+            samples.extend((0..bytes / interval).filter_map(|_| crate::key::key(name)));
+            bytes %= interval;
+        }
+        prefix::most_common_pattern(samples)
     }
 
     pub fn usage(&self) -> MutexGuard<'_, Usage> {

@@ -1,5 +1,7 @@
 //! The sums of `INCRBYFLOAT`. Redis adds with more precision than `f64` and prints 17 decimal places, so that 0.1 + 0.2
 //! is 0.3. Decimal numbers give the same, without the noise that Redis has from the 19th digit on.
+//!
+//! The scores of sorted sets are plain doubles.
 
 use bytes::Bytes;
 
@@ -38,6 +40,30 @@ impl Float {
         Ok([if sum < 0 { "-" } else { "" }, digits.trim_end_matches('0').trim_end_matches('.')]
             .concat()
             .into())
+    }
+}
+
+/// Refuses a number that is too large or too small for a double.
+pub(crate) fn parse_score(text: &[u8]) -> Result<f64, Reply> {
+    let mut digits = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let has_digits = digits.any(|digit| (b'1'..=b'9').contains(digit));
+    match str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok()) {
+        Some(score) if score.is_normal() || score.is_subnormal() => Ok(score),
+        Some(score) if !score.is_nan() && !has_digits => Ok(score),
+        _ => Err(Reply::error("value is not a valid float")),
+    }
+}
+
+/// The format `%.17g` of C, which Redis 7.0 uses.
+pub(crate) fn score_text(score: f64) -> String {
+    let scientific = format!("{score:.16e}");
+    let Some((digits, exponent)) = scientific.split_once('e') else { return scientific };
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let trimmed = |text: &str| text.trim_end_matches('0').trim_end_matches('.').to_owned();
+    match usize::try_from(16 - exponent) {
+        Ok(0) => format!("{score:.0}"),
+        Ok(places @ 1..=20) => trimmed(&format!("{score:.places$}")),
+        _ => format!("{}e{exponent:+03}", trimmed(digits)),
     }
 }
 

@@ -1,22 +1,28 @@
 //! The protocol and the commands of Redis, for the cache of a SyncCluster.
 //!
 //! A [`request`] names a [`command`], which is split into *steps* on one [`key`] each. The steps of a key form a
-//! [`program`]. The home of the key runs it on the key's value, with nothing in between. Keys that were made with `NX`
-//! are [`durable`], unless their [`purpose`] is caching.
+//! [`program`]. The home of the key runs it on the key's value, with nothing in between. A key is [`durable`] if it is
+//! [`declared`] so, or created conditionally. Its [`purpose`] is guessed only when the room for such keys is full.
 //!
 //! Not here: sockets, tokens, the cache, consensus.
 
+pub mod collection;
 pub mod command;
+pub mod declared;
 pub mod durable;
 mod float;
 pub mod hash;
 pub mod key;
-pub mod moving;
+pub mod multi_key;
 pub mod operation;
 pub mod program;
 pub mod purpose;
 mod reply;
 pub mod request;
 pub mod script;
+mod set;
+mod sorted_set;
 
+/// The name of [`multi_key`] in version 0.2.
+pub use multi_key as moving;
 pub use reply::{List, REPLY_BYTES_MAX, Reply};

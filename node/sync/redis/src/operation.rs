@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::Reply;
+use crate::collection::{is_collection, type_name};
 use crate::command::{Command, Step, lowercase, shown};
 use crate::float::Float;
-use crate::hash::is_hash;
 use crate::request::integer;
+use crate::{Reply, set};
 
 /// One key while a program runs. Time stands still meanwhile.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,7 +19,7 @@ pub struct Slot {
     pub value_bytes_max: usize,
     pub is_changed: bool,
     pub is_ttl_changed: bool,
-    /// Before the program.
+    /// The key was durable before the program.
     pub is_durable: bool,
     /// The key was made with `NX`, or by a script that may take a lock.
     pub becomes_durable: bool,
@@ -54,7 +54,7 @@ impl Step {
             _ => return None,
         };
         let ttl_ms = ttl_ms.map(u64::try_from).transpose().ok()?;
-        (!is_hash(value)).then(|| Simple::Set { value: value.clone(), ttl_ms })
+        (!is_collection(value)).then(|| Simple::Set { value: value.clone(), ttl_ms })
     }
 }
 
@@ -78,7 +78,7 @@ impl Unit {
     }
 }
 
-/// Of `SET` and `GETEX`.
+/// The options of `SET` and `GETEX`.
 #[derive(Default)]
 struct Options<'a> {
     /// The key must exist, or must not.
@@ -113,9 +113,9 @@ impl<'a> Options<'a> {
 }
 
 impl Slot {
-    /// For all steps but scripts.
+    /// Runs any step except a script.
     pub fn apply(&mut self, step: &Step) -> Reply {
-        self.apply_move(&step.arguments)
+        self.apply_internal_step(&step.arguments)
             .unwrap_or_else(|| self.try_apply(&step.arguments))
             .unwrap_or_else(|error| error)
     }
@@ -125,9 +125,7 @@ impl Slot {
         let exists = self.value.is_some();
         Ok(match (name, arguments.get(2..).unwrap_or_default()) {
             ("exists", []) => flag(exists),
-            ("type", []) => Reply::Status(
-                self.value.as_ref().map_or("none", |it| if is_hash(it) { "hash" } else { "string" }).into(),
-            ),
+            ("type", []) => Reply::Status(self.value.as_ref().map_or("none", |it| type_name(it)).into()),
             ("ttl" | "pttl" | "expiretime" | "pexpiretime", []) => {
                 let from = if name.ends_with("time") { self.unix_ms } else { 0 };
                 Reply::Integer(match self.ttl_ms.map(|ms| ms.saturating_add(from)) {
@@ -150,6 +148,8 @@ impl Slot {
                 flag(self.expire(name, time, options)?)
             }
             (_, rest) if name.starts_with('h') => self.apply_to_hash(name, rest)?,
+            (_, rest) if name.starts_with('z') => self.apply_to_sorted_set(name, rest)?,
+            (_, rest) if set::COMMANDS.contains(&name) => self.apply_to_set(name, rest)?,
             (_, rest) => self.apply_to_string(name, rest)?,
         })
     }
@@ -225,7 +225,7 @@ impl Slot {
     /// Empty if there is no value.
     fn string(&self) -> Result<&[u8], Reply> {
         Some(self.value.as_deref().unwrap_or_default())
-            .filter(|value| !is_hash(value))
+            .filter(|value| !is_collection(value))
             .ok_or_else(Reply::wrong_type)
     }
 
@@ -301,8 +301,8 @@ impl Slot {
     }
 
     fn store_string(&mut self, value: Bytes) -> Result<(), Reply> {
-        if is_hash(&value) {
-            return Err(Reply::error("a string must not begin with the 16 bytes that mark a hash"));
+        if is_collection(&value) {
+            return Err(Reply::error("a string must not begin with the 16 bytes that mark a hash or a set"));
         }
         self.store(value)
     }

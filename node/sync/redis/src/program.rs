@@ -34,10 +34,10 @@ pub struct Program {
     pub demote: Option<Demote>,
 }
 
-/// Makes a durable key an ordinary one, if it is cached data.
+/// Makes the key of a completed fill evictable, if the room for durable keys is full.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Demote {
-    /// The value that a fill wrote. Any other value must be large.
+    /// The value that a fill wrote.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub filled: Option<Bytes>,
 }
@@ -73,7 +73,7 @@ pub struct Page {
     pub names: Vec<String>,
     #[prost(uint64, optional, tag = "2")]
     pub next: Option<u64>,
-    /// Of the keys that are not in `names`.
+    /// The number of keys that are not in `names`.
     #[prost(uint64, tag = "3")]
     pub count: u64,
 }
@@ -91,19 +91,27 @@ impl Program {
 
     /// The same, but replies above `reply_bytes_max` are an error, so that the sender can make room.
     pub fn try_run(&self, slot: &mut Slot) -> Result<List, Oversize> {
+        self.run_and_trace(slot).map(|(replies, _)| replies)
+    }
+
+    /// Like [`Self::try_run`]. Also returns whether a script has created the key after reading that it was missing.
+    pub fn run_and_trace(&self, slot: &mut Slot) -> Result<(List, bool), Oversize> {
         let (before, began) = (slot.clone(), Instant::now());
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+        let (mut replies, mut bytes, mut is_conditional) = (Vec::new(), 0, false);
         for step in &self.steps {
             let reply = match step.arguments.as_slice() {
                 [_, key, source, arguments @ ..] if step.is_script() => {
-                    script::run(source, Some((key, slot)), arguments, began)
+                    let (reply, has_created) =
+                        script::run_and_trace(source, Some((key, slot)), arguments, began);
+                    is_conditional |= has_created;
+                    reply
                 }
                 _ => slot.apply(step),
             };
             bytes += reply.size_bytes();
             if bytes > REPLY_BYTES_MAX {
                 *slot = before;
-                return Ok(self.steps.iter().map(|_| Reply::too_large()).collect());
+                return Ok((self.steps.iter().map(|_| Reply::too_large()).collect(), false));
             }
             replies.push(reply);
         }
@@ -111,7 +119,7 @@ impl Program {
             *slot = before;
             return Err(Oversize { reply_bytes: bytes as u64 });
         }
-        Ok(replies.into_iter().collect())
+        Ok((replies.into_iter().collect(), is_conditional))
     }
 }
 

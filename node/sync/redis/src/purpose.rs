@@ -1,8 +1,9 @@
-//! Whether a key that was made with `NX` could be a lock. Locks and caches use the same command.
+//! Guesses what a new, undeclared key is for, when the room for durable keys is full. Locks and caches use the same
+//! commands, and programs without declarations depend on this.
 //!
-//! Only two things show that a key is cached data: a [large value](is_large_data), and the [`Fills`] of its client if
-//! the value is not [short](is_short). All other guesses only decide who gets the last room. None of this is part of the
-//! replicated rules.
+//! A key is then evictable if it has a [large value](is_large_data), if a script stores only numbers in it, or if it
+//! belongs to the [`Fills`] of its client and is not [short](is_short). All other guesses only decide who gets the
+//! reserve. None of this is part of the replicated rules.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::collection::pairs;
 use crate::float::Float;
 use crate::request::integer;
 use crate::{Reply, hash};
@@ -48,7 +50,7 @@ pub(crate) enum Miss {
 pub(crate) fn may_be_scripted_lock(key: &[u8], value: &[u8], miss: Miss) -> bool {
     let is_text = |value| Float::parse(value).is_err();
     let has_owner = if hash::is_hash(value) {
-        hash::pairs(value).any(|(field, value)| has_token(field) || is_text(value))
+        pairs(value).any(|(field, value)| has_token(field) || is_text(value))
     } else {
         is_text(value)
     };
@@ -63,7 +65,7 @@ pub(crate) struct Family {
     pub(crate) resembles_lock: bool,
     /// Django has written the value, and the name does not say that it is a lock.
     pub(crate) resembles_cache: bool,
-    /// Of the first word of the name that is no number or digest.
+    /// The hash of the first word of the name that is no number or digest.
     hash: u64,
 }
 

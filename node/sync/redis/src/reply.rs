@@ -1,10 +1,13 @@
 //! Replies: RESP for clients, protobuf between members.
 
 use std::fmt::Display;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 
-/// For the reply to one command or transaction.
+use crate::float::score_text;
+
+/// The limit for the reply to one command or transaction.
 pub const REPLY_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -34,6 +37,18 @@ pub enum Reply {
 pub struct List {
     #[prost(message, repeated, tag = "1")]
     items: Vec<Item>,
+    /// The type of a [`Reply::Array`] in RESP3. Tag 2 belongs to [`crate::program::Oversize`].
+    #[prost(enumeration = "Shape", tag = "3")]
+    shape: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Shape {
+    Array = 0,
+    Set = 1,
+    /// The only item is the text of a number, and stands for the whole list.
+    Double = 2,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -90,6 +105,30 @@ impl Reply {
         Self::Array(items.into_iter().collect())
     }
 
+    pub(crate) fn set(members: impl Iterator<Item = Self>) -> Self {
+        Self::Array(List { shape: Shape::Set.into(), ..members.collect() })
+    }
+
+    pub(crate) fn double(number: f64) -> Self {
+        let items = vec![Item { reply: Some(Self::bulk(score_text(number))) }];
+        Self::Array(List { items, shape: Shape::Double.into() })
+    }
+
+    /// The text of a [`Self::double`].
+    pub(crate) fn as_double(&self) -> Option<&Bytes> {
+        let Self::Array(list) = self else { return None };
+        match (list.shape(), list.iter().next()) {
+            (Shape::Double, Some(Self::Bulk(text))) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The reply to `TIME`, by the clock of this member.
+    pub fn time() -> Self {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self::array([now.as_secs(), now.subsec_micros().into()].map(|it| Self::bulk(it.to_string())))
+    }
+
     /// Counts towards [`REPLY_BYTES_MAX`].
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>()
@@ -104,6 +143,11 @@ impl Reply {
     }
 
     pub fn write(&self, is_resp3: bool, out: &mut Vec<u8>) {
+        match self.as_double() {
+            Some(text) if is_resp3 => return line(b',', &String::from_utf8_lossy(text), out),
+            Some(text) => return Self::Bulk(text.clone()).write(false, out),
+            None => {}
+        }
         match self {
             Self::Nil(()) => out.extend_from_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" }),
             Self::Status(text) => line(b'+', text, out),
@@ -127,6 +171,7 @@ impl Reply {
                 let count = list.iter().count();
                 match self {
                     Self::Map(_) if is_resp3 => header(b'%', count / 2, out),
+                    _ if is_resp3 && list.shape() == Shape::Set => header(b'~', count, out),
                     _ => header(b'*', count, out),
                 }
                 list.iter().for_each(|item| item.write(is_resp3, out));
@@ -147,7 +192,10 @@ impl List {
 
 impl FromIterator<Reply> for List {
     fn from_iter<T: IntoIterator<Item = Reply>>(replies: T) -> Self {
-        Self { items: replies.into_iter().map(|reply| Item { reply: Some(reply) }).collect() }
+        Self {
+            items: replies.into_iter().map(|reply| Item { reply: Some(reply) }).collect(),
+            ..Self::default()
+        }
     }
 }
 

@@ -24,7 +24,7 @@ const MEMORY_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: u32 = 10_000_000;
 const STEPS_PER_CHECK: u32 = 100;
 pub const TIME_MAX: Duration = Duration::from_secs(2);
-/// Of tables in a reply. Protobuf allows 100 levels, and needs two for each.
+/// The limit for nested tables in a reply. Protobuf allows 100 levels, and needs two for each.
 const DEPTH_MAX: usize = 32;
 /// Lua's own message.
 const NO_MEMORY: &[u8] = b"not enough memory";
@@ -42,23 +42,30 @@ pub fn check(source: &[u8]) -> Result<(), Reply> {
 /// `began`: the start of the time limit. A script that exceeds a limit changes nothing. After any other error, the
 /// changes before it remain, as in Redis.
 pub fn run(source: &[u8], key: Option<(&Bytes, &mut Slot)>, arguments: &[Bytes], began: Instant) -> Reply {
+    run_and_trace(source, key, arguments, began).0
+}
+
+/// Also returns whether the script has created its key after reading that it was missing.
+pub(crate) fn run_and_trace(
+    source: &[u8],
+    key: Option<(&Bytes, &mut Slot)>,
+    arguments: &[Bytes],
+    began: Instant,
+) -> (Reply, bool) {
     let (key, slot) = key.unzip();
     let copy = RefCell::new(slot.as_deref().cloned().unwrap_or_default());
     let run =
         Rc::new(Run { key: key.cloned(), slot: copy, steps: Cell::new(0), began, miss: Cell::default() });
     match execute(&run, source, arguments) {
         Ok(reply) => {
-            if let Some((key, slot)) = key.zip(slot) {
-                let is_new = std::mem::replace(slot, run.slot.take()).value.is_none();
-                slot.becomes_durable |= is_new
-                    && slot
-                        .value
-                        .as_ref()
-                        .is_some_and(|value| may_be_scripted_lock(key, value, run.miss.get()));
-            }
-            reply
+            let Some((key, slot)) = key.zip(slot) else { return (reply, false) };
+            let miss = run.miss.get();
+            let is_new = std::mem::replace(slot, run.slot.take()).value.is_none() || miss != Miss::None;
+            let Some(value) = slot.value.as_ref().filter(|_| is_new) else { return (reply, false) };
+            slot.becomes_durable |= may_be_scripted_lock(key, value, miss);
+            (reply, miss != Miss::None)
         }
-        Err(error) => failure(&error),
+        Err(error) => (failure(&error), false),
     }
 }
 
@@ -88,6 +95,9 @@ impl Run {
                 None => unknown,
             }
         })?;
+        if command.name == "time" {
+            return Ok(Reply::time());
+        }
         if !matches!(command.kind, Kind::Key | Kind::Keys(..)) {
             return Err(Reply::error(format!(
                 "This Redis command is not allowed from script: {}",
@@ -99,7 +109,7 @@ impl Run {
             return Err(Reply::error("a script can use only the key KEYS[1]"));
         }
         let mut slot = self.slot.borrow_mut();
-        if slot.value.is_none() && !command.writes {
+        if slot.value.is_none() && (!command.writes || command.name.starts_with("get")) {
             let miss = if command.name.ends_with("exists") { Miss::ByExists } else { Miss::ByReading };
             self.miss.set(self.miss.get().max(miss));
         }
@@ -176,6 +186,9 @@ fn sandbox(lua: &Lua, run: &Rc<Run>) -> mlua::Result<(Function, Table)> {
 }
 
 fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
+    if let Some(text) = reply.as_double() {
+        return lua.create_string(text).map(Value::String);
+    }
     Ok(match reply {
         Reply::Nil(()) => Value::Boolean(false),
         Reply::Integer(number) => Value::Integer(number),

@@ -11,4 +11,5 @@ mod run;
 pub mod service;
 
 pub use partition::{Gauges, Partition};
-pub use run::{PARTITIONS_MAX, Settings, start};
+pub use quartet_redis::declared::DeclaredKeys;
+pub use run::{PARTITIONS_MAX, Settings, start, start_with_keys};

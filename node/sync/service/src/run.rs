@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use crate::memory::{Budget, avoid_huge_pages, container_limit};
 use crate::service::{self, Service};
-use crate::{Gauges, Partition};
+use crate::{DeclaredKeys, Gauges, Partition};
 
 pub const PARTITIONS_MAX: u16 = 64;
 
@@ -30,6 +30,11 @@ pub struct Settings {
 
 /// Starts a member. It serves requests when this returns, as soon as its partitions have a leader.
 pub async fn start(settings: Settings) -> Result<Running, StartError> {
+    start_with_keys(settings, DeclaredKeys::default()).await
+}
+
+/// Like [`start`], with keys of the cache that are declared durable or evictable.
+pub async fn start_with_keys(settings: Settings, declared: DeclaredKeys) -> Result<Running, StartError> {
     let gauges: Vec<Arc<Gauges>> = (0..PARTITIONS_MAX).map(|_| Arc::default()).collect();
     let partition_gauges = gauges.clone();
     let partition = move |group: GroupId| {
@@ -53,7 +58,7 @@ pub async fn start(settings: Settings) -> Result<Running, StartError> {
     };
     let tune = |engine: &mut EngineSettings| engine.state_bytes_max = budget.state;
     quartet_member::start_tuned(settings.member, tune, partition, |shell| {
-        Service::with_state_limit(service, budget.state, shell, gauges)
+        Service::with_state_limit(service, budget.state, declared, shell, gauges)
     })
     .await
 }

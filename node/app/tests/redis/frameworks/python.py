@@ -33,6 +33,9 @@ tomorrow = datetime.datetime.now() + datetime.timedelta(days=1)
 assert cache.expire_at("page:2", tomorrow) and cache.pexpire_at("page:3", tomorrow) and cache.ttl("page:3") > 80_000
 assert cache.incr_version("page:2") == 2 and cache.get("page:2", version=2) == 2 and cache.get_or_set("made", "x") == "x"
 assert cache.hset("h", "field", [1]) and cache.hkeys("h") == ["field"] and cache.hdel("h", "field") and not cache.hlen("h")
+assert cache.sadd("s", "a", "b", 3) == 3 and cache.srem("s", "b") and cache.smembers("s") == set(cache.sscan_iter("s")) == {"a", 3}
+assert cache.sismember("s", 3) and cache.spop("s") in ("a", 3) and cache.scard("s") == 1
+assert cache.zadd("z", {"a": 2, "b": 1.5}) == 2 and cache.zincrby("z", 1, "b") == 2.5 and cache.zrange("z", 0, -1) == ["a", "b"]
 with cache.lock("report"):
     assert not cache.lock("report").acquire(blocking=False)
 session = SessionStore()

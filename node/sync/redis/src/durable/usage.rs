@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::size;
-use crate::purpose::{Family, is_large_data};
+use super::{prefix, size};
+use crate::purpose::{Family, LOCK_BYTES_MAX, is_large_data};
 
 /// A family is *rare* below this: about a hundred keys in a partition.
 const RARE_BYTES: u64 = 32 << 10;
@@ -13,15 +13,17 @@ const CACHE_FAMILIES_MAX: u64 = 64;
 /// Follows from the keys, and is no part of the replicated rules.
 #[derive(Debug, Default, PartialEq)]
 pub struct Usage {
+    /// Bytes by the hash of a prefix, and by whether the values are large.
+    prefixes: BTreeMap<(u64, bool), u64>,
     families: BTreeMap<Family, u64>,
     /// How many of them resemble a cache.
     cache_families: u64,
     pub bytes: u64,
-    /// Of keys that cannot be locks.
+    /// The size of keys that cannot be locks.
     pub large_data_bytes: u64,
-    /// Of keys that resemble locks, and of the first keys of each other family.
+    /// The size of keys that resemble locks, and of the first keys of each other family.
     pub preferred_bytes: u64,
-    /// Only of the latter.
+    /// The size of only the first keys of those other families.
     pub rare_bytes: u64,
 }
 
@@ -40,10 +42,18 @@ impl Usage {
         }
     }
 
+    /// The size of all keys, except those with the prefix of this one and a value that is as small or large.
+    pub fn bytes_of_others(&self, name: &str, value: &[u8]) -> u64 {
+        self.bytes.saturating_sub(self.prefixes.get(&group(name, value)).copied().unwrap_or(0))
+    }
+
     /// `change` adds the size of the key to a sum, or subtracts it.
     pub(super) fn count(&mut self, name: &str, value: &[u8], change: fn(u64, u64) -> u64) {
         let bytes = size(name, value);
         self.bytes = change(self.bytes, bytes);
+        let group = group(name, value);
+        let of_group = change(self.prefixes.remove(&group).unwrap_or(0), bytes);
+        self.prefixes.extend((of_group > 0).then_some((group, of_group)));
         if is_large_data(name, value) {
             self.large_data_bytes = change(self.large_data_bytes, bytes);
         }
@@ -62,6 +72,10 @@ impl Usage {
             self.rare_bytes = change(self.rare_bytes, rare);
         }
     }
+}
+
+fn group(name: &str, value: &[u8]) -> (u64, bool) {
+    (prefix::hash(name), value.len() > LOCK_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ fn functions_in_c_refuse_work_that_cannot_be_interrupted() {
 }
 
 #[test]
-fn a_key_that_a_script_tests_and_sets_is_durable_unless_it_is_a_counter() {
+fn a_key_that_a_script_tests_and_sets_stays_durable_in_a_full_room_unless_it_is_a_counter() {
     for (test, set, is_durable) in [
         ("'exists', 'k'", "'set', 'k', 1", true),
         ("'hexists', 'k', 'me'", "'hincrby', 'k', 'me', 1", true),

@@ -25,6 +25,7 @@ use async_trait::async_trait;
 use axum::Router;
 use axum::extract::State;
 use prometheus_client::registry::Registry;
+use quartet_client::admin::MemberReport;
 use quartet_member::{Role, Shell};
 use quartet_replica::engine::Report;
 use quartet_security::Security;
@@ -35,6 +36,7 @@ pub use redis::Settings as RedisSettings;
 use replicated::Replicated;
 use transit::Transit;
 
+use crate::DeclaredKeys;
 use crate::partition::Gauges;
 
 const OPENAPI: &str = include_str!("../../../../../docs/clients/synccluster.openapi.json");
@@ -69,19 +71,20 @@ type ServiceState = State<Arc<Service>>;
 impl Service {
     /// `gauges` belong to the state machines of the partitions, in order.
     pub fn new(settings: Settings, shell: Shell, gauges: Vec<Arc<Gauges>>) -> Arc<Self> {
-        Self::with_state_limit(settings, u64::MAX, shell, gauges)
+        Self::with_state_limit(settings, u64::MAX, DeclaredKeys::default(), shell, gauges)
     }
 
     /// `state_bytes_max`: memory for the state of all partitions.
     pub(crate) fn with_state_limit(
         settings: Settings,
         state_bytes_max: u64,
+        declared: DeclaredKeys,
         shell: Shell,
         gauges: Vec<Arc<Gauges>>,
     ) -> Arc<Self> {
         let replicated = Replicated { shell: shell.clone() };
         let channels = channels::Channels::new(shell.clone(), settings.upload_bytes_max);
-        let cache = cache::Runtime::new(shell, settings.cache, state_bytes_max, gauges.clone());
+        let cache = cache::Runtime::new(shell, settings.cache, state_bytes_max, declared, gauges.clone());
         let redis = redis::Clients::default();
         let transit = Transit::new(settings.upload_bytes_max);
         let service = Arc::new(Self {
@@ -155,6 +158,10 @@ impl Role for Service {
         self.transit.register(registry);
     }
 
+    async fn complete_report(&self, report: &mut MemberReport) {
+        report.message = report.message.take().or_else(|| self.cache.warning());
+    }
+
     fn is_handing_over(&self) -> bool {
         self.cache.is_handing_over()
     }
@@ -166,7 +173,8 @@ impl Role for Service {
             self.end_deadlocks(),
             self.raise_levels(),
             self.allow_withholding(),
-            self.cache.demote_large_data(),
+            self.cache.follow_capacity(),
+            self.cache.apply_declarations(),
             self.redrive(),
             self.serve_redis()
         );

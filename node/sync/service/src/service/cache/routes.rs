@@ -12,7 +12,7 @@ use quartet_client::cache::{
     Cached, Delete, Deleted, KEY_BYTES_MAX, LineState, Put, TTL_MS_MAX, VALUE_BYTES_MAX, Written,
 };
 use quartet_member::Keyed;
-use quartet_redis::hash::is_hash;
+use quartet_redis::collection::{is_collection, type_name};
 use quartet_replica::wire::{self, Key};
 use quartet_serve::{Asked, Refusal};
 use serde::Deserialize;
@@ -47,9 +47,9 @@ async fn put(
         _ => return Err(Refusal::bad_request("value: set either value or value_base64")),
     };
     at_most("value", &value, service.cache.value_bytes_max())?;
-    if is_hash(&value) {
+    if is_collection(&value) {
         return Err(Refusal::bad_request(
-            "value_base64: must not begin with the 16 bytes that mark a hash of Redis",
+            "value_base64: must not begin with the 16 bytes that mark a hash or a set of Redis",
         ));
     }
     let ttl_ms = ttl_ms.map(|ttl_ms| within("ttl_ms", ttl_ms, 1..=TTL_MS_MAX)).transpose()?;
@@ -107,8 +107,11 @@ async fn read(
     }
     service.metrics.cache_read(&outcome);
     let Outcome::Found(Found { value, version, state, .. }) = outcome else { return Err(refusal(&outcome)) };
-    if is_hash(&value) {
-        return Err(Refusal::bad_request("key: holds a hash, which only Redis clients can read"));
+    if is_collection(&value) {
+        return Err(Refusal::bad_request(format!(
+            "key: holds a {}, which only Redis clients can read",
+            type_name(&value)
+        )));
     }
     let state = match state {
         quartet_cache::State::Modified => LineState::M,

@@ -1,7 +1,9 @@
 //! Runs the pure protocol of `quartet-cache` on this member: clock, messages between members, and waiting requests.
 
+mod declared;
 mod jobs;
 mod leaders;
+mod locks;
 mod log;
 mod room;
 
@@ -17,12 +19,15 @@ use quartet_client::cache::VALUE_BYTES_MAX;
 use quartet_client::partition_of;
 use quartet_member::{Shell, Standings};
 use quartet_raft::MemberId;
+use quartet_redis::declared::{DeclaredKeys, Durability};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
 use crate::partition::Gauges;
 use crate::service::level::HANDOVER_VERSION;
+pub(in crate::service) use locks::LockedKeys;
 use log::Log;
+use room::Room;
 
 /// Enough for an election and for the expiry of leases from the previous home.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -47,6 +52,10 @@ pub(in crate::service) enum Access {
     WriteAround(NewValue),
     /// Needs [`Runtime::supports_updates`].
     Update(Bytes),
+    /// Locks the key for this transaction.
+    Lock(String),
+    /// See [`Cache::update_locked`].
+    UpdateLocked(String, Bytes),
 }
 
 #[derive(Clone)]
@@ -55,7 +64,8 @@ pub(in crate::service) struct Runtime(Arc<Inner>);
 struct Inner {
     shell: Shell,
     limits: Limits,
-    state_bytes_max: u64,
+    room: Room,
+    declared: DeclaredKeys,
     state: Mutex<State>,
     log: Arc<Log>,
     computing: Semaphore,
@@ -77,11 +87,12 @@ impl Runtime {
         shell: Shell,
         limits: Limits,
         state_bytes_max: u64,
+        declared: DeclaredKeys,
         gauges: Vec<Arc<Gauges>>,
     ) -> Self {
         let log = Arc::new(Log::new(shell.clone(), gauges));
         let state = State {
-            cache: new_cache(shell.id(), limits, &log),
+            cache: new_cache(shell.id(), limits, &log, &declared),
             waiting: HashMap::new(),
             wakes_at: None,
             standings: Standings::new(),
@@ -90,7 +101,8 @@ impl Runtime {
         let inner = Arc::new(Inner {
             shell,
             limits,
-            state_bytes_max,
+            room: Room::new(state_bytes_max),
+            declared,
             state,
             log,
             computing,
@@ -105,7 +117,10 @@ impl Runtime {
 
     /// None: call [`Self::get`].
     pub(in crate::service) fn hit(&self, key: &str) -> Option<Bytes> {
-        self.0.state().cache.hit(clock::now(), key)
+        let mut state = self.0.state();
+        let (value, due_at) = (state.cache.hit(clock::now(), key), state.cache.reads_due_at());
+        self.wake_by(&mut state, due_at);
+        value
     }
 
     /// Whether all members do. Waits for that a little, because a new cluster needs a moment.
@@ -158,7 +173,7 @@ impl Runtime {
         self.0.shell.groups().map(|partitions| u32::from(partition_of(key, partitions)))
     }
 
-    async fn request(&self, partition: u32, key: &str, access: Access) -> Outcome {
+    pub(in crate::service) async fn request(&self, partition: u32, key: &str, access: Access) -> Outcome {
         self.request_all(vec![Request { partition, key, access }])
             .await
             .pop()
@@ -180,6 +195,10 @@ impl Runtime {
                         state.cache.write_around(now, partition, key, value, TIMEOUT)
                     }
                     Access::Update(update) => state.cache.update(now, partition, key, update, TIMEOUT),
+                    Access::Lock(id) => state.cache.lock(now, partition, key, &id, TIMEOUT),
+                    Access::UpdateLocked(id, update) => {
+                        state.cache.update_locked(now, partition, key, &id, update, TIMEOUT)
+                    }
                 };
                 waits.push(match response {
                     Response::Done(outcome) => Err(outcome),
@@ -242,10 +261,7 @@ impl Runtime {
                 }
             }
             let next = state.cache.deadline();
-            if next.is_some() && (state.wakes_at.is_none() || next < state.wakes_at) {
-                state.wakes_at = next;
-                self.0.rescheduled.notify_one();
-            }
+            self.wake_by(&mut state, next);
             drop(state);
             // A pipeline waits for its first answer first, so in this order it wakes once.
             for (sender, outcome) in answers.into_iter().rev() {
@@ -260,6 +276,14 @@ impl Runtime {
             for kind in unsent {
                 state.cache.unsent(clock::now(), &kind);
             }
+        }
+    }
+
+    /// Makes the worker wake up at this time or earlier.
+    fn wake_by(&self, state: &mut State, time: Option<Duration>) {
+        if time.is_some() && (state.wakes_at.is_none() || time < state.wakes_at) {
+            state.wakes_at = time;
+            self.0.rescheduled.notify_one();
         }
     }
 
@@ -297,10 +321,13 @@ impl Inner {
     }
 }
 
-fn new_cache(own: MemberId, limits: Limits, log: &Arc<Log>) -> Cache {
-    let log = Arc::clone(log);
+fn new_cache(own: MemberId, limits: Limits, log: &Arc<Log>, declared: &DeclaredKeys) -> Cache {
+    let (log, declared) = (Arc::clone(log), declared.clone());
+    let is_declared = move |key: &str| declared.durability(key) == Some(Durability::Durable);
     let is_durable = move |partition, key: &str| log.keys(partition).is_some_and(|keys| keys.contains(key));
-    Cache::new(own, limits, first_id()).with_durable_keys(Box::new(is_durable))
+    Cache::new(own, limits, first_id())
+        .with_durable_keys(Box::new(is_durable))
+        .with_declared_keys(Box::new(is_declared))
 }
 
 /// A random start, so that IDs differ from those of earlier runs of this member.

@@ -10,7 +10,7 @@ use quartet_redis::{Reply, key};
 
 use crate::service::redis::unknown_subcommand;
 
-/// For the names in a reply.
+/// The limit for the names in a reply.
 pub(in crate::service) const LIST_BYTES_MAX: usize = 4 << 20;
 
 pub(super) enum Command<'a> {

@@ -75,7 +75,7 @@ impl Subscribers {
         }
     }
 
-    /// Of its subscriptions. None if it was removed.
+    /// The number of its subscriptions. None if it was removed.
     pub(super) fn count(&self, id: i64) -> Option<usize> {
         self.clients.get(&id).map(|client| client.names.iter().map(BTreeSet::len).sum())
     }

@@ -1,4 +1,7 @@
 //! Executes one command, or those of a transaction. All steps of one key take effect together.
+//!
+//! A transaction handles one key after the other. If it returns to a key after another one, that alone would change the
+//! order of its commands. So it locks all its keys, and other clients see them only before or after it.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
@@ -8,8 +11,11 @@ use quartet_redis::command::{Combine, Command, Kind, Step};
 use quartet_redis::operation::{check_size, number};
 use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
 
-use super::cache::{Attempt, Work, attempt, unavailable};
-use super::{database, moving};
+use super::cache::{
+    Attempt, Work, attempt, fetch_copies, full, is_interruption, is_read, skipped, unavailable,
+};
+use super::{database, multi_key};
+use crate::service::cache::LockedKeys;
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share, with_margin};
 use crate::service::{Service, channels};
 
@@ -30,9 +36,8 @@ pub(super) struct Batch<'a> {
     request_bytes: usize,
     /// See [`quartet_redis::purpose::Fills`].
     may_fill: bool,
-    /// The error for all further keys. Otherwise each would wait for its own timeout.
+    /// The error for all further keys, which must not overtake the one that has failed.
     failure: Option<Reply>,
-    /// Its keys are changed one after the other.
     is_transaction: bool,
     /// The name of each key, and its steps.
     groups: Vec<(String, Vec<Step>)>,
@@ -81,7 +86,7 @@ impl<'a> Batch<'a> {
     pub(super) async fn add(&mut self, database: u8, command: &Command, arguments: Vec<Bytes>) {
         let added = match command.kind {
             Kind::Script => self.add_script(database, command, &arguments).await,
-            Kind::Moving => self.add_move(database, command.name, &arguments[1..]).await,
+            Kind::Moving => self.add_multi_key(database, command.name, &arguments[1..]).await,
             Kind::Channels => self.add_for_channels(Step { arguments }).await,
             Kind::Database => self.add_for_database(database, command.name, &arguments[1..]).await,
             _ => {
@@ -89,6 +94,10 @@ impl<'a> Batch<'a> {
             }
         };
         if let Err(error) = added {
+            if is_interruption(&error) || error == full() {
+                self.execute().await;
+                self.failure.get_or_insert_with(skipped);
+            }
             self.add_reply(error).await;
         }
     }
@@ -101,7 +110,7 @@ impl<'a> Batch<'a> {
 
     async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
         if name != "script" {
-            self.execute().await;
+            self.execute_earlier().await?;
             self.hold(if name == "keys" { REPLY_BYTES_MAX } else { PAGE_BYTES }).await?;
         }
         let reply = database::execute(self.service, database, name, arguments).await?;
@@ -109,10 +118,10 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    async fn add_move(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
-        self.execute().await;
+    async fn add_multi_key(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
+        self.execute_earlier().await?;
         self.hold(2 * self.service.cache.value_bytes_max()).await?;
-        let reply = moving::execute(self.service, database, name, arguments).await?;
+        let reply = multi_key::execute(self.service, database, name, arguments).await?;
         self.add_reply(reply).await;
         Ok(())
     }
@@ -120,13 +129,11 @@ impl<'a> Batch<'a> {
     /// Subscribers hear of a change only after it has taken effect.
     async fn add_for_channels(&mut self, command: Step) -> Result<(), Reply> {
         channels::check(&command)?;
-        self.execute().await;
-        self.failure.clone().map_or(Ok(()), Err)?;
+        self.execute_earlier().await?;
         if command.is("pubsub") && command.key().eq_ignore_ascii_case(b"channels") {
             self.hold(channels::LIST_BYTES_MAX).await?;
         }
         let replies = self.service.channels.execute(vec![command]).await;
-        self.failure = replies.as_ref().err().map(|_| unavailable());
         self.add_reply(replies?.pop().unwrap_or_else(Reply::unknown)).await;
         Ok(())
     }
@@ -198,14 +205,26 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Executes the commands so far. Fails if the next one must not run.
+    async fn execute_earlier(&mut self) -> Result<(), Reply> {
+        self.execute().await;
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
     async fn execute(&mut self) {
         self.group_of.clear();
-        let mut groups: Vec<std::vec::IntoIter<Reply>> = Vec::new();
-        for keys in
-            std::mem::take(&mut self.groups).chunks(if self.is_transaction { 1 } else { KEYS_AT_ONCE })
-        {
-            groups.extend(self.execute_together(keys).await.into_iter().map(Vec::into_iter));
+        let (keys, mut uses) = (std::mem::take(&mut self.groups), Vec::new());
+        for planned in &self.planned {
+            if let Planned::Steps(groups, _) = planned {
+                uses.extend_from_slice(groups);
+            }
         }
+        let replies = if self.is_transaction && !uses.is_sorted() {
+            self.execute_locked(&keys, &uses).await
+        } else {
+            self.execute_in_order(&keys).await
+        };
+        let mut groups: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
         self.replies.extend(self.planned.drain(..).map(|planned| match planned {
             Planned::Done(reply) => reply,
             Planned::Steps(steps, combine) => combine.apply(
@@ -214,8 +233,45 @@ impl<'a> Batch<'a> {
         }));
     }
 
+    /// Only the writes of a single command take effect in any order.
+    async fn execute_in_order(&mut self, keys: &[(String, Vec<Step>)]) -> Vec<Vec<Reply>> {
+        let mut replies = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            let only_reads = keys.len() > 1 && keys.iter().all(|(_, steps)| steps.iter().all(is_read));
+            if only_reads && self.failure.is_none() {
+                fetch_copies(self.service, keys, self.share).await;
+            }
+            for keys in keys.chunks(if self.is_transaction || only_reads { 1 } else { KEYS_AT_ONCE }) {
+                replies.extend(self.execute_together(keys, None).await);
+            }
+        }
+        replies
+    }
+
+    /// `uses`: the key of each step. Keys change in the order of their last use, which shows only after a failure.
+    async fn execute_locked(&mut self, keys: &[(String, Vec<Step>)], uses: &[usize]) -> Vec<Vec<Reply>> {
+        let names = keys.iter().map(|(name, _)| name.as_str()).collect();
+        let locked = if self.failure.is_none() { self.service.cache.lock(names).await } else { None };
+        if locked.is_none() {
+            self.failure.get_or_insert_with(unavailable);
+        }
+        let (mut replies, mut seen) = (vec![Vec::new(); keys.len()], vec![0; keys.len()]);
+        for &at in uses {
+            seen[at] += 1;
+            if seen[at] == keys[at].1.len() {
+                replies[at] =
+                    self.execute_together(&keys[at..=at], locked.as_ref()).await.pop().unwrap_or_default();
+            }
+        }
+        replies
+    }
+
     /// Expects small replies. Keys with larger ones are asked again when there is memory for them.
-    async fn execute_together(&mut self, keys: &[(String, Vec<Step>)]) -> Vec<Vec<Reply>> {
+    async fn execute_together(
+        &mut self,
+        keys: &[(String, Vec<Step>)],
+        locked: Option<&LockedKeys>,
+    ) -> Vec<Vec<Reply>> {
         let has_plenty = self.share.try_hold(self.bytes_with(keys.len() * SMALL_BYTES));
         let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
         let mut open: VecDeque<_> = (0..keys.len()).map(|at| (at, room)).collect();
@@ -234,7 +290,7 @@ impl<'a> Batch<'a> {
                 None => {
                     let works: Vec<_> = asked
                         .iter()
-                        .map(|&(at, room)| Work { name: &keys[at].0, steps: &keys[at].1, room })
+                        .map(|&(at, room)| Work { name: &keys[at].0, steps: &keys[at].1, room, locked })
                         .collect();
                     attempt(service, &works, may_fill).await
                 }
@@ -249,8 +305,8 @@ impl<'a> Batch<'a> {
                         }
                     }
                     Err(error) => {
-                        if error == unavailable() {
-                            self.failure = Some(unavailable());
+                        if self.is_transaction || is_interruption(&error) {
+                            self.failure.get_or_insert_with(skipped);
                         }
                         replies[at] = vec![error; keys[at].1.len()];
                     }

@@ -1,5 +1,7 @@
 //! Sends the steps of keys to the cache.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 use quartet_cache::{Failure, NewValue, Outcome};
@@ -11,8 +13,13 @@ use quartet_redis::{List, REPLY_BYTES_MAX, Reply};
 
 use super::unix_ms;
 use crate::service::Service;
-use crate::service::cache::{Access, Request};
-use crate::service::transit::{NoMemory, SMALL_BYTES};
+use crate::service::cache::{Access, LockedKeys, Request};
+use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
+
+/// After this time, reads no longer wait for copies of later keys.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// Reads that need a copy of a large value. For other reads, it stays at its home.
+const WHOLE_READS: [&str; 7] = ["get", "getrange", "hgetall", "hkeys", "hvals", "hscan", "smembers"];
 
 pub(super) enum Attempt {
     Done(Vec<Reply>),
@@ -25,11 +32,32 @@ pub(super) enum Attempt {
 pub(super) struct Work<'a> {
     pub(super) name: &'a str,
     pub(super) steps: &'a [Step],
-    /// For the replies.
+    /// The memory for the replies, in bytes.
     pub(super) room: usize,
+    pub(super) locked: Option<&'a LockedKeys>,
 }
 
-/// Sends all at once.
+/// Fetches copies of several keys together, so that reading them one after the other is fast. The answers themselves
+/// are not used, because the homes give them in any order. Does nothing without memory for them.
+pub(super) async fn fetch_copies(service: &Service, keys: &[(String, Vec<Step>)], share: &mut Share) {
+    let mut requests = Vec::new();
+    for (key, _) in keys.iter().filter(|(key, _)| keys.len() > 1 && service.cache.hit(key).is_none()) {
+        let access = Access::Read(SMALL_BYTES);
+        requests.extend(service.cache.partition(key).map(|partition| Request { partition, key, access }));
+    }
+    let before = share.bytes();
+    if requests.len() > 1 && share.try_hold(before + requests.len() * SMALL_BYTES) {
+        let _ = tokio::time::timeout(FETCH_TIMEOUT, service.cache.request_all(requests)).await;
+        share.shrink_to(before);
+    }
+}
+
+/// Whether a copy of the key can answer the step.
+pub(super) fn is_read(step: &Step) -> bool {
+    step.simple(0) == Some(Simple::Read)
+}
+
+/// Sends all at once, so they take effect in any order.
 pub(super) async fn attempt(
     service: &Service,
     works: &[Work<'_>],
@@ -52,23 +80,24 @@ pub(super) async fn attempt(
 impl Work<'_> {
     fn access(&self, now_ms: i64, may_fill: bool) -> Access {
         let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
-        // A large value stays at its home if only a field is needed.
-        let needs_field = |step: &Step| ["hget", "hmget", "hexists", "hlen"].iter().any(|name| step.is(name));
+        let needs_copy = |step: &Step| WHOLE_READS.iter().any(|name| step.is(name));
+        let program = || {
+            let (steps, reply_bytes_max) = (self.steps.to_vec(), Some(self.room as u64));
+            Bytes::from(Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec())
+        };
+        if let Some(locked) = self.locked {
+            return locked.update(program());
+        }
         match (self.steps.first().and_then(|step| step.simple(now_ms)), self.steps) {
             (Some(Simple::Set { value, ttl_ms }), [_]) => write(Some(value), ttl_ms),
             (Some(Simple::Delete), [_]) => write(None, None),
             (Some(Simple::Read), [_, rest @ ..])
-                if rest.iter().all(|step| step.simple(now_ms) == Some(Simple::Read))
-                    && (self.room <= SMALL_BYTES || !self.steps.iter().all(needs_field)) =>
+                if rest.iter().all(is_read)
+                    && (self.room <= SMALL_BYTES || self.steps.iter().any(needs_copy)) =>
             {
                 Access::Read(self.room)
             }
-            _ => {
-                let (steps, reply_bytes_max) = (self.steps.to_vec(), Some(self.room as u64));
-                Access::Update(
-                    Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec().into(),
-                )
-            }
+            _ => Access::Update(program()),
         }
     }
 
@@ -107,13 +136,23 @@ impl Work<'_> {
 /// Runs one step at the home of its key. The caller has memory for the reply.
 pub(super) async fn at_home(
     service: &Service,
+    locked: Option<&LockedKeys>,
     name: &str,
     step: &'static str,
     argument: Option<&Bytes>,
 ) -> Result<Reply, Reply> {
     let arguments = [step.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
     let program = Program { steps: vec![Step { arguments }], ..Program::default() };
-    let answer = update(service, service.cache.partition(name), name, program).await?;
+    let answer = match (service.cache.partition(name), locked) {
+        (Some(partition), Some(locked)) => {
+            match service.cache.request(partition, name, locked.update(program.encode_to_vec().into())).await
+            {
+                Outcome::Updated(answer) => answer,
+                other => return Err(failure(&other)),
+            }
+        }
+        (partition, _) => update(service, partition, name, program).await?,
+    };
     match List::decode(answer).ok().and_then(|list| list.into_replies().pop()).ok_or_else(Reply::unknown)? {
         error @ Reply::Error(_) => Err(error),
         reply => Ok(reply),
@@ -161,6 +200,15 @@ pub(super) async fn update(
         Some(other) => Err(failure(&other)),
         None => Err(not_upgraded()),
     }
+}
+
+/// Whether the cluster has failed to run a command, so that the commands behind it must not run.
+pub(super) fn is_interruption(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(_)) && [unavailable(), not_upgraded(), Reply::unknown()].contains(reply)
+}
+
+pub(super) fn skipped() -> Reply {
+    Reply::Error("TRYAGAIN an earlier command has failed; this one had no effect".into())
 }
 
 fn not_upgraded() -> Reply {

@@ -1,5 +1,7 @@
 //! One connection: executes its requests in order, and writes the replies to all that arrived together at once.
 
+mod pipelined;
+
 use std::io;
 use std::ops::Range;
 use std::pin::pin;
@@ -17,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::pipeline::{Pipeline, Sent};
+use super::pipeline::Pipeline;
 use super::session::{ARGUMENT_BYTES, Session};
 use crate::service::Service;
 use crate::service::channels::Subscriber;
@@ -28,7 +30,7 @@ const BUFFER_BYTES: usize = 4 << 10;
 const REQUEST_COPIES: usize = 4;
 /// What a connection keeps of each buffer. A client without a token gets no more.
 const OWN_BYTES: usize = 16 << 10;
-/// For requests of a client that does not read its replies yet.
+/// The limit for requests of a client that does not read its replies yet.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// To log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +68,7 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             share,
             session,
             pipeline: Pipeline::default(),
-            unwritten_bytes: 0,
+            sending_bytes: 0,
             has_more: false,
         }
         .run(&service)
@@ -85,8 +87,8 @@ struct Connection {
     share: Share,
     session: Session,
     pipeline: Pipeline,
-    /// Replies of a pipeline that are not in `output` yet.
-    unwritten_bytes: usize,
+    /// The size of the pipeline that is being executed.
+    sending_bytes: usize,
     /// The last read has filled the buffer.
     has_more: bool,
 }
@@ -156,14 +158,16 @@ impl Connection {
                     done += length;
                     let hit = match arguments.as_slice() {
                         [] => continue,
-                        [name, key] if input[name.clone()].eq_ignore_ascii_case(b"get") => {
-                            self.session.hit(&input[key.clone()], &self.pipeline)
+                        [name, key]
+                            if self.pipeline.is_empty()
+                                && input[name.clone()].eq_ignore_ascii_case(b"get") =>
+                        {
+                            self.session.hit(&input[key.clone()])
                         }
                         _ => None,
                     };
                     match hit {
-                        Some(reply) if self.pipeline.is_empty() => self.reply(&reply),
-                        Some(reply) => self.pipeline.add_hit(reply),
+                        Some(reply) => self.reply(&reply),
                         None => {
                             if !self.take_request(service, done - length..done, arguments).await? {
                                 return Ok(None);
@@ -174,6 +178,10 @@ impl Connection {
                 _ if !self.pipeline.is_empty() => self.send_pipeline(service).await?,
                 Parsed::Incomplete(needed) if needed <= OWN_BYTES || self.session.is_logged_in() => {
                     self.input.drain(..done);
+                    if self.session.is_interrupted && self.skips_more()? {
+                        done = 0;
+                        continue;
+                    }
                     if !self.output.is_empty() {
                         let before = self.input.len();
                         self.flush().await?;
@@ -229,7 +237,7 @@ impl Connection {
             arguments: arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect(),
         };
         let classified = self.session.classify(&step, is_alone);
-        if !classified.as_ref().is_some_and(|(class, _)| self.pipeline.accepts(*class)) {
+        if !classified.as_ref().is_some_and(|(class, name)| self.pipeline.accepts(*class, name)) {
             self.send_pipeline(service).await?;
         }
         match classified {
@@ -243,30 +251,6 @@ impl Connection {
         if let Some(reply) = Box::pin(self.session.execute(arguments, &mut self.share)).await {
             self.reply(&reply);
         }
-    }
-
-    async fn send_pipeline(&mut self, service: &Service) -> io::Result<()> {
-        if self.pipeline.is_empty() {
-            return Ok(());
-        }
-        let request_bytes = self.pipeline.bytes();
-        let results = Box::pin(std::mem::take(&mut self.pipeline).send(service, &mut self.share)).await;
-        let size = |sent: &Sent| if let Sent::Done(reply) = sent { reply.size_bytes() } else { 0 };
-        self.unwritten_bytes = request_bytes + results.iter().map(size).sum::<usize>();
-        for sent in results {
-            match sent {
-                Sent::Done(reply) => self.reply(&reply),
-                Sent::Left(arguments) => {
-                    self.share.shrink_to(self.bytes_with(self.input.capacity(), 0));
-                    self.execute_alone(arguments).await;
-                }
-            }
-            if self.output.len() >= OWN_BYTES {
-                self.flush().await?;
-            }
-        }
-        self.unwritten_bytes = 0;
-        Ok(())
     }
 
     /// Writes what the subscriptions have received. False if the client may have missed something, or may not read it.
@@ -296,7 +280,7 @@ impl Connection {
     fn bytes_with(&self, input_bytes: usize, request_bytes: usize) -> usize {
         let requests = request_bytes + self.pipeline.bytes() + self.session.queued_bytes().unwrap_or(0);
         input_bytes
-            + self.unwritten_bytes
+            + self.sending_bytes
             + REQUEST_COPIES * requests
             + self.output.capacity().saturating_sub(2 * OWN_BYTES)
     }

@@ -124,7 +124,8 @@ async fn next_keys(
     let mut names = matching.await.ok_or_else(unavailable)?;
     if let Some(wanted) = filter.kind.clone().map(Reply::Status) {
         for some in std::mem::take(&mut names).chunks(KEYS_AT_ONCE) {
-            let kinds = try_join_all(some.iter().map(|name| at_home(service, name, "type", None))).await?;
+            let kinds =
+                try_join_all(some.iter().map(|name| at_home(service, None, name, "type", None))).await?;
             names.extend(
                 some.iter().zip(kinds).filter(|(_, kind)| *kind == wanted).map(|(name, _)| name.clone()),
             );

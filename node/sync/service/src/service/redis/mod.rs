@@ -7,7 +7,7 @@ mod batch;
 mod cache;
 mod connection;
 mod database;
-mod moving;
+mod multi_key;
 mod pipeline;
 mod session;
 
@@ -16,7 +16,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use quartet_redis::purpose::FilledFamilies;
 use quartet_security::Security;
@@ -86,6 +87,11 @@ impl Service {
     pub(super) fn register_redis(&self, registry: &mut Registry) {
         let connections = ConstGauge::new(i64::try_from(self.redis.count()).unwrap_or(i64::MAX));
         registry.register("redis_connections", "Connections of Redis clients to this member", connections);
+        let (full, pattern) = (Family::<[(&str, String); 1], Gauge>::default(), self.cache.filling_pattern());
+        let is_full = pattern.is_some();
+        full.get_or_create(&[("pattern", pattern.unwrap_or_default())]).set(is_full.into());
+        let help = "1 if the room for durable keys is full or almost full, with the keys that use the most";
+        registry.register("cache_durable_full", help, full);
         let bytes: u64 = self.gauges.iter().map(|gauges| gauges.durable_bytes.load(Ordering::Relaxed)).sum();
         let help = "Size of the durable keys of all partitions, as counted towards their limit";
         registry.register(
@@ -96,7 +102,7 @@ impl Service {
     }
 }
 
-/// Only for times that clients give as dates.
+/// The wall clock, only for times that clients give as dates.
 pub(super) fn unix_ms() -> i64 {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

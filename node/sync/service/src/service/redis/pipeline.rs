@@ -1,38 +1,37 @@
-//! Sends small commands of one connection together, so that they wait for other members once.
+//! Collects small commands of one connection that can wait for other members together, without changing their order.
 //!
-//! The commands for one key keep their order. Those for different keys take effect in any order, so only commands of
-//! one [`Class`] go together: what a client reads and sets under a lock stays between taking and releasing it.
+//! Commands for one key travel as one program, and messages as one list. For reads of several keys, the copies are
+//! fetched together, and then read in order.
 
 use bytes::Bytes;
 use quartet_redis::command::{Command, Kind, Step};
 use quartet_redis::{Reply, key};
 
-use super::cache::{Attempt, Work, attempt};
-use crate::service::transit::{SMALL_BYTES, Share};
+use super::cache::{Attempt, Work, attempt, full, is_read};
+use crate::service::transit::SMALL_BYTES;
 use crate::service::{Service, channels};
 
 const COMMANDS_MAX: usize = 64;
-/// For the requests and the replies at hand, without the last one.
+/// The limit for the requests, without the last one.
 const BYTES_MAX: usize = 32 << 10;
 
+/// Only commands of one class go together, because a program decides only once whether its key is durable.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Class {
     #[default]
     Plain,
-    /// May take a lock.
-    Taking,
-    /// May release a lock.
+    Reading,
+    Conditional,
     Deleting,
     Publishing,
 }
 
 #[derive(Default)]
 pub(super) struct Pipeline {
-    class: Class,
-    /// The name of each key, and its steps. Messages have one empty name.
-    groups: Vec<(String, Vec<Step>)>,
-    /// For each command: its group, or its reply.
-    order: Vec<Result<usize, Reply>>,
+    pub(super) class: Class,
+    /// Neighboring steps of one key, with its name. Messages have one empty name.
+    pub(super) groups: Vec<(String, Vec<Step>)>,
+    commands: usize,
     bytes: usize,
 }
 
@@ -56,11 +55,12 @@ pub(super) fn classify(
     let class = match (command.name, step.arguments.get(2..)?) {
         ("publish", _) => return channels::check(step).ok().map(|()| (Class::Publishing, String::new())),
         ("del" | "unlink" | "getdel", []) | ("hdel", _) => Class::Deleting,
-        ("setnx" | "hsetnx", _) => Class::Taking,
+        ("setnx" | "hsetnx", _) => Class::Conditional,
         ("set", [_, options @ ..]) if options.iter().any(|it| it.eq_ignore_ascii_case(b"nx")) => {
-            Class::Taking
+            Class::Conditional
         }
-        ("exists", []) => Class::Plain,
+        ("exists", []) => Class::Reading,
+        _ if command.kind == Kind::Key && !command.writes && is_read(step) => Class::Reading,
         _ if command.kind == Kind::Key => Class::Plain,
         _ => return None,
     };
@@ -69,25 +69,18 @@ pub(super) fn classify(
 
 impl Pipeline {
     pub(super) fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.groups.is_empty()
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn accepts(&self, class: Class) -> bool {
-        self.is_empty() || (class == self.class && self.order.len() < COMMANDS_MAX && self.bytes < BYTES_MAX)
-    }
-
-    /// Whether a read of this key may pass the commands that wait here.
-    pub(super) fn allows_hit(&self, name: &str) -> bool {
-        self.accepts(Class::Plain) && self.group_of(name).is_none()
-    }
-
-    pub(super) fn add_hit(&mut self, reply: Reply) {
-        self.bytes += reply.size_bytes();
-        self.order.push(Err(reply));
+    pub(super) fn accepts(&self, class: Class, name: &str) -> bool {
+        let has_room = self.commands < COMMANDS_MAX && self.bytes < BYTES_MAX;
+        self.groups.last().is_none_or(|(last, _)| {
+            has_room && class == self.class && (class == Class::Reading || last == name)
+        })
     }
 
     pub(super) fn add(&mut self, class: Class, name: String, mut step: Step) {
@@ -95,43 +88,34 @@ impl Pipeline {
             step.arguments[0] = "del".into();
         }
         (self.class, self.bytes) = (class, self.bytes + size(&step));
-        let group = self.group_of(&name);
-        self.order.push(Ok(group.unwrap_or(self.groups.len())));
-        match group {
-            Some(group) => self.groups[group].1.push(step),
-            None => self.groups.push((name, vec![step])),
+        self.commands += 1;
+        match self.groups.last_mut() {
+            Some((last, steps)) if *last == name => steps.push(step),
+            _ => self.groups.push((name, vec![step])),
         }
     }
+}
 
-    /// `share` covers the requests, and grows for the replies if that needs no wait.
-    pub(super) async fn send(self, service: &Service, share: &mut Share) -> Vec<Sent> {
-        let attempts = if self.class == Class::Publishing {
-            let commands = self.groups.iter().flat_map(|(_, steps)| steps).cloned().collect();
-            vec![service.channels.execute(commands).await.map(Attempt::Done)]
-        } else {
-            let has_plenty = share.try_hold(share.bytes() + self.groups.len() * SMALL_BYTES);
-            let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / self.groups.len().max(1) };
-            let works: Vec<_> = self.groups.iter().map(|(name, steps)| Work { name, steps, room }).collect();
-            attempt(service, &works, false).await
-        };
-        let mut groups: Vec<_> =
-            self.groups.into_iter().map(|(_, steps)| steps.into_iter()).zip(attempts).collect();
-        // From the end, where replies are cheap to take.
-        let results = self.order.into_iter().rev().map(|place| match place.map(|group| &mut groups[group]) {
-            Err(hit) => Sent::Done(hit),
-            Ok((_, Err(error))) => Sent::Done(error.clone()),
-            Ok((_, Ok(Attempt::Done(replies)))) => Sent::Done(replies.pop().unwrap_or_else(Reply::unknown)),
-            Ok((steps, Ok(Attempt::TooLarge(_)))) => {
-                Sent::Left(steps.next_back().unwrap_or_default().arguments)
-            }
-        });
-        let mut results: Vec<_> = results.collect();
-        results.reverse();
-        results
-    }
-
-    fn group_of(&self, name: &str) -> Option<usize> {
-        self.groups.iter().position(|(known, _)| known == name)
+/// Executes one group of a pipeline.
+pub(super) async fn send(service: &Service, class: Class, name: &str, steps: Vec<Step>) -> Vec<Sent> {
+    let result = if class == Class::Publishing {
+        service.channels.execute(steps.clone()).await.map(Attempt::Done)
+    } else {
+        let works = [Work { name, steps: &steps, room: SMALL_BYTES, locked: None }];
+        attempt(service, &works, false).await.pop().unwrap_or_else(|| Err(Reply::unknown()))
+    };
+    match result {
+        Ok(Attempt::Done(mut replies)) => {
+            replies.resize_with(steps.len(), Reply::unknown);
+            replies.into_iter().map(Sent::Done).collect()
+        }
+        // Without room for all steps, some may fit alone.
+        Err(error) if steps.len() == 1 || error != full() => {
+            steps.iter().map(|_| Sent::Done(error.clone())).collect()
+        }
+        Err(_) | Ok(Attempt::TooLarge(_)) => {
+            steps.into_iter().map(|step| Sent::Left(step.arguments)).collect()
+        }
     }
 }
 

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quartet_redis::collection::is_collection;
 use quartet_redis::command::{Command, Kind, Step, shown};
-use quartet_redis::hash::is_hash;
 use quartet_redis::purpose::{Fills, Part};
 use quartet_redis::request::REQUEST_BYTES_MAX;
 use quartet_redis::{Reply, key};
 use quartet_security::{Peer, Port, Security};
 
 use super::batch::Batch;
-use super::pipeline::{self, Class, Pipeline};
+use super::cache::{is_interruption, skipped};
+use super::pipeline::{self, Class};
 use crate::service::Service;
 use crate::service::channels::Subscriber;
 use crate::service::transit::{SMALL_BYTES, Share};
@@ -36,9 +37,11 @@ pub(super) struct Session {
     fills: Fills,
     subscriber: Option<Subscriber>,
     has_quit: bool,
+    /// A command has failed or may still take effect. Those that were sent behind it must not overtake it.
+    pub(super) is_interrupted: bool,
     /// Reused, so that a hit allocates nothing.
     key_name: String,
-    /// Not in the metrics yet.
+    /// Hits that are not in the metrics yet.
     hits: u64,
 }
 
@@ -78,6 +81,7 @@ impl Session {
             fills: Fills::default(),
             subscriber: None,
             has_quit: false,
+            is_interrupted: false,
             key_name: String::new(),
             hits: 0,
         }
@@ -106,9 +110,10 @@ impl Session {
     }
 
     /// The reply to `GET`, if it is small and this member has it at hand.
-    pub(super) fn hit(&mut self, key: &[u8], pipeline: &Pipeline) -> Option<Reply> {
+    pub(super) fn hit(&mut self, key: &[u8]) -> Option<Reply> {
         if !self.is_logged_in()
             || self.transaction.is_some()
+            || self.is_interrupted
             || self.fills.is_open()
             || self.subscriber.is_some()
             || key.len() > key::KEY_BYTES_MAX
@@ -116,14 +121,11 @@ impl Session {
             return None;
         }
         key::write_name(self.database, key, &mut self.key_name);
-        if !pipeline.allows_hit(&self.key_name) {
-            return None;
-        }
         let value = self
             .service
             .cache
             .hit(&self.key_name)
-            .filter(|value| value.len() <= SMALL_BYTES && !is_hash(value))?;
+            .filter(|value| value.len() <= SMALL_BYTES && !is_collection(value))?;
         self.hits += 1;
         Some(Reply::Bulk(value))
     }
@@ -149,7 +151,7 @@ impl Session {
         let (class, name) =
             pipeline::classify(&self.service, self.database, self.allowed(&step.arguments).ok()?, step)?;
         // These may be part of a fill, whose client waits for each reply.
-        if is_alone && (class == Class::Taking || step.is("get")) {
+        if is_alone && (class == Class::Conditional || step.is("get")) {
             return None;
         }
         self.fills.forget(self.database, step.key());
@@ -256,7 +258,9 @@ impl Session {
                 Err(error) => batch.add_reply(error).await,
             }
         }
-        batch.finish().await
+        let replies = batch.finish().await;
+        self.is_interrupted |= replies.iter().any(is_interruption);
+        replies
     }
 
     fn access_with(&self, login: Option<&Login>) -> Access {
@@ -296,6 +300,9 @@ impl Session {
             return Err(Reply::error(format!(
                 "Can't execute '{name}': only {allowed} are allowed in this context"
             )));
+        }
+        if self.is_interrupted && !matches!(kind, Kind::Connection | Kind::Subscription) {
+            return Err(skipped());
         }
         match self.service.replicated.shell.pending_restore() {
             Some(why) if *kind != Kind::Connection => Err(Reply::Error(format!("TRYAGAIN {why}"))),

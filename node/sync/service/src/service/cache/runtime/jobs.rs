@@ -7,11 +7,13 @@ use prost::Message as _;
 use quartet_cache::Cache;
 use quartet_cache::job::{Change, Done, Finished, Job, Task, Value};
 use quartet_cache::message::Refusal;
+use quartet_redis::collection::is_collection;
+use quartet_redis::declared::Durability;
 use quartet_redis::durable::Put;
-use quartet_redis::hash::is_hash;
+use quartet_redis::multi_key::{RESTORE, RESTORE_NEW};
 use quartet_redis::operation::Slot;
-use quartet_redis::program::{Demote, Program, Scan};
-use quartet_redis::purpose::{LOCK_BYTES_MAX, is_large_data};
+use quartet_redis::program::{Program, Scan};
+use quartet_redis::purpose::{LOCK_BYTES_MAX, is_large_data, is_short};
 use quartet_redis::script;
 
 use super::{Runtime, clock};
@@ -21,7 +23,7 @@ use crate::service::redis::unix_ms;
 const QUICK_STEPS_MAX: usize = 64;
 /// Nor does one whose steps may go through more bytes of the value together.
 const QUICK_BYTES_MAX: usize = 8 << 20;
-const QUICK_HASH_BYTES_MAX: usize = 256 << 10;
+const QUICK_COLLECTION_BYTES_MAX: usize = 256 << 10;
 /// A script starts only with so much time left, so that its client learns the outcome.
 const SCRIPT_TIME: Duration = script::TIME_MAX.saturating_add(Duration::from_millis(500));
 
@@ -34,6 +36,9 @@ struct Draft {
     /// See [`Done::shared`].
     shared: Vec<Bytes>,
     began: Duration,
+    declared: Option<Durability>,
+    /// A script has created the key after reading that it was missing.
+    is_conditional: bool,
 }
 
 impl Runtime {
@@ -76,7 +81,8 @@ impl Runtime {
     }
 
     async fn run(&self, job: &Job, program: Program, draft: Option<Draft>) -> Finished {
-        let (demote, may_fill) = (program.demote.clone(), program.may_fill);
+        let (filled, may_fill) = (program.demote.clone().and_then(|it| it.filled), program.may_fill);
+        let is_renamed = program.steps.iter().any(|step| step.is(RESTORE) || step.is(RESTORE_NEW));
         let draft = if let Some(draft) = draft {
             draft
         } else {
@@ -100,52 +106,58 @@ impl Runtime {
             return Err(Refusal::Late);
         }
         let value = draft.slot.value.clone().unwrap_or_default();
-        let is_data = is_large_data(&job.key, &value);
-        if demote.is_some_and(|Demote { filled }| is_data || filled.as_ref() == Some(&value)) {
+        if filled.as_ref() == Some(&value) && self.is_excess_fill(job.partition, &job.key, &value) {
             return self.keep_in_memory(job, draft).await;
         }
         if !draft.needs_log() {
             return Ok(draft.in_memory());
         }
-        if is_data && draft.revision() == 0 && !self.has_room_for_data(job.partition, &job.key, &value) {
-            return Ok(draft.in_memory());
+        if draft.declared == Some(Durability::Evictable) {
+            return self.keep_in_memory(job, draft).await;
         }
+        let is_new = draft.revision() == 0;
+        let fits = !is_new || self.check_room(job.partition, &job.key, &value);
+        let resembles_data = is_large_data(&job.key, &value) || !draft.slot.becomes_durable;
+        if is_new && draft.declared.is_none() && !is_renamed && resembles_data {
+            if fits {
+                match self.commit(job, draft.clone(), self.room_bytes()).await {
+                    Err(Refusal::Full) => self.mark_full(job.partition),
+                    finished => return finished,
+                }
+            }
+            return self.keep_in_memory(job, draft).await;
+        }
+        // Existing keys can still grow a little when new ones are refused. A fill needs its room only for a moment.
+        let is_preferred = !is_new || (may_fill && !is_short(&value));
+        let bytes_max = self.bytes_with_reserve(job.partition, &job.key, &value, is_preferred);
         if let Some(joined) = draft.with_next_tasks(job) {
-            match self.commit(job, joined, may_fill).await {
+            match self.commit(job, joined, bytes_max).await {
                 // The first write may fit alone.
                 Err(Refusal::Full) => {}
                 finished => return finished,
             }
         }
-        self.commit(job, draft, may_fill).await
+        self.commit(job, draft, bytes_max).await
     }
 
-    async fn commit(&self, job: &Job, draft: Draft, may_fill: bool) -> Finished {
-        let value = draft.slot.value.clone().unwrap_or_default();
-        let is_data = is_large_data(&job.key, &value);
+    /// Writes the key to the log, if the durable keys of its partition then have at most `bytes_max`.
+    async fn commit(&self, job: &Job, draft: Draft, bytes_max: u64) -> Finished {
         let put = Put {
             name: job.key.clone(),
             revision: draft.revision(),
             value: draft.slot.value.as_deref().map(<[u8]>::to_vec),
             ttl_ms: draft.slot.ttl_ms.map(i64::unsigned_abs),
             keeps_ttl: !draft.slot.is_ttl_changed && draft.revision() > 0,
-            bytes_max: if is_data {
-                self.data_bytes_max()
-            } else {
-                self.lock_bytes_max(job.partition, &job.key, &value, may_fill)
-            },
+            bytes_max,
             ..Put::default()
         };
-        let stored = match self.0.log.put(job, put).await {
-            Err(Refusal::Full) if is_data => return self.keep_in_memory(job, draft).await,
-            stored => stored?,
-        };
+        let stored = self.0.log.put(job, put).await?;
         let Draft { before, slot, answer, shared, .. } = draft;
         let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
         Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer, shared })
     }
 
-    /// The key is an ordinary one from now on.
+    /// The key is evictable from now on.
     async fn keep_in_memory(&self, job: &Job, mut draft: Draft) -> Finished {
         let revision = draft.revision();
         if revision == 0 {
@@ -159,16 +171,31 @@ impl Runtime {
     fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
         let began = clock::now();
         let left = before.as_ref().and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
+        let declared = self.0.declared.durability(&job.key);
+        let is_durable = before.as_ref().is_some_and(|value| value.revision > 0);
+        let is_misplaced =
+            before.is_some() && declared.is_some_and(|it| (it == Durability::Durable) != is_durable);
         let slot = Slot {
+            // See `Runtime::convert`.
+            is_changed: is_misplaced && job.task == Task::Update(Bytes::new()),
             value: before.as_ref().map(|value| value.bytes.clone()),
             ttl_ms: left
                 .map(|left| i64::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i64::MAX).max(1)),
             unix_ms: unix_ms(),
-            is_durable: before.as_ref().is_some_and(|value| value.revision > 0),
+            is_durable,
             value_bytes_max: self.value_bytes_max(),
             ..Slot::default()
         };
-        Draft { before, slot, answer: Bytes::new(), shared: Vec::new(), began }.write(&job.task)
+        Draft {
+            before,
+            slot,
+            answer: Bytes::new(),
+            shared: Vec::new(),
+            began,
+            declared,
+            is_conditional: false,
+        }
+        .write(&job.task)
     }
 
     /// None while the durable keys are not known.
@@ -216,8 +243,11 @@ impl Draft {
     }
 
     fn run(mut self, program: &Program) -> Self {
-        self.answer = match program.try_run(&mut self.slot) {
-            Ok(replies) => replies.encode_to_vec().into(),
+        self.answer = match program.run_and_trace(&mut self.slot) {
+            Ok((replies, is_conditional)) => {
+                self.is_conditional |= is_conditional;
+                replies.encode_to_vec().into()
+            }
             Err(oversize) => oversize.encode_to_vec().into(),
         };
         self
@@ -229,12 +259,13 @@ impl Draft {
     }
 
     fn needs_log(&self) -> bool {
-        let is_durable = self.revision() > 0;
-        self.slot.is_changed && (is_durable || (self.slot.becomes_durable && self.slot.value.is_some()))
+        let is_conditional = self.slot.becomes_durable || self.is_conditional;
+        let becomes_durable = self.declared.map_or(is_conditional, |it| it == Durability::Durable);
+        self.slot.is_changed && (self.revision() > 0 || (becomes_durable && self.slot.value.is_some()))
     }
 
     fn in_memory(self) -> Done {
-        let Self { before, slot, answer, shared, began } = self;
+        let Self { before, slot, answer, shared, began, .. } = self;
         let existed = before.is_some();
         if !slot.is_changed {
             return Done { value: before, change: Change::None, existed, answer, shared };
@@ -258,6 +289,6 @@ fn program(task: &Task) -> Option<Program> {
 
 fn is_quick(program: &Program, value: Option<&Value>) -> bool {
     let (steps, value) = (program.steps.len(), value.map(|value| &*value.bytes).unwrap_or_default());
-    let bytes_max = if is_hash(value) { QUICK_HASH_BYTES_MAX } else { QUICK_BYTES_MAX };
+    let bytes_max = if is_collection(value) { QUICK_COLLECTION_BYTES_MAX } else { QUICK_BYTES_MAX };
     steps <= QUICK_STEPS_MAX && steps * value.len() <= bytes_max && !program.has_script()
 }

@@ -70,7 +70,7 @@ impl Runtime {
         let own = self.0.shell.id();
         if state.cache.own() != own {
             // The member's data was reset, and it is a new member now.
-            state.cache = new_cache(own, self.0.limits, &self.0.log);
+            state.cache = new_cache(own, self.0.limits, &self.0.log, &self.0.declared);
             self.0.log.forget();
             state.waiting.clear();
             state.standings.clear();

@@ -45,7 +45,7 @@ impl Log {
             .clone()
     }
 
-    /// For a member whose data was reset.
+    /// Forgets the epochs, after the member's data was reset.
     pub(super) fn forget(&self) {
         self.epochs().clear();
     }

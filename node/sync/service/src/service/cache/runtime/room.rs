@@ -1,78 +1,137 @@
-//! Divides the room for the durable keys of a partition by their [purpose](quartet_redis::purpose).
+//! The room for the durable keys of a partition, and the reserve beyond it.
 //!
-//! Cached data is durable only while the partition has little, and is an ordinary key otherwise. Keys that could be
-//! locks are refused at the limit, or later by their rank. The home decides all this, so members need not agree.
+//! Within the room, all keys are treated alike. The reserve is for keys that must not become evictable: as much again
+//! for other prefixes than the one that has filled the room, and a last part by the guessed
+//! [purpose](quartet_redis::purpose) of a key. The home decides all this, so members need not agree.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use prost::Message as _;
+use quartet_client::cache::DURABLE_KEYS_FULL;
 use quartet_redis::durable::{Usage, size};
 use quartet_redis::program::{Demote, Program};
 use quartet_redis::purpose::is_short;
 use quartet_replica::GroupId;
 
-use super::Runtime;
+use super::{Runtime, clock};
 
-const PAUSE: Duration = Duration::from_millis(200);
-const DEMOTED_AT_ONCE: usize = 32;
+const POLL: Duration = Duration::from_secs(1);
+/// How long a partition counts as full after a key did not fit.
+const WARN_FOR: Duration = Duration::from_mins(2);
+
+pub(super) struct Room {
+    /// The memory for the state of all partitions.
+    state_bytes_max: u64,
+    /// The member's capacity, which also depends on its volume.
+    capacity_bytes: AtomicU64,
+    /// The partition where a key last did not fit, and when.
+    last_full: Mutex<Option<(u32, Duration)>>,
+}
+
+impl Room {
+    pub(super) fn new(state_bytes_max: u64) -> Self {
+        Self { state_bytes_max, capacity_bytes: state_bytes_max.into(), last_full: Mutex::default() }
+    }
+}
 
 impl Runtime {
-    /// A client has completed a fill of this key.
-    pub(in crate::service) async fn filled(&self, name: &str, value: Bytes) {
-        let (Some(partition), max) = (self.partition(name), self.data_bytes_max()) else { return };
-        // One of a few keys could still be a lock, unless names are so varied that all families are rare.
-        let is_flood =
-            |usage: &Usage| usage.bytes > max && (usage.rank(name, &value) == 0 || usage.rare_bytes > max);
-        if !is_short(&value) && self.with_usage(partition, is_flood) {
-            self.demote(partition, name, Some(value)).await;
-        }
-    }
-
-    /// For partitions that were filled by an older version, or with a higher limit.
-    pub(in crate::service) async fn demote_large_data(&self) {
+    pub(in crate::service) async fn follow_capacity(&self) {
         loop {
-            tokio::time::sleep(PAUSE).await;
-            let max = self.data_bytes_max();
-            let led =
-                (0..self.0.shell.groups().unwrap_or(0)).filter(|group| self.0.shell.leads(GroupId(*group)));
-            for partition in led.map(u32::from).collect::<Vec<_>>() {
-                let keys = self.0.log.keys(partition).filter(|keys| keys.usage().large_data_bytes > max);
-                let Some(names) = keys.map(|keys| keys.largest_data(DEMOTED_AT_ONCE)) else { continue };
-                join_all(names.iter().map(|name| self.demote(partition, name, None))).await;
+            tokio::time::sleep(POLL).await;
+            if let bytes @ 1.. = self.0.shell.report().await.capacity_bytes {
+                self.0.room.capacity_bytes.store(bytes.min(self.0.room.state_bytes_max), Ordering::Relaxed);
             }
         }
     }
 
-    /// The limit of the partition for a key that could be a lock.
-    pub(super) fn lock_bytes_max(&self, partition: u32, name: &str, value: &[u8], may_fill: bool) -> u64 {
-        // A fill needs its room only for a moment.
-        let may_fill = may_fill && !is_short(value);
-        let rank = self.with_usage(partition, |usage| usage.rank(name, value)).max(may_fill.into());
-        self.of_partition(self.0.limits.bytes_max as u64 / 2) / 8 * (8 + rank)
+    /// The keys that use most of the room, if a partition that this member leads is full or almost full.
+    pub(in crate::service) fn filling_pattern(&self) -> Option<String> {
+        let last = *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = last.filter(|(_, at)| clock::now() < *at + WARN_FOR).map(|(partition, _)| partition);
+        let led = (0..self.0.shell.groups()?).filter(|group| self.0.shell.leads(GroupId(*group)));
+        let full = led.map(u32::from).find(|it| self.used_bytes(*it) > self.room_bytes() / 10 * 9);
+        Some(self.0.log.keys(full.or(recent)?)?.largest_pattern())
     }
 
-    /// The limit of a partition for cached data.
-    pub(super) fn data_bytes_max(&self) -> u64 {
-        self.of_partition(self.0.state_bytes_max.min(self.0.limits.bytes_max as u64 / 2)) / 4
+    /// The message of the condition `DurableKeysFull`.
+    pub(in crate::service) fn warning(&self) -> Option<String> {
+        let advice = match self.filling_pattern()?.as_str() {
+            "*" => {
+                "The keys have no common prefix. Add those that may be lost to cache.evictableKeys, or".into()
+            }
+            pattern => format!(
+                "The keys \"{pattern}\" use the most. If they may be lost, add this pattern to cache.evictableKeys. \
+                 Otherwise add it to cache.durableKeys, and"
+            ),
+        };
+        Some(format!("{DURABLE_KEYS_FULL} {advice} increase cache.maxBytes."))
     }
 
-    pub(super) fn has_room_for_data(&self, partition: u32, name: &str, value: &[u8]) -> bool {
-        self.with_usage(partition, |usage| usage.bytes) + size(name, value) <= self.data_bytes_max()
+    /// A client has completed a fill of this key. The key stays durable if the request fails.
+    pub(in crate::service) async fn filled(&self, name: &str, value: Bytes) {
+        if let Some(partition) = self.partition(name).filter(|it| self.is_excess_fill(*it, name, &value)) {
+            let program = Program { demote: Some(Demote { filled: Some(value) }), ..Program::default() };
+            self.update(partition, name, program.encode_to_vec().into()).await;
+        }
     }
 
-    /// The key stays durable if this fails.
-    async fn demote(&self, partition: u32, name: &str, filled: Option<Bytes>) {
-        let program = Program { demote: Some(Demote { filled }), ..Program::default() };
-        self.update(partition, name, program.encode_to_vec().into()).await;
+    /// Whether the key of a fill has not fitted the room, and is evictable.
+    pub(super) fn is_excess_fill(&self, partition: u32, name: &str, value: &[u8]) -> bool {
+        let room = self.room_bytes();
+        // One of a few keys could still be a lock, unless names are so varied that all families are rare.
+        let is_flood = |usage: &Usage| {
+            usage.bytes > room && (usage.rank(name, value) == 0 || usage.rare_bytes > room / 4)
+        };
+        !is_short(value) && self.0.declared.durability(name).is_none() && self.with_usage(partition, is_flood)
+    }
+
+    /// The room of one partition. It leaves half of the capacity to queues and locks.
+    pub(super) fn room_bytes(&self) -> u64 {
+        let capacity = self.0.room.capacity_bytes.load(Ordering::Relaxed);
+        self.of_partition(capacity.min(self.0.limits.bytes_max as u64) / 2)
+    }
+
+    /// The limit of the partition for a key that may use the reserve. A key that `is_preferred` gets a little more.
+    pub(super) fn bytes_with_reserve(
+        &self,
+        partition: u32,
+        name: &str,
+        value: &[u8],
+        is_preferred: bool,
+    ) -> u64 {
+        let half = self.of_partition(self.0.limits.bytes_max as u64 / 2);
+        self.with_usage(partition, |usage| {
+            let rank = usage.rank(name, value).max(is_preferred.into());
+            half + usage.bytes_of_others(name, value).min(half) + half / 8 * rank
+        })
+    }
+
+    /// Whether a new key fits the room. If not, the member warns.
+    pub(super) fn check_room(&self, partition: u32, name: &str, value: &[u8]) -> bool {
+        let fits = self.used_bytes(partition) + size(name, value) <= self.room_bytes();
+        if !fits {
+            self.mark_full(partition);
+        }
+        fits
+    }
+
+    pub(super) fn mark_full(&self, partition: u32) {
+        *self.0.room.last_full.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((partition, clock::now()));
+    }
+
+    fn used_bytes(&self, partition: u32) -> u64 {
+        self.with_usage(partition, |usage| usage.bytes)
     }
 
     fn of_partition(&self, bytes: u64) -> u64 {
         bytes / u64::from(self.0.shell.groups().unwrap_or(1).max(1))
     }
 
-    /// While the usage is not known, nothing is demoted.
+    /// While the usage is not known, the room counts as empty, so that no key becomes evictable.
     fn with_usage<T>(&self, partition: u32, read: impl FnOnce(&Usage) -> T) -> T {
         read(&self.0.log.keys(partition).unwrap_or_default().usage())
     }

@@ -1,7 +1,5 @@
 //! The commands that need no other member.
 
-use std::time::SystemTime;
-
 use bytes::Bytes;
 use quartet_redis::command::{COMMANDS, Command, lowercase, shown, wrong_count};
 use quartet_redis::operation::number;
@@ -22,12 +20,7 @@ impl Session {
                     ["pong".into(), arguments.first().cloned().unwrap_or_default()].map(Reply::Bulk),
                 ));
             }
-            ("time", []) => {
-                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                return Ok(Reply::array(
-                    [now.as_secs(), now.subsec_micros().into()].map(|it| Reply::bulk(it.to_string())),
-                ));
-            }
+            ("time", []) => return Ok(Reply::time()),
             ("ping", []) => return Ok(Reply::Status("PONG".into())),
             ("ping" | "echo", [text]) => return Ok(Reply::Bulk(text.clone())),
             ("hello", _) => return self.hello(arguments),

@@ -41,7 +41,7 @@ impl Dump {
 
 impl Slot {
     /// None if it is none of these steps.
-    pub(crate) fn apply_move(&mut self, arguments: &[Bytes]) -> Option<Result<Reply, Reply>> {
+    pub(crate) fn apply_internal_step(&mut self, arguments: &[Bytes]) -> Option<Result<Reply, Reply>> {
         Some(match (str::from_utf8(arguments.first()?).ok()?, arguments.get(2..)?) {
             (name @ (DUMP | TAKE), []) => {
                 let dump = self.value.clone().map(|value| Dump {
