@@ -7,9 +7,11 @@ use pg_query::NodeEnum;
 use pg_query::protobuf::AStar;
 
 use super::snapshot::{Part, Snapshot, Use};
-use crate::template::Recent;
-use crate::words::{own_effects, words};
-use crate::{Body, Effects, RelationEffects, Schema};
+use crate::code::body::Body;
+use crate::parse::effects::Effects;
+use crate::parse::words::{own_effects, words};
+use crate::plan::template::Recent;
+use crate::schema::database::{RelationEffects, Schema};
 
 const WRITES: [&str; 5] = ["insert", "update", "delete", "merge", "truncate"];
 

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use super::Placements;
 use super::code::Code;
 use super::snapshot::{ForeignKey, Part, Relation, Snapshot, Use};
-use crate::words::words;
-use crate::{Body, Effects, Schema, Sharding};
+use crate::code::body::Body;
+use crate::parse::effects::Effects;
+use crate::parse::words::words;
+use crate::schema::database::Schema;
+use crate::schema::placement::Sharding;
 
 /// DDL that causes one is rejected. A database from before the check may have some.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,10 +14,14 @@ use faults::Survey;
 pub use oids::Oids;
 use snapshot::{Part, Relation, Snapshot};
 
-use crate::routines::{Routines, Source};
-use crate::shape::Column;
-use crate::words::words;
-use crate::{Effects, Placement, Schema, Shape, Table};
+use crate::code::routines::Source;
+use crate::parse::effects::Effects;
+use crate::parse::words::words;
+use crate::plan::template::Templates;
+use crate::schema::database::{Schema, Table};
+use crate::schema::placement::Placement;
+use crate::schema::routines::Routines;
+use crate::schema::shape::{Column, Shape};
 
 /// Creates the functions that describe a database, and one that the defaults in their result call.
 pub const DESCRIBE_SQL: &str = concat!(
@@ -37,7 +41,7 @@ pub struct Catalog {
     pub placements: Placements,
     pub schema: Schema,
     pub faults: Vec<Fault>,
-    pub templates: crate::Templates,
+    pub templates: Templates,
     /// Settings that stored code may change.
     pub settings: BTreeSet<String>,
     /// Stored code reads the time of the transaction.
@@ -124,7 +128,7 @@ impl Catalog {
                 ..schema
             },
             faults,
-            templates: crate::Templates::default(),
+            templates: Templates::default(),
             settings,
             timed,
             oids,

@@ -1,14 +1,13 @@
 //! One shard's description of a database, as `describe.sql` returns it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use quartet_client::sharding::{Settings, bare};
 use quartet_pgwire::{SqlError, SqlState};
 use serde::Deserialize;
 
-use super::Placements;
-use crate::shape::Column;
-use crate::{Hash, KeyType, Method, Placement, Sharding};
+use crate::schema::placement::{Hash, KeyType, Method, Placement, Sharding};
+use crate::schema::shape::Column;
 
 pub const DESCRIBE: &str = "SELECT quartet.describe()";
 
@@ -200,7 +199,7 @@ impl Snapshot {
     }
 
     /// The placements that are stored with the tables.
-    pub fn stored(&self) -> Placements {
+    pub fn stored(&self) -> BTreeMap<u32, Placement> {
         self.relations.iter().filter_map(|relation| Some((relation.oid, relation.placement()?))).collect()
     }
 

@@ -6,7 +6,7 @@ SELECT h.b FROM orders o JOIN home h ON h.k = o.a WHERE o.b > 5
   -- Fetched: SELECT h.b FROM  (SELECT "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o JOIN  (SELECT "k", "b" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b"))  h ON h.k = o.a WHERE o.b > 5
 SELECT 1 FROM orders o JOIN home h ON h.k = o.a WHERE h.k = 7
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "o"."a" FROM "orders" AS "o" WHERE ("a" = 7)
+  -- from each: SELECT "o"."a" FROM "orders" AS "o" WHERE ("o"."a" = 7)
   -- from one: SELECT "h"."k" FROM "home" AS "h" WHERE (h.k = 7)
   -- Fetched: SELECT 1 FROM  (SELECT "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o JOIN  (SELECT "k" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b"))  h ON h.k = o.a WHERE h.k = 7
 SELECT 1 FROM home h LEFT JOIN orders o ON o.a = h.k AND o.b = 1 AND h.b = 2 WHERE o.k IS NULL
@@ -20,7 +20,7 @@ SELECT sum(a) FROM (SELECT a FROM orders ORDER BY b LIMIT 3) AS first
   -- Fetched: SELECT sum(a) FROM ( SELECT c0 AS "a" FROM (SELECT q.c0 FROM ((SELECT * FROM (SELECT a, b AS quartet_0 FROM orders ORDER BY b LIMIT GREATEST(LEAST(3::int8::numeric + COALESCE(0::int8, 0), 9223372036854775807), 0)::int8) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) ORDER BY q.c1 LIMIT 3) AS merged (c0) ) AS first
 SELECT twice(a) FROM orders WHERE random() < 0.5 AND b = 1
   -- primary of [0, 1, 2]
-  -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (b = 1)
+  -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (orders.b = 1)
   -- Fetched: SELECT twice(a) FROM  (SELECT "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE random() < 0.5 AND b = 1
 SELECT row_to_json(o) FROM ONLY public.orders o
   -- any instance of [0, 1, 2]
@@ -39,8 +39,8 @@ UPDATE orders o SET a = h.a FROM home h WHERE h.k = o.b AND h.b = 1
   -- Broadcast: UPDATE orders o SET a = h.a FROM  (SELECT "k", "a", "b" FROM pg_catalog.unnest($1::home[]) AS quartet_rows ("k", "a", "b"))  h WHERE h.k = o.b AND h.b = 1
 DELETE FROM home WHERE k IN (SELECT a FROM orders WHERE b = 1)
   -- primary of [0, 1, 2]
-  -- from each: SELECT "orders"."k", "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (b = 1)
-  -- Fetched: DELETE FROM home WHERE k IN (SELECT a FROM  (SELECT "k", "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE b = 1)
+  -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (orders.b = 1)
+  -- Fetched: DELETE FROM home WHERE k IN (SELECT a FROM  (SELECT "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE b = 1)
 
 -- Fetched rows have no place in a table
 SELECT ctid FROM orders

@@ -2,6 +2,7 @@
 //! `QUARTET_UPDATE=1 cargo test -p quartet-plan` writes the new plans, and `git diff` shows what has changed.
 
 mod database;
+mod stages;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::path::PathBuf;
 use pg_query::{Node, NodeEnum, NodeRef};
 use quartet_pgwire::{Bind, SqlError, Type};
 
-use crate::tree::{Part, walk};
+use crate::parse::tree::{Part, walk};
 use crate::{
     Action, Column, Evaluation, Fetch, Parameters, Route, Schema, Site, Statement, Stored, Strategy, plan,
     read_one, several,
@@ -140,7 +141,7 @@ fn columns(sql: &str) -> Vec<Column> {
     let NodeEnum::SelectStmt(select) = read_one(sql).unwrap().node else { panic!("{sql}") };
     let name = |target: &Node| match &target.node {
         Some(NodeEnum::ResTarget(target)) if !target.name.is_empty() => target.name.clone(),
-        _ => crate::expression::sql(crate::merge::value(target).unwrap()).unwrap(),
+        _ => crate::parse::print::sql(crate::parse::node::value(target).unwrap()).unwrap(),
     };
     select
         .target_list

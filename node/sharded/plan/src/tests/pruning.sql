@@ -57,7 +57,7 @@ MERGE INTO orders o USING (VALUES (11)) AS v (k) ON o.k = v.k WHEN MATCHED THEN 
 SELECT 1 FROM orders WHERE k = 11 LIMIT (SELECT count(*) FROM items)
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT count(*) AS quartet_0 FROM items) AS result
-  -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (k = 11)
+  -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (orders.k = 11)
   -- Fetched: SELECT 1 FROM  (SELECT "k" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11 LIMIT ( SELECT c0 AS "count(*)" FROM (SELECT COALESCE(sum(c0), 0)::int8 FROM ((SELECT * FROM (SELECT count(*) AS quartet_0 FROM items) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) )
 SELECT xmlelement(NAME x, (SELECT max(a) FROM items))
   -- any instance of [0, 1, 2]
@@ -83,3 +83,23 @@ WITH RECURSIVE x AS (TABLE orders), orders AS (SELECT 1) TABLE x
 WITH orders AS (SELECT a AS k FROM orders) SELECT 1 FROM orders WHERE k = 11
   -- any instance of [0, 1, 2]
   -- Rows
+SELECT 1 FROM orders o, countries c JOIN items i (j, x, y) ON j = k WHERE o.k = 11
+  -- any instance of [0, 1, 2]
+  -- from each: SELECT "o"."k" FROM "orders" AS "o" WHERE (o.k = 11)
+  -- from one: SELECT "c"."k" FROM "countries" AS "c"
+  -- from each: SELECT "i".* FROM "items" AS "i"
+  -- Fetched: SELECT 1 FROM  (SELECT "k" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o,  (SELECT "k" FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b"))  c JOIN  pg_catalog.unnest($3::items[])  i (j, x, y) ON j = k WHERE o.k = 11
+SELECT 1 FROM (orders JOIN items USING (k)) AS j (key) WHERE key = 11
+  -- any instance of [1]
+SELECT 1 FROM orders NATURAL FULL JOIN items WHERE k = 11
+  -- any instance of [1]
+SELECT (SELECT count(*) FROM items i (j) WHERE j = k) FROM orders WHERE k = 11
+  -- any instance of [1]
+SELECT (SELECT count(*) FROM items i (j), compiled(1) f WHERE j = k) FROM orders WHERE k = 11
+  -- primary of [0, 1, 2]
+  -- from each: SELECT "i".* FROM "items" AS "i"
+  -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (orders.k = 11)
+  -- Fetched: SELECT (SELECT count(*) FROM  pg_catalog.unnest($1::items[])  i (j), compiled(1) f WHERE j = k) FROM  (SELECT "k" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11
+UPDATE orders o SET k = 22 WHERE k = 21 RETURNING (SELECT a FROM items i WHERE i.k = o.k)
+  -- primary of [0, 1, 2]
+  -- Modify

@@ -48,16 +48,16 @@ SELECT twice(a) FROM orders WHERE k = 11
   -- primary of [1]
 SELECT numbered() FROM orders WHERE k = 11
   -- primary of [0, 1]
-  -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (k = 11)
+  -- from each: SELECT "orders"."k" FROM "orders" AS "orders" WHERE (orders.k = 11)
   -- Fetched: SELECT numbered() FROM  (SELECT "k" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11
 SELECT compiled(a) FROM orders WHERE k = 11
   -- primary of [0, 1]
-  -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders" WHERE (k = 11)
+  -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders" WHERE (orders.k = 11)
   -- Fetched: SELECT compiled(a) FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11
 SELECT ### a FROM orders WHERE k = 11
   -- primary of [0, 1]
-  -- from each: SELECT "orders".* FROM "orders" AS "orders"
-  -- Fetched: SELECT ### a FROM  pg_catalog.unnest($1::orders[]) AS "orders"  WHERE k = 11
+  -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders"
+  -- Fetched: SELECT ### a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k = 11
 SELECT total()
   -- rejected: function total() uses a sharded table, but would see only one shard
 CALL run('SELECT 1')

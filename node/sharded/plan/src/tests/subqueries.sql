@@ -26,22 +26,22 @@ DELETE FROM orders o WHERE NOT EXISTS (SELECT FROM items i WHERE i.k = o.k)
 SELECT a FROM orders WHERE k NOT IN (SELECT k FROM items)
   -- any instance of [0, 1, 2]
   -- from each: SELECT "orders"."k", "orders"."a" FROM "orders" AS "orders"
-  -- from each: SELECT "items"."k", "items"."a" FROM "items" AS "items"
-  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k NOT IN (SELECT k FROM  (SELECT "k", "a" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" )
+  -- from each: SELECT "items"."k" FROM "items" AS "items"
+  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k NOT IN (SELECT k FROM  (SELECT "k" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" )
 SELECT a FROM orders o WHERE EXISTS (SELECT FROM events e WHERE e.k = o.k)
   -- any instance of [0, 1, 2]
   -- from each: SELECT "o"."k", "o"."a" FROM "orders" AS "o"
-  -- from each: SELECT "e"."k", "e"."a" FROM "events" AS "e"
-  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o WHERE EXISTS (SELECT FROM  (SELECT "k", "a" FROM pg_catalog.unnest($2::events[]) AS quartet_rows ("k", "a", "b"))  e WHERE e.k = o.k)
+  -- from each: SELECT "e"."k" FROM "events" AS "e"
+  -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o WHERE EXISTS (SELECT FROM  (SELECT "k" FROM pg_catalog.unnest($2::events[]) AS quartet_rows ("k", "a", "b"))  e WHERE e.k = o.k)
 SELECT count(*) FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY i.k
   -- any instance of [0, 1, 2]
   -- each: SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1
   -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0
 SELECT 1 FROM orders, (SELECT a FROM countries LIMIT 1) c
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "orders"."a" FROM "orders" AS "orders"
+  -- from each: SELECT  FROM "orders" AS "orders"
   -- from one: SELECT "countries"."a" FROM "countries" AS "countries" LIMIT greatest(least((1)::int8::numeric + coalesce((0)::int8, 0), 9223372036854775807), 0)::int8
-  -- Fetched: SELECT 1 FROM  (SELECT "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders" , (SELECT a FROM  (SELECT "a" FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b")) AS "countries"  LIMIT 1) c
+  -- Fetched: SELECT 1 FROM  (SELECT  FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders" , (SELECT a FROM  (SELECT "a" FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b")) AS "countries"  LIMIT 1) c
 
 -- Only the result of a subquery moves
 SELECT EXISTS (SELECT 1 FROM orders)
@@ -59,9 +59,9 @@ SELECT 'orders', count(*) FROM orders UNION ALL SELECT 'none', 0
   -- Fetched:  SELECT 'orders' AS "'orders'", c1 AS "count(*)" FROM (SELECT 'orders', COALESCE(sum(c0), 0)::int8 FROM ((SELECT * FROM (SELECT count(*) AS quartet_0 FROM orders) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0, c1)  UNION ALL SELECT 'none', 0
 SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
   -- any instance of [0, 1, 2]
-  -- from each: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
+  -- from each: SELECT result.* FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
   -- from one: SELECT "h"."k" FROM "home" AS "h"
-  -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) quartet_ ON quartet_.quartet_0 = h.k
+  -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) quartet_ ON quartet_.quartet_0 = h.k
 
 INSERT INTO items SELECT * FROM orders WHERE a > 1 OR b > 1
   -- primary of [0, 1, 2]
@@ -72,4 +72,4 @@ INSERT INTO items (a, k) SELECT count(*), k FROM orders GROUP BY k
 UPDATE orders SET b = (SELECT max(b) FROM items WHERE a = orders.a)
   -- primary of [0, 1, 2]
   -- from each: SELECT "items"."a", "items"."b" FROM "items" AS "items"
-  -- Broadcast: UPDATE orders SET b = (SELECT max(b) FROM  (SELECT "a", "b" FROM pg_catalog.unnest(pg_catalog.jsonb_object_field_text((SELECT pg_catalog.jsonb_object_agg(key, batch) FROM (SELECT "a"::text, quartet.packed(pg_catalog.array_agg(ROW(quartet_rows.*))) FROM pg_catalog.unnest($1::items[]) AS quartet_rows ("k", "a", "b") WHERE "a" IS NOT NULL GROUP BY 1) AS groups (key, batch)), "orders"."a"::text)::items[]) AS quartet_rows ("k", "a", "b")) AS "items"  WHERE a = orders.a)
+  -- Broadcast: UPDATE orders SET b = (SELECT max(b) FROM  (SELECT "a", "b" FROM pg_catalog.unnest(pg_catalog.jsonb_object_field_text((SELECT pg_catalog.jsonb_object_agg(key, batch) FROM (SELECT "a"::text, quartet.packed(pg_catalog.array_agg(ROW(quartet_rows.*))) FROM pg_catalog.unnest($1::items[]) AS quartet_rows ("k", "a", "b") WHERE "a" IS NOT NULL GROUP BY 1) AS groups (key, batch)), orders.a::text)::items[]) AS quartet_rows ("k", "a", "b")) AS "items"  WHERE a = orders.a)

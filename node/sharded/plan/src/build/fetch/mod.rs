@@ -1,0 +1,150 @@
+//! The plan for any statement that needs rows of several shards in one place.
+//!
+//! Each shard returns the needed rows of all tables, and the results of the subqueries that it can compute, with one
+//! query, so that they come from one snapshot. The statement then runs with these rows in their places. They are in
+//! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
+
+mod decorrelate;
+mod grouping;
+mod index;
+mod mentions;
+mod pushdown;
+mod subqueries;
+mod tables;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use pg_query::NodeRef;
+use quartet_pgwire::SqlError;
+
+use mentions::{Mentions, listed_tables, written_path};
+
+use crate::bind::binder::bind;
+use crate::bind::bound::Bound;
+use crate::build::moved::{Carrier, Column, Stored, weighted};
+use crate::parse::expression::multi_shard_error;
+use crate::parse::statement::{Statement, read_one};
+use crate::schema::database::Schema;
+
+/// Planning begins again after each subquery that has become a join.
+const JOINS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Fetch {
+    /// The plan is valid only if there are none. Add these queries to [`Site::described`], and plan again.
+    pub undescribed: Vec<String>,
+    pub sources: Vec<Source>,
+    /// The statement with one more parameter for each carrier.
+    pub sql: String,
+    /// Quoted names of the tables that it updates or deletes from.
+    pub changed: Vec<String>,
+}
+
+/// The rows for one mention of a table, or for a subquery.
+#[derive(Debug)]
+pub struct Source {
+    /// False if the first of the statement's shards has all rows.
+    pub is_sharded: bool,
+    pub carriers: Vec<Carrier>,
+    /// An item for each column of the table, NULL if it is not needed.
+    values: Vec<String>,
+    /// From FROM to the end of the query.
+    rest: String,
+}
+
+/// Where and how the statement will run.
+#[derive(Clone, Copy)]
+pub struct Site<'a> {
+    /// The number of the statement's own parameters.
+    pub parameters: usize,
+    /// It runs on shard 0 with the snapshot of the fetched rows, so it can read the tables there itself.
+    pub sees_first_shard: bool,
+    /// Names of the session's temporary relations.
+    pub temporary: &'a BTreeSet<String>,
+    /// The columns of queries, as PostgreSQL describes them.
+    pub described: &'a HashMap<String, Vec<Column>>,
+    /// The array type in which values of a type can move.
+    pub array_of: &'a (dyn Fn(u32) -> Option<u32> + Sync),
+    /// For each source, once the rows have been fetched.
+    pub stored: &'a [Stored],
+}
+
+/// The making of a [`Fetch`] for one text of the statement.
+struct Fetcher<'a> {
+    schema: &'a Schema,
+    statement: &'a Statement,
+    bound: &'a Bound<'a>,
+    site: Site<'a>,
+    mentions: Mentions<'a>,
+    fetch: Fetch,
+}
+
+impl Fetcher<'_> {
+    /// The number of a source's first parameter, and where its rows are.
+    fn place_of(&self, source: usize) -> (usize, Stored) {
+        let used: usize = self.fetch.sources[..source].iter().map(|source| source.carriers.len()).sum();
+        (self.site.parameters + used + 1, self.site.stored.get(source).copied().unwrap_or_default())
+    }
+}
+
+impl Fetch {
+    pub fn new(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
+        let (mut text, mut joins) = (text.to_owned(), 0);
+        loop {
+            let statement = &read_one(&text)?;
+            let bound = &statement.depth.with_stack(|| bind(schema, statement, Some(site.temporary)));
+            let mut fetcher = Fetcher {
+                schema,
+                statement,
+                bound,
+                site,
+                mentions: Mentions::of(&text),
+                fetch: Self::default(),
+            };
+            if let Some(better) =
+                statement.depth.with_stack(|| fetcher.add_subqueries()).filter(|_| joins < JOINS_MAX)
+            {
+                (text, joins) = (better, joins + 1);
+                continue;
+            }
+            statement.depth.with_stack(|| fetcher.add_tables())?;
+            if fetcher.place_of(fetcher.fetch.sources.len()).0 > usize::from(u16::MAX) {
+                return Err(multi_shard_error("this number of parameters"));
+            }
+            let queries = bound.queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::InsertStmt(_))));
+            let changed =
+                queries.filter_map(|it| Some(written_path(bound.table(it.target?)?.range))).collect();
+            return Ok(Self { changed, sql: fetcher.mentions.edited(), ..fetcher.fetch });
+        }
+    }
+
+    /// The query for a shard. Each of its rows has the index of a source, and one row of that. `None` if it has none.
+    pub fn query(&self, is_first: bool) -> Option<String> {
+        let own = self.sources.iter().enumerate().filter(|(_, source)| source.is_sharded || is_first);
+        let query = |(at, Source { values, rest, .. }): (usize, &Source)| {
+            format!("(SELECT {at}, pg_catalog.record_send(ROW({})) {rest})", values.join(", "))
+        };
+        let query = own.map(query).collect::<Vec<_>>().join(" UNION ALL ");
+        (!query.is_empty()).then(|| format!("SELECT {}", weighted(&query)))
+    }
+}
+
+impl Source {
+    /// For EXPLAIN.
+    pub fn shown(&self) -> String {
+        let needed = self.values.iter().filter(|value| !value.starts_with("CAST(NULL"));
+        format!("SELECT {} {}", needed.cloned().collect::<Vec<_>>().join(", "), self.rest)
+    }
+}
+
+/// Replaces views with their queries, which are given by the views' names.
+pub fn inline(text: &str, queries: &BTreeMap<String, String>) -> Result<String, SqlError> {
+    let (statement, schema, mut mentions) = (read_one(text)?, Schema::default(), Mentions::of(text));
+    let bound = statement.depth.with_stack(|| bind(&schema, &statement, None));
+    for (relation, table) in statement.depth.with_stack(|| listed_tables(&statement, &bound))? {
+        if let Some(query) = queries.get(&table.range.relname) {
+            mentions.replace(table.range, &bound.relations[relation].uses, &format!("({query})"))?;
+        }
+    }
+    Ok(mentions.edited())
+}

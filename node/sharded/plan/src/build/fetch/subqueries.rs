@@ -1,0 +1,132 @@
+//! Finds the largest subqueries that the shards can compute, so that only their results move.
+
+use std::collections::HashMap;
+
+use pg_query::protobuf::a_const::Val;
+use pg_query::protobuf::{SelectStmt, SubLinkType};
+use pg_query::{Node, NodeEnum, NodeRef};
+use postgres_protocol::escape::escape_identifier;
+
+use super::{Fetcher, Source, decorrelate};
+use crate::bind::binder::bind;
+use crate::bind::bound::{Bound, QueryId};
+use crate::build::merge::Merge;
+use crate::build::moved::{Carrier, Column};
+use crate::parse::effects::Effects;
+use crate::parse::expression::{check, is_random, only_reads};
+use crate::parse::print::sql;
+use crate::parse::statement::{Statement, read_one};
+use crate::parse::tree::{Part, walk};
+use crate::route::local::{Proof, Rest};
+use crate::schema::database::Schema;
+
+/// Each costs some requests. The tables of further ones are fetched.
+const SUBQUERIES_MAX: usize = 64;
+
+impl<'a> Fetcher<'a> {
+    /// Makes them sources. Returns a better text of the statement if it finds one: planning must then begin again.
+    pub(super) fn add_subqueries(&mut self) -> Option<String> {
+        let Self { schema, statement, bound, .. } = *self;
+        if !may_have_parts(schema, statement) {
+            return None;
+        }
+        let (proof, mut compared) = (Proof::new(schema, bound), HashMap::<String, String>::new());
+        let selects = bound.queries.iter().enumerate().filter_map(|(id, it)| Some((id, it, it.select()?)));
+        for (id, query, select) in selects.filter(|(_, it, _)| !it.from.is_empty()).take(SUBQUERIES_MAX) {
+            let Some((_, rest)) = proof.query(id) else {
+                let joined = decorrelate::as_join(bound, &statement.scan, select);
+                if let Some(text) = joined
+                    .and_then(|sql| Some(self.mentions.text_with(self.mentions.of_query(select)?, &sql)))
+                {
+                    return Some(text);
+                }
+                continue;
+            };
+            let Some(span) = self.mentions.of_query(select) else { continue };
+            let (text, waiting) = (&self.mentions.text[span.clone()], self.fetch.undescribed.len());
+            // Equal expressions stay equal only if they read the same parameters. Random results cannot be shared.
+            let identity =
+                query.is_compared.then(|| self.mentions.identity(bound, id, span.clone())).flatten();
+            let identity = identity.map(|it| format!("{:?} {it}", query.link));
+            let sql = match (rest, identity.as_ref().and_then(|it| compared.get(it))) {
+                _ if query.is_compared && statement.scan.functions.iter().any(|it| is_random(it)) => continue,
+                (_, Some(sql)) => Some(sql.clone()),
+                (Rest::Nothing, _) if query.link == Some(SubLinkType::ExistsSublink) => {
+                    self.add_first_row(text)
+                }
+                (Rest::Nothing, _) if only_filters(select) => continue,
+                _ => self.add_result(text, bound, id, rest),
+            };
+            compared.extend(identity.zip(sql.clone()));
+            if sql.is_some() || self.fetch.undescribed.len() > waiting {
+                self.mentions.replace_query(span, sql.unwrap_or_default());
+            }
+        }
+        None
+    }
+
+    fn add_first_row(&mut self, query: &str) -> Option<String> {
+        let first = read_one(&format!("SELECT true FROM ({query}) AS tested LIMIT 1")).ok()?;
+        self.add_result(&first.text, &bind(self.schema, &first, None), 0, Rest::Order)
+    }
+
+    /// Returns the query that reads the result.
+    fn add_result(&mut self, text: &str, bound: &Bound<'_>, query: QueryId, rest: Rest) -> Option<String> {
+        let (merge, site) = (Merge::new(bound, query, rest).ok()?, self.site);
+        let output = self.columns_of(text)?;
+        let partial = merge.partial(output).ok()?;
+        let columns = self.columns_of(&partial)?;
+        let carrier =
+            |it: &Column| Some(Carrier::Column { element: it.oid, array: (site.array_of)(it.oid)? });
+        let carriers = columns.iter().map(carrier).collect::<Option<_>>()?;
+        let (parameter, stored) = self.place_of(self.fetch.sources.len());
+        let combined = merge.combined(output, columns, parameter, stored).ok()?;
+        let (mut list, mut inner) = (Vec::new(), Vec::new());
+        for (at, column) in output.iter().enumerate() {
+            inner.push(format!("c{at}"));
+            // UNION and INSERT give a literal the type that they need.
+            let value = match bound.queries[query].output(at)?.value.filter(|it| is_untyped(it)) {
+                Some(literal) => sql(literal).ok()?,
+                None => format!("c{at}"),
+            };
+            list.push(format!("{value} AS {}", escape_identifier(&column.name)));
+        }
+        let rest = format!("FROM ({partial}) AS result");
+        self.fetch.sources.push(Source { is_sharded: true, carriers, values: vec!["result.*".into()], rest });
+        Some(format!(" SELECT {} FROM ({combined}) AS merged ({}) ", list.join(", "), inner.join(", ")))
+    }
+
+    fn columns_of(&mut self, query: &str) -> Option<&'a [Column]> {
+        let columns = self.site.described.get(query).map(Vec::as_slice);
+        self.fetch.undescribed.extend(columns.is_none().then(|| query.to_owned()));
+        columns
+    }
+}
+
+/// A result that has moved has lost its locks, the domains and lengths of its types, and the strength of COLLATE.
+fn may_have_parts(schema: &Schema, statement: &Statement) -> bool {
+    let (scan, mut sees_types) = (&statement.scan, false);
+    let is_plain = scan.functions.iter().all(|name| only_reads(name));
+    walk(&statement.node, |part| match part {
+        Part::Node(NodeRef::IntoClause(_) | NodeRef::CollateClause(_)) => sees_types = true,
+        Part::Listed(table) if !is_plain => {
+            sees_types |=
+                schema.shapes.get(&table.relname).is_some_and(|it| it.columns.iter().any(|it| it.domain));
+        }
+        _ => {}
+    });
+    !sees_types && !scan.locks && schema.implied(scan) == Effects::default()
+}
+
+/// Its table is fetched with the same conditions, and its list is computed only for rows that are used.
+fn only_filters(select: &SelectStmt) -> bool {
+    matches!(&select.from_clause[..], [Node { node: Some(NodeEnum::RangeVar(_)) }])
+        && select.with_clause.is_none()
+        && select.group_clause.is_empty()
+        && select.distinct_clause.is_empty()
+        && select.target_list.iter().chain(select.where_clause.as_deref()).all(|it| check(it).is_ok())
+}
+
+fn is_untyped(node: &Node) -> bool {
+    matches!(&node.node, Some(NodeEnum::AConst(it)) if matches!(it.val, None | Some(Val::Sval(_))))
+}

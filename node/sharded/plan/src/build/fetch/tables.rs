@@ -1,0 +1,115 @@
+//! Makes a source of each table that the statement cannot read in place.
+
+use std::collections::HashMap;
+
+use postgres_protocol::escape::escape_identifier;
+use quartet_pgwire::SqlError;
+
+use super::grouping::keep_dependencies;
+use super::index::Index;
+use super::mentions::{listed_tables, written_path};
+use super::pushdown::{Findings, findings};
+use super::{Fetcher, Source};
+use crate::bind::bound::{BoundTable, Relation, RelationId, Uses};
+use crate::build::moved::Carrier;
+use crate::parse::effects::Effects;
+use crate::parse::expression::multi_shard_error;
+use crate::schema::database::Location;
+use crate::schema::shape::Column;
+
+impl Fetcher<'_> {
+    pub(super) fn add_tables(&mut self) -> Result<(), SqlError> {
+        let Self { schema, statement, bound, site, .. } = *self;
+        // A shard would run the code of an operator or a cast a second time.
+        let findings = if schema.implied(&statement.scan) == Effects::default() {
+            findings(bound)
+        } else {
+            HashMap::new()
+        };
+        let mut tables = listed_tables(statement, bound)?;
+        if statement.scan.locks
+            && !matches!(tables[..], [(only, _)] if self.locks_while_fetching(only, findings.get(&only)))
+        {
+            return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
+        }
+        tables.retain(|(_, table)| match table.location {
+            _ if self.mentions.is_replaced(table.range.location) => false,
+            Location::Sharded(_) => true,
+            Location::Catalog => false,
+            Location::Reference | Location::FirstShard => {
+                !site.sees_first_shard && !site.temporary.contains(&table.range.relname)
+            }
+        });
+        let fetched: Vec<RelationId> = tables.iter().map(|(relation, _)| *relation).collect();
+        let packed = keep_dependencies(bound, &statement.scan, &fetched, &mut self.mentions)?;
+        let mut compared = HashMap::new();
+        for (relation, table) in tables {
+            let Relation { query, uses, .. } = &bound.relations[relation];
+            let (source, next) = (source(table, uses, findings.get(&relation)), self.fetch.sources.len());
+            // Equal expressions stay equal only if they read the same parameters.
+            let at = if bound.queries[*query].is_compared {
+                *compared.entry(source.shown()).or_insert(next)
+            } else {
+                next
+            };
+            self.fetch.sources.extend((at == next).then_some(source));
+            let item = self.item(relation, table, at, packed.get(&relation));
+            self.mentions.replace(table.range, uses, &item)?;
+        }
+        Ok(())
+    }
+
+    /// Only a query on one table is certain to need exactly the rows that are fetched.
+    fn locks_while_fetching(&self, table: RelationId, found: Option<&Findings>) -> bool {
+        matches!(&self.statement.node, pg_query::NodeEnum::SelectStmt(it) if !it.locking_clause.is_empty())
+            && self.bound.queries[0].from == [table]
+            && found.is_some_and(|found| !found.first_rows.is_empty())
+    }
+
+    /// The item of FROM that reads the table's rows from a source. `packed` names a column for the text of each row.
+    fn item(
+        &self,
+        relation: RelationId,
+        table: BoundTable<'_>,
+        source: usize,
+        packed: Option<&String>,
+    ) -> String {
+        let ((parameter, stored), uses) = (self.place_of(source), &self.bound.relations[relation].uses);
+        let Some(shape) = table.shape else { return stored.table(&written_path(table.range), parameter) };
+        let by_key = Index::of(self.bound, relation).and_then(|index| index.table(shape, parameter, stored));
+        let rows = by_key.unwrap_or_else(|| stored.table(&shape.path, parameter));
+        // FOR UPDATE OF can name a subquery, but no function.
+        if uses.is_whole && !self.statement.scan.locks && packed.is_none() {
+            return rows;
+        }
+        let needed =
+            shape.columns.iter().enumerate().filter(|(at, _)| uses.is_whole || uses.columns.contains(at));
+        let mut list: Vec<String> = needed.map(|(_, column)| escape_identifier(&column.name)).collect();
+        list.extend(packed.map(|name| format!("quartet.packed(ARRAY[ROW(quartet_rows.*)]) AS {name}")));
+        format!("(SELECT {} FROM {})", list.join(", "), shape.named(&rows))
+    }
+}
+
+fn source(table: BoundTable<'_>, uses: &Uses, found: Option<&Findings>) -> Source {
+    let (alias, path) = (escape_identifier(table.alias()), written_path(table.range));
+    let value = |(at, column): (usize, &Column)| {
+        // A domain may reject NULL.
+        if uses.columns.contains(&at) || column.domain {
+            format!("{alias}.{}", escape_identifier(&column.name))
+        } else {
+            column.cast_sql("NULL")
+        }
+    };
+    let values = match table.shape {
+        Some(shape) if !uses.is_whole => shape.columns.iter().enumerate().map(value).collect(),
+        _ => vec![format!("{alias}.*")],
+    };
+    let from = format!("FROM {}{path} AS {alias}", if table.range.inh { "" } else { "ONLY " });
+    let rest = match found {
+        None => from,
+        Some(found) if found.conditions.is_empty() => from + &found.first_rows,
+        Some(found) => format!("{from} WHERE ({}){}", found.conditions.join(") AND ("), found.first_rows),
+    };
+    let carriers = vec![Carrier::Rows(table.shape.map_or(path, |shape| shape.path.clone()))];
+    Source { is_sharded: matches!(table.location, Location::Sharded(_)), carriers, values, rest }
+}

@@ -1,0 +1,9 @@
+//! Runs the stages for each kind of statement.
+
+pub(crate) mod copy;
+mod definition;
+mod foreign_key;
+mod lookup;
+pub(crate) mod strategy;
+pub(crate) mod template;
+pub(crate) mod view;
