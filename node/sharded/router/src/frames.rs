@@ -90,6 +90,23 @@ impl<R: AsyncRead + Unpin, T: From<u8>> Frames<R, T> {
         }
     }
 
+    /// Whether such a message is among the next ones that have arrived. They stay unread.
+    pub(crate) fn has_unread(&mut self, is_wanted: impl Fn(T, &[u8]) -> bool) -> bool {
+        while self.buffer.len() < READ_MAX
+            && matches!(unconstrained(self.fill()).now_or_never(), Some(Ok(true)))
+        {}
+        let mut rest = &self.buffer[..];
+        while let [tag, a, b, c, d, ..] = *rest
+            && let Some(body) = length([a, b, c, d], self.limit).ok().and_then(|length| rest.get(5..=length))
+        {
+            if is_wanted(tag.into(), body) {
+                return true;
+            }
+            rest = &rest[5 + body.len()..];
+        }
+        false
+    }
+
     /// Returns false if the connection was closed. Received data is buffered.
     pub(crate) fn is_open(&mut self) -> bool {
         loop {

@@ -19,7 +19,7 @@ impl Instance {
         while message.has_remaining() && self.failure.is_none() && !was_broken {
             tokio::select! {
                 biased;
-                frame = self.frames.next() => {
+                frame = self.incoming.next() => {
                     let frame = frame?.ok_or(std::io::ErrorKind::UnexpectedEof)?;
                     match frame.tag {
                         Backend::ErrorResponse => self.failure = Some(QueryError::Postgres(frame.body)),

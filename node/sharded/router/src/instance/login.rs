@@ -14,7 +14,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Instance, QueryError};
-use crate::frames::Frames;
 use crate::interrupts::Interrupts;
 use crate::topology::{Target, Topology};
 
@@ -72,9 +71,8 @@ impl Instance {
         let mut instance = Self {
             target: target.clone(),
             topology: topology.clone(),
-            frames: Frames::new(reader),
+            incoming: super::Incoming::new(reader, peer, target.clone()).into(),
             writer,
-            peer,
             process: (0, 0),
             parameters: Vec::new(),
             notices: Vec::new(),
@@ -94,7 +92,6 @@ impl Instance {
             broken: false,
             has_defined: false,
         };
-        instance.frames.trust();
         let mut hello = BytesMut::new();
         let options = credentials.options.iter().map(|(name, value)| (&name[..], &value[..]));
         frontend::startup_message([("user", &credentials.user[..])].into_iter().chain(options), &mut hello)?;

@@ -5,6 +5,7 @@
 mod begin;
 mod copy;
 mod error;
+mod incoming;
 mod login;
 
 use std::collections::HashSet;
@@ -16,15 +17,15 @@ use std::time::{Duration, Instant};
 use begin::Begin;
 use bytes::{Bytes, BytesMut};
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
+pub(crate) use incoming::Incoming;
 pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, field_of};
-use quartet_security::{Mode, Peer, ReadHalf, WriteHalf};
+use quartet_security::WriteHalf;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::frames::Frames;
 use crate::interrupts::Interrupts;
 use crate::topology::{Role, Target, Topology};
 
@@ -38,9 +39,8 @@ const NOTICES_LIMIT: usize = 1000;
 pub(crate) struct Instance {
     pub(crate) target: Target,
     pub(crate) topology: Topology,
-    frames: Frames<ReadHalf, Backend>,
+    pub(crate) incoming: Arc<Incoming>,
     writer: WriteHalf,
-    peer: Peer,
     /// The ID and the secret of the server process.
     pub(crate) process: (u32, u32),
     /// Settings that PostgreSQL has reported.
@@ -177,6 +177,13 @@ impl Instance {
         self.writer.shutdown().await.ok();
     }
 
+    /// Cancels a running statement without waiting for its end. The connection must not be used again.
+    pub(crate) async fn cancel_statement(&mut self) {
+        if self.unread > 0 && self.is_open() {
+            timeout(CANCEL_TIMEOUT, cancel(&self.target.address, self.process)).await.ok();
+        }
+    }
+
     async fn next(&mut self) -> io::Result<Frame> {
         let frame = self.receive().await;
         self.broken |= frame.is_err();
@@ -184,7 +191,7 @@ impl Instance {
     }
 
     async fn receive(&mut self) -> io::Result<Frame> {
-        if let Some(frame) = self.frames.buffered()? {
+        if let Some(frame) = self.incoming.buffered()? {
             return Ok(frame);
         }
         let lost = async {
@@ -203,7 +210,7 @@ impl Instance {
             }
             tokio::select! {
                 biased;
-                frame = self.frames.next() => return frame?.ok_or_else(|| {
+                frame = self.incoming.next() => return frame?.ok_or_else(|| {
                     io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} closed the connection", self.target.address))
                 }),
                 lost = &mut lost => return Err(lost),
@@ -263,12 +270,11 @@ impl Instance {
 
     /// Whether the connection is still open, as far as this side knows.
     pub(crate) fn is_open(&mut self) -> bool {
-        !self.broken && self.frames.is_open()
+        !self.broken && self.incoming.is_open()
     }
 
-    /// Whether it is from before TLS was turned on. The instance will close it.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.peer == Peer::Plain && self.topology.security.mode() >= Mode::Connect
+        self.incoming.is_outdated(&self.topology.security)
     }
 
     /// Whether an unused connection can be used again.

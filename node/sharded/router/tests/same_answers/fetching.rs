@@ -5,7 +5,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use crate::fixture::Cluster;
 use crate::sessions::{ids, refused, run, test};
 
-async fn lines(client: &Client, sql: &str) -> Vec<String> {
+pub(crate) async fn lines(client: &Client, sql: &str) -> Vec<String> {
     let messages = client.simple_query(sql).await.unwrap();
     let first = |message| match message {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),

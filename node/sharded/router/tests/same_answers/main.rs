@@ -2,6 +2,8 @@
 
 // With cfg(test), clippy treats the functions in these modules as tests.
 #[cfg(test)]
+mod backends;
+#[cfg(test)]
 mod fetching;
 #[cfg(test)]
 mod fixture;
@@ -21,6 +23,8 @@ mod parts;
 mod pool;
 #[cfg(test)]
 mod requests;
+#[cfg(test)]
+mod scopes;
 #[cfg(test)]
 mod sessions;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Generated queries whose joins, subqueries, groups and windows may or may not follow the key.
 //!
-//! `QUARTET_SEED` and `QUARTET_QUERIES` choose other ones, and their number.
+//! `QUARTET_SEED` and `QUARTET_QUERIES` choose other ones, and their number. `QUARTET_DATABASE` is the URL of an empty
+//! database with the rules of `fixture.rs`, to test another build of the router.
 
 use crate::fixture::{Cluster, Server, shared};
 use crate::sessions::run;
@@ -156,30 +157,57 @@ impl Generator {
 
 #[test]
 fn generated_subqueries_give_the_result_of_one_server() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let mut generator = Generator(fastrand::Rng::with_seed(number("QUARTET_SEED", 0)));
+    let mut generator = Generator(seeded());
+    let schema = TABLES.map(|name| generator.table(name)).concat() + VIEWS;
+    compare_generated(&schema, false, || generator.statement());
+}
+
+fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
+pub(crate) fn seeded() -> fastrand::Rng {
+    fastrand::Rng::with_seed(number("QUARTET_SEED", 0))
+}
+
+/// `is_rough`: statements that PostgreSQL rejects are skipped, and the order of the rows counts.
+pub(crate) fn compare_generated(schema: &str, is_rough: bool, mut statement: impl FnMut() -> String) {
     shared().block_on(async {
         let (server, cluster) = (Server::start(), Cluster::start().await);
-        let clients = [server.client("postgres").await, cluster.client().await];
-        let schema = TABLES.map(|name| generator.table(name)).concat() + VIEWS + "; SET jit = off";
+        let mut clients = [server.client("postgres").await, cluster.client().await];
+        if let Ok(url) = std::env::var("QUARTET_DATABASE") {
+            let connection;
+            (clients[1], connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+            tokio::spawn(connection);
+        }
         for client in &clients {
-            run(client, &schema).await;
+            run(client, &format!("{schema}; SET jit = off")).await;
         }
-        let mut wrong = Vec::new();
-        for _ in 0..number("QUARTET_QUERIES", 300) {
+        let (mut wrong, mut left) =
+            (Vec::new(), number("QUARTET_QUERIES", quartet_test_support::sized(300, 3000)));
+        for attempt in 0..left * 20 {
             let (sql, isolation) =
-                (generator.statement(), generator.pick(&["READ COMMITTED", "REPEATABLE READ"]));
-            let mut answers = Vec::new();
-            for client in &clients {
-                run(client, &format!("BEGIN ISOLATION LEVEL {isolation}")).await;
-                answers.push(simple(client, &sql).await.sorted(false));
+                (statement(), if attempt % 2 == 0 { "READ COMMITTED" } else { "REPEATABLE READ" });
+            let ask = async |client| {
+                let answer = simple(client, &format!("BEGIN ISOLATION LEVEL {isolation}; {sql}")).await;
                 run(client, "ROLLBACK").await;
+                answer.sorted(is_rough)
+            };
+            let expected = ask(&clients[0]).await;
+            let is_invalid = matches!(expected, Answer::Error(_));
+            if is_invalid && is_rough {
+                continue;
             }
-
-            if matches!(answers[0], Answer::Error(_)) || answers[0] != answers[1] {
-                wrong.push(format!("{sql}\n  {isolation}: {answers:?}"));
+            let found = ask(&clients[1]).await;
+            if is_invalid || found != expected {
+                wrong.push(format!("{sql}\n  {isolation}: {expected:?}\n  the router: {found:?}"));
+            }
+            left -= 1;
+            if left == 0 {
+                break;
             }
         }
+        assert_eq!(left, 0, "too few statements are valid");
         wrong.sort_by_key(String::len);
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong[..wrong.len().min(8)].join("\n"));
     });

@@ -62,9 +62,8 @@ fn begin_needs_no_request_of_its_own_and_nothing_runs_if_it_fails() {
         run(&client, "INSERT INTO data VALUES (1), (9)").await;
         for (keys, expected) in [(&[2][..], 2), (&[3, 8], 6)] {
             relay.requests.store(0, SeqCst);
-            run(&client, "BEGIN").await;
-            for key in keys {
-                run(&client, &format!("INSERT INTO data VALUES ({key})")).await;
+            for (begin, key) in ["BEGIN;", ""].iter().zip(keys) {
+                run(&client, &format!("{begin} INSERT INTO data VALUES ({key})")).await;
             }
             run(&client, "COMMIT").await;
             assert_eq!(relay.requests.load(SeqCst), expected);
@@ -73,9 +72,8 @@ fn begin_needs_no_request_of_its_own_and_nothing_runs_if_it_fails() {
         for write in
             ["DELETE FROM data WHERE id = 1", "DELETE FROM data", "INSERT INTO data VALUES (7, now())"]
         {
-            run(&client, "BEGIN").await;
             relay.spoils_begin.store(true, SeqCst);
-            assert_eq!(refused(&client, write).await, "40001", "{write}");
+            assert_eq!(refused(&client, &format!("BEGIN; {write}")).await, "40001", "{write}");
             run(&client, "COMMIT").await;
             assert_eq!(ids(&client).await, [1, 2, 3, 8, 9], "{write}");
         }

@@ -325,8 +325,8 @@ fn a_commit_that_fails_on_one_shard_is_an_error() {
         )
         .await;
         let lost = client.batch_execute("COMMIT").await.unwrap_err();
-        assert_ne!(code(&lost), "none");
-        assert!(ids(&client).await.is_empty(), "nothing was committed anywhere");
+        assert!(lost.is_closed() || code(&lost) == "57P01", "{lost:?}");
+        assert!(ids(&cluster.client().await).await.is_empty(), "nothing was committed anywhere");
     });
 }
 

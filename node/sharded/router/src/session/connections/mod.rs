@@ -3,6 +3,7 @@
 mod defaults;
 pub(super) mod settings;
 mod sharing;
+mod termination;
 
 use std::collections::HashMap;
 use std::io;
@@ -10,11 +11,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::sharding::Source;
-use quartet_pgwire::SqlState;
+use quartet_pgwire::{SqlError, SqlState};
 
 use self::defaults::Defaults;
 use self::settings::{SessionSettings, check_parameters, locks_lost};
 use self::sharing::{Leftovers, reset_sql};
+use self::termination::Termination;
 use super::context::Context;
 use crate::instance::{Credentials, Instance, QueryError};
 use crate::pool::{LoginId, Pooled, Slot, Usage};
@@ -52,6 +54,7 @@ impl Connection {
 pub(super) struct Connections {
     context: Arc<Context>,
     pub(super) settings: SessionSettings,
+    pub(super) termination: Arc<Termination>,
     leftovers: Leftovers,
     /// WAL position of the client's last write to each shard. It reads only from replicas that have reached it.
     written: HashMap<u16, u64>,
@@ -67,6 +70,7 @@ pub(super) struct Connections {
 impl Connections {
     pub(super) fn new(context: Arc<Context>, application_name: Option<String>) -> Self {
         Self {
+            termination: Arc::new(Termination::new(context.clone())),
             context,
             settings: SessionSettings::new(application_name),
             leftovers: Leftovers::default(),
@@ -84,6 +88,7 @@ impl Connections {
             self.written = (0..context.router.shards.count()).map(|shard| (shard, u64::MAX)).collect();
         }
         self.context = context;
+        self.publish_processes();
     }
 
     fn position(&self, connection: Connection) -> Option<usize> {
@@ -132,14 +137,30 @@ impl Connections {
         !instance.is_ok_and(|instance| instance.is_open() && instance.topology.has_role(&instance.target))
     }
 
-    pub(super) async fn until_lost(&mut self, shard: u16) {
-        while !self.is_lost(shard) {
+    /// Runs while the session waits for its client. Fails if its advisory locks are lost. From the time `due` on, it
+    /// returns as soon as it has a connection.
+    pub(super) async fn until_connected(&mut self, due: Option<Instant>) -> Result<(), SqlError> {
+        if let Some(due) = due {
+            tokio::time::sleep_until(due.into()).await;
+            // The first statement reports an error.
+            if self.all().any(|it| it.is_busy())
+                || Box::pin(self.connection(self.context.any_shard(), Access::Write)).await.is_ok()
+            {
+                return Ok(());
+            }
+        }
+        if !self.settings.holds_locks {
+            return std::future::pending().await;
+        }
+        while !self.is_lost(self.context.home()) {
             tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
         }
+        self.check_terminated().await.and(Err(locks_lost()))
     }
 
     /// Returns a connection with the session's settings. It must not be in a transaction.
     pub(super) async fn connection(&mut self, shard: u16, access: Access) -> Result<Connection, QueryError> {
+        self.check_terminated().await?;
         self.context.handle.interrupts.check()?;
         if access == Access::Read && self.context.direct.is_none() {
             for target in self.replicas(shard) {
@@ -259,7 +280,7 @@ impl Connections {
 
     async fn open_connection(&mut self, target: &Target) -> Result<Box<Pooled>, QueryError> {
         let open = self.context.router.pool.make_room(target);
-        let mut instance = self.log_in(target, &self.context.credentials).await?;
+        let mut instance = log_in(&self.context, target, &self.context.credentials).await?;
         let current = Defaults::read(&mut instance).await?;
         let own = self.defaults.get_or_insert_with(|| current.clone());
         if *own != current {
@@ -271,7 +292,7 @@ impl Connections {
                     &mut *self.context.router.shards.at("postgres", target).await?,
                 )
                 .await?;
-            instance = self.log_in(target, &login).await?;
+            instance = log_in(&self.context, target, &login).await?;
         }
         check_parameters(&instance.parameters)?;
         instance.interrupts = self.context.handle.interrupts.clone();
@@ -291,22 +312,13 @@ impl Connections {
         self.slot = None;
     }
 
-    /// For the detection of deadlocks.
+    /// Lets the checks for deadlocks and for termination see the connections.
     fn publish_processes(&mut self) {
+        self.termination.follow(&self.context, self.held.iter().map(|it| &it.instance));
         let primaries = self.held.iter().map(|it| &it.instance).filter(|it| it.target.role == Role::Primary);
         let mut activity = self.context.handle.activity();
         activity.backends.clear();
         activity.backends.extend(primaries.map(|it| (it.target.shard, it.process.0)));
-    }
-
-    /// As on one server, a session outlives a change of its password.
-    async fn log_in(&self, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
-        let shards = &self.context.router.shards;
-        let connected = Instance::connect(target, &shards.topology, login).await;
-        let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
-        let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
-        let Some(password) = current.filter(|it| *it != login.password) else { return connected };
-        Instance::connect(target, &shards.topology, &Credentials { password, ..login.clone() }).await
     }
 
     /// For `readYourWrites`: records the WAL position that a replica must reach before this client reads from it.
@@ -318,4 +330,14 @@ impl Connections {
         let position = position.await.ok().and_then(|position| position.parse().ok());
         self.written.insert(connection.shard, position.unwrap_or(u64::MAX));
     }
+}
+
+/// As on one server, a session outlives a change of its password.
+async fn log_in(context: &Context, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
+    let shards = &context.router.shards;
+    let connected = Instance::connect(target, &shards.topology, login).await;
+    let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
+    let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
+    let Some(password) = current.filter(|it| *it != login.password) else { return connected };
+    Instance::connect(target, &shards.topology, &Credentials { password, ..login.clone() }).await
 }

@@ -176,14 +176,14 @@ impl Executor<'_> {
         if let Some(known) =
             known.filter(|(known, _)| prepared.is_from_template || Arc::ptr_eq(known, &catalog))
         {
-            let is_first = self.transaction.first_participant().is_none();
+            let is_first = !self.transaction.has_used_shard();
             self.transaction.connections.note_plan(statement, &known.0, &known.1, is_first);
             return Ok(known);
         }
         let catalog = self.catalog_for(statement).await?;
         let planned = (catalog.clone(), Arc::new(plan::plan(&catalog.schema, statement)?));
         *prepared.plan.lock().unwrap_or_else(PoisonError::into_inner) = Some(planned.clone());
-        let is_first = self.transaction.first_participant().is_none();
+        let is_first = !self.transaction.has_used_shard();
         self.transaction.connections.note_plan(statement, &planned.0, &planned.1, is_first);
         Ok(planned)
     }

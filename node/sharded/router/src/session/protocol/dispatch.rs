@@ -20,6 +20,7 @@ impl Session {
         bind: &Bind,
         describe: Describe,
     ) -> Result<String, QueryError> {
+        self.transaction.connections.check_terminated().await?;
         let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
         if let Some(statement) = &prepared.statement {
             self.transaction.connections.note_statement(statement);

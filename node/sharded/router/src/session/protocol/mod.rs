@@ -63,7 +63,14 @@ pub(crate) async fn serve(
     stops: watch::Receiver<u32>,
 ) {
     let ended = match Box::pin(startup::start_session(router, stream, direct, slot.is_some())).await {
-        Ok(Some(session)) => Box::pin(session.run(stops)).await,
+        Ok(Some(session)) => {
+            let termination = session.transaction.connections.termination.clone();
+            tokio::select! {
+                biased;
+                ended = Box::pin(session.run(stops)) => ended,
+                () = termination.watch() => Ok(None),
+            }
+        }
         Ok(None) => Ok(None),
         Err(error) => Err(error),
     };
@@ -93,22 +100,29 @@ impl Session {
     async fn run(mut self, mut stops: watch::Receiver<u32>) -> io::Result<Option<Client>> {
         let _client = Counted::new(&self.context.router.metrics.clients);
         let mut stop = std::pin::pin!(stopped(&mut stops));
+        let termination = self.transaction.connections.termination.clone();
         let last = loop {
             if let Some(error) = self.transaction.take_fatal_error() {
                 break error;
             }
-            let (is_idle, holds_locks) =
-                (!self.transaction.is_open(), self.transaction.connections.settings.holds_locks);
+            let (is_idle, clock_due) = (!self.transaction.is_open(), self.transaction.clock_due());
             let can_give_way = is_idle && self.transaction.connections.become_idle();
             self.leave(can_give_way);
             let (context, may_end) = (&self.context, is_idle && self.may_end_with_move());
-            let (home, kept_until) =
-                (self.context.home(), self.transaction.connections.kept_for_currval_until());
+            let kept_until = self.transaction.connections.kept_for_currval_until();
             let is_outdated = can_give_way && self.transaction.connections.all().any(|it| it.is_outdated());
             let wanted = context.router.until_wanted(kept_until, is_outdated);
             let frame = tokio::select! {
                 biased;
-                () = self.transaction.connections.until_lost(home), if holds_locks => break locks_lost(),
+                error = termination.found() => break error,
+                connected = self.transaction.connections.until_connected(clock_due) => {
+                    if let Err(error) = connected {
+                        break error;
+                    }
+                    // The first statement reports an error.
+                    Box::pin(self.transaction.start_clock()).await.ok();
+                    continue;
+                }
                 () = &mut stop, if is_idle => {
                     break SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection because the router is shutting down");
                 }
@@ -233,6 +247,7 @@ impl Session {
 
     /// Sends an error to the client. The current transaction has then failed. Returns errors that end the session.
     async fn fail(&mut self, error: QueryError) -> Result<(), QueryError> {
+        self.transaction.connections.check_terminated().await?;
         let home = self.context.home();
         if self.transaction.connections.settings.holds_locks && self.transaction.connections.is_lost(home) {
             return Err(locks_lost().into());

@@ -1,5 +1,6 @@
 //! The start and the end of transactions, and their savepoints.
 
+mod clock;
 pub(super) mod cursors;
 mod listen;
 pub(super) mod participants;
@@ -8,6 +9,7 @@ mod status;
 mod tenant;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use quartet_pgwire::{Field, Frame, SqlError, SqlState, field_of};
 use quartet_plan::catalog::Catalog;
@@ -73,6 +75,10 @@ struct Open {
     has_queried: bool,
     /// The connection whose `now()` counts, and that time once another shard has needed it.
     clock: Option<(Connection, Option<String>)>,
+    /// When it began, until the router tries to begin it on a shard without a statement.
+    untimed_since: Option<Instant>,
+    /// The connection on which that has succeeded. It becomes the clock.
+    begun_on: Option<Connection>,
     changes: Changes,
     /// Trigger functions of reference tables, if it has changed one.
     copied_triggers: Vec<String>,
@@ -164,6 +170,8 @@ impl Transaction {
             has_snapshot: false,
             has_queried: false,
             clock: None,
+            untimed_since: Some(Instant::now()),
+            begun_on: None,
             changes: Changes::default(),
             copied_triggers: Vec::new(),
             catalog: None,
@@ -237,6 +245,10 @@ impl Transaction {
                 "ROLLBACK"
             }
         };
+        // After AND CHAIN, an error would hide that the last transaction has ended. The first statement reports it.
+        self.start_only_clock()
+            .await
+            .or_else(|error| if *step == Step::Begin { Err(error) } else { Ok(()) })?;
         Ok(tag.to_owned())
     }
 

@@ -72,7 +72,7 @@ impl Transaction {
             participant.is_used |= connections.contains(&participant.connection);
         }
         if let Some(first) = connections.first() {
-            transaction.clock.get_or_insert((*first, None));
+            transaction.clock.get_or_insert((transaction.begun_on.unwrap_or(*first), None));
         }
         let is_alone = transaction.is_single_statement() && shards.len() == 1;
         if needs.snapshot && !is_alone {

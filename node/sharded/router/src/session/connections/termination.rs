@@ -1,0 +1,99 @@
+//! Ends a session when `pg_terminate_backend` has ended one of its server processes.
+//!
+//! A server that shuts down sends the same error, and a session outlives that. So the router checks that the server is
+//! still running and accepts clients.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quartet_pgwire::{SqlError, SqlState};
+use tokio::sync::{SetOnce, watch};
+
+use super::Connections;
+use crate::instance::{Incoming, Instance, QueryError};
+use crate::interrupts::Interrupt;
+use crate::session::context::Context;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A terminated session has this many intervals to send its error. Its client may have stopped reading.
+const LAST_INTERVALS: usize = 25;
+
+pub(in crate::session) struct Termination {
+    /// The connections that the session holds.
+    held: watch::Sender<(Arc<Context>, Vec<Weak<Incoming>>)>,
+    is_found: SetOnce<()>,
+}
+
+impl Termination {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { held: watch::Sender::new((context, Vec::new())), is_found: SetOnce::new() }
+    }
+
+    pub(super) fn follow<'a>(&self, context: &Arc<Context>, instances: impl Iterator<Item = &'a Instance>) {
+        self.held.send_modify(|held| {
+            held.0.clone_from(context);
+            held.1.clear();
+            held.1.extend(instances.map(|it| Arc::downgrade(&it.incoming)));
+        });
+    }
+
+    /// Runs beside the session, in its task. Cancels its statements once it is terminated, and returns if it does not end.
+    pub(in crate::session) async fn watch(&self) {
+        let mut held = self.held.subscribe();
+        while !self.is_found.initialized() {
+            held.wait_for(|(_, connections)| !connections.is_empty()).await.ok();
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            Box::pin(self.look()).await;
+        }
+        for _ in 0..LAST_INTERVALS {
+            held.borrow().0.handle.interrupts.raise(Interrupt::Canceled);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    pub(in crate::session) async fn found(&self) -> SqlError {
+        self.is_found.wait().await;
+        SqlError::fatal(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
+    }
+
+    async fn look(&self) {
+        let (context, connections) = self.held.borrow().clone();
+        for connection in connections {
+            if let Some(connection) = connection.upgrade().filter(|it| it.has_ended())
+                && *connection.was_terminated.get_or_init(|| has_ended_alone(&context, &connection)).await
+            {
+                self.is_found.set(()).ok();
+            }
+        }
+    }
+}
+
+impl Connections {
+    /// Fails if the session has been terminated. Its statements on the other shards are then canceled.
+    pub(in crate::session) async fn check_terminated(&mut self) -> Result<(), SqlError> {
+        if self.all().any(|it| it.incoming.has_ended()) {
+            Box::pin(self.termination.look()).await;
+        }
+        if !self.termination.is_found.initialized() {
+            return Ok(());
+        }
+        for mut pooled in std::mem::take(&mut self.held) {
+            Box::pin(pooled.instance.cancel_statement()).await;
+        }
+        Err(self.termination.found().await)
+    }
+}
+
+async fn has_ended_alone(context: &Context, connection: &Incoming) -> bool {
+    let (shards, age) = (&context.router.shards, connection.opened.elapsed().as_secs_f64());
+    if !shards.topology.has_role(&connection.target) || connection.is_outdated(&shards.topology.security) {
+        return false;
+    }
+    let sql = format!("SELECT pg_catalog.now() - pg_catalog.pg_postmaster_start_time() > '{age:.3} s'");
+    match super::log_in(context, &connection.target, &context.credentials).await {
+        Ok(mut instance) => instance.value(&sql).await.is_ok_and(|is_same_server| is_same_server == "t"),
+        // The server runs, but the user may not log in any more. A move closes a database with a limit of connections.
+        Err(error @ QueryError::Postgres(_)) => error.code() != SqlState::TOO_MANY_CONNECTIONS,
+        Err(_) => false,
+    }
+}
