@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quartet_client::galera::{Settings, passwords};
+use quartet_client::galera::{Consistency, Settings, passwords};
 use quartet_supervise::files::{self, FileError};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -47,6 +47,17 @@ impl Inputs {
 /// The current inputs, updated whenever they change.
 pub fn follow(settings: PathBuf, passwords: PathBuf) -> Result<watch::Receiver<Inputs>, FileError> {
     files::follow(move || read(&settings, &passwords))
+}
+
+/// The file is beside the settings. An older operator does not write it.
+pub(crate) fn follow_consistency(settings: &Path) -> Result<watch::Receiver<Consistency>, FileError> {
+    let path = settings.with_file_name(Consistency::FILE);
+    files::follow(move || match files::json(&path) {
+        Err(FileError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+            Ok(Consistency::default())
+        }
+        read => read,
+    })
 }
 
 fn read(settings: &Path, folder: &Path) -> Result<Inputs, FileError> {

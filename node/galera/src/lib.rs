@@ -12,6 +12,7 @@
 //! | [`server`] | MariaDB's process, configuration and status |
 //! | [`peers`] | polls the other members, and detects dead servers |
 //! | [`compare`] | finds tables whose rows differ between members |
+//! | `unreplicated` | events, sequences and failed statements, which Galera does not keep equal |
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
 //! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
@@ -37,6 +38,7 @@ pub mod schema;
 pub mod server;
 pub mod service;
 mod tls;
+mod unreplicated;
 pub mod volume;
 
 pub use options::Options;

@@ -3,6 +3,7 @@
 //! A peer's server is dead if its manager reports that no server runs, or reports a new run. It is also dead if the
 //! pod's address refuses connections to both the manager and the server, twice in a row. A timeout proves nothing.
 
+pub(crate) mod requests;
 mod state;
 
 use std::collections::BTreeMap;
@@ -211,10 +212,7 @@ impl Peers {
 }
 
 /// None if the body is cut off, too large or invalid.
-pub(crate) async fn read_json<T: DeserializeOwned>(
-    mut answer: reqwest::Response,
-    bytes_max: usize,
-) -> Option<T> {
+async fn read_json<T: DeserializeOwned>(mut answer: reqwest::Response, bytes_max: usize) -> Option<T> {
     let mut body = Vec::new();
     while let Some(chunk) = answer.chunk().await.ok()? {
         if body.len() + chunk.len() > bytes_max {

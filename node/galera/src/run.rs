@@ -16,9 +16,13 @@ use crate::inputs;
 use crate::manager::{Manager, Parts};
 use crate::options::Options;
 use crate::peers::Peers;
+use crate::peers::requests::PeerClient;
 use crate::proxies::Proxies;
 use crate::server::Children;
+use crate::server::config::SOCKET;
 use crate::server::installed::{Installed, Version, refusal};
+use crate::server::sql::Sql;
+use crate::unreplicated::Unreplicated;
 use crate::volume::{Volume, VolumeError};
 use crate::{admin, service, tls};
 
@@ -48,6 +52,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let http = Bounded::bind(options.http, CONNECTIONS_MAX).await?.with_tls(&security, Port::Members);
     let operators = OperatorPort::bind(options.admin, options.admin_token_file.clone(), &security).await?;
     let inputs = inputs::follow(options.settings.clone(), options.passwords.clone())?;
+    let consistency = inputs::follow_consistency(&options.settings)?;
     let volume = Arc::new(Volume::open(&options.data)?);
     let (identity, history) = (volume.identity()?, volume.history()?);
     let children = Children::default();
@@ -93,13 +98,28 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         commands: commanded,
         stops,
     });
-    let comparison = Comparison::new(Arc::clone(&options), peers.clone(), published.clone());
-    let comparing = tokio::spawn(comparison.map_err(RunError::Client)?.run(findings));
+    let client = PeerClient::new(&options, peers.clone()).map_err(RunError::Client)?;
+    let manager = manager.with_repairs(consistency.clone(), client.clone());
+    let sql = Sql::new(&options.run_dir.join(SOCKET));
+    let members = Unreplicated { options: Arc::clone(&options), sql, client, published: published.clone() };
+    let Unreplicated { sql, client, .. } = members.clone();
+    let comparison = Comparison {
+        sql,
+        client,
+        volume: Arc::clone(&volume),
+        settings: consistency,
+        published: published.clone(),
+    };
+    let (comparing, repairing) =
+        (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run()));
+    let for_members =
+        members.router(Arc::clone(&volume)).merge(compare::router(&options, Arc::clone(&volume)));
     let (applied, revision) = watch::channel(String::new());
-    let archiver = Archiver::new(&options, volume, published.clone());
+    let archiver = Archiver::new(members.clone(), volume);
     let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
     let backups = options.backups.routes(Databases {
         archiver,
+        members,
         options: Arc::clone(&options),
         children: children.clone(),
         version,
@@ -107,13 +127,13 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         commands: commands.clone(),
     });
     let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups);
-    let service = service::router(published, proxies, security.clone()).merge(compare::router(&options));
+    let service = service::router(published, proxies, security.clone()).merge(for_members);
     let serving =
         [operators.serve_with(admin, move || revision.borrow().clone()), Server::start(http, service)];
     let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
-    for task in [reaping, certificates, comparing].into_iter().chain(archiving) {
+    for task in [reaping, certificates, comparing, repairing].into_iter().chain(archiving) {
         task.abort();
     }
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;

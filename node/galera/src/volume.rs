@@ -80,6 +80,7 @@ const FOUNDING: &str = "founding";
 const JOINING: &str = "joining.json";
 const BEGINNING: &str = "beginning.json";
 const HISTORY: &str = "history.json";
+const COPY: &str = "copy.json";
 const EXPELLED: &str = "expelled";
 /// Name prefix of an empty directory that every SST removes before it replaces data, and an IST does not. So it shows
 /// whether data was replaced, even if the SST's own traces are gone. mariabackup's script clears the data directory
@@ -130,6 +131,21 @@ impl Volume {
         };
         self.write(IDENTITY, &identity)?;
         Ok(identity)
+    }
+
+    /// Gives the volume a new incarnation, after a resync.
+    pub(crate) fn renew_identity(&self) -> Result<Identity, VolumeError> {
+        let identity = Identity { incarnation: Uuid::new_v4(), held_data: true };
+        self.write(IDENTITY, &identity).map(|()| identity)
+    }
+
+    /// An ID that changes with each full copy that this member receives.
+    pub(crate) fn last_copy(&self) -> Result<Uuid, VolumeError> {
+        Ok(self.read(COPY)?.unwrap_or_default())
+    }
+
+    pub(crate) fn note_copy(&self) -> Result<(), VolumeError> {
+        self.write(COPY, &Uuid::new_v4())
     }
 
     /// This member is creating the cluster, and its server has not been part of a Primary component yet.
@@ -287,7 +303,8 @@ impl Volume {
         remove(&self.data, name)
     }
 
-    fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, VolumeError> {
+    /// Reads a file of the manager.
+    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, VolumeError> {
         let path = self.manager.join(name);
         match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
@@ -298,7 +315,7 @@ impl Volume {
         }
     }
 
-    fn write(&self, name: &str, value: &impl Serialize) -> Result<(), VolumeError> {
+    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> Result<(), VolumeError> {
         let text = serde_json::to_vec(value)
             .map_err(|source| VolumeError::Unreadable { path: self.manager.join(name), source })?;
         write_atomically(&self.manager, name, &text)

@@ -35,7 +35,7 @@ pub(super) struct Shape {
 pub(super) struct Spec {
     pub(super) init_sql: &'static str,
     pub(super) users: &'static [&'static str],
-    /// Of all users.
+    /// The password of all users.
     pub(super) password: &'static str,
     pub(super) revision: u64,
 }
@@ -116,7 +116,7 @@ impl Cluster {
             format!("ssl://{address}:4567;socket.ssl=YES;{}", files.replace("RUN", run.to_str().unwrap()))
         };
         let config = format!(
-            "bind_address = {address}\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
+            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
              ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n"
         );
         let mut command = Command::new("unshare");
@@ -207,7 +207,7 @@ impl Cluster {
         assert_eq!(schema.faults, []);
     }
 
-    /// With all privileges.
+    /// Connects with all privileges.
     pub(super) async fn connect_as_manager(&self, member: usize) -> Conn {
         let socket = self.folder().join(format!("{member}.run")).join(SOCKET);
         Conn::new(OptsBuilder::default().socket(socket.to_str()).user(Some("mysql"))).await.unwrap()

@@ -8,6 +8,10 @@ mod compared;
 mod listed;
 mod member;
 #[cfg(feature = "long")]
+mod migrations;
+#[cfg(feature = "long")]
+mod repairs;
+#[cfg(feature = "long")]
 mod to_a_time;
 #[cfg(feature = "long")]
 mod upgrade;

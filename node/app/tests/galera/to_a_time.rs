@@ -129,27 +129,34 @@ async fn a_column_of_random_values_is_restored_from_a_new_backup() {
     Box::pin(life.restore_all()).await;
 }
 
-struct Life {
+pub(super) struct Life {
     shape: Shape,
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     proxy: FaultyBucket,
     server: Server,
-    target: Target,
-    random: fastrand::Rng,
+    pub(super) target: Target,
+    pub(super) random: fastrand::Rng,
     states: Vec<(Timestamp, State)>,
 }
 
 /// Checksums and definitions.
-type State = (Tables, Vec<String>);
+pub(super) type State = (Tables, Vec<String>);
 
 /// Clients on all members. Each ends with its connection, and returns the acknowledged rows of `journal`.
-struct Load {
+pub(super) struct Load {
     clients: JoinSet<Vec<u64>>,
     is_over: Arc<AtomicBool>,
 }
 
+impl Load {
+    pub(super) async fn stop(self) -> Vec<u64> {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.clients.join_all().await.concat()
+    }
+}
+
 impl Life {
-    async fn begin(members: usize) -> Self {
+    pub(super) async fn begin(members: usize) -> Self {
         let (mut random, server) = (random(), Server::start().await);
         let shape =
             Shape { members, sst: if random.bool() { "rsync" } else { "mariabackup" }, tls: Mode::Off };
@@ -169,29 +176,34 @@ impl Life {
         Self { shape, cluster, proxy, server, target, random, states: Vec::new() }
     }
 
-    async fn connect(&self, member: usize) -> Conn {
+    pub(super) async fn connect(&self, member: usize) -> Conn {
         self.cluster.reaches(member, MemberState::Synced).await;
+        // A donor closes idle connections, also for some seconds after the copy.
+        until("the member keeps its clients", async || {
+            self.cluster.report(member).await.filter(|it| !it.draining)
+        })
+        .await;
         until("a connection", async || self.cluster.connect(member, "app", OLD.password).await.ok()).await
     }
 
-    async fn synced(&self) {
+    pub(super) async fn synced(&self) {
         for member in 0..self.shape.members {
             self.cluster.reaches(member, MemberState::Synced).await;
         }
     }
 
-    async fn writer(&self) -> usize {
+    pub(super) async fn writer(&self) -> usize {
         let mut members = (0..self.shape.members).cycle();
         let writer = async || self.cluster.report(members.next()?).await.filter(|it| it.writes);
         until("a member is the writer", writer).await.ordinal.into()
     }
 
-    async fn archive(&self) -> Option<Archive> {
+    pub(super) async fn archive(&self) -> Option<Archive> {
         Some(self.cluster.admin(self.writer().await).backups().await.ok()?.archive)
     }
 
     /// Returns after some writes.
-    async fn load(&mut self) -> Load {
+    pub(super) async fn load(&mut self) -> Load {
         self.synced().await;
         let mut load = Load { clients: JoinSet::new(), is_over: Arc::default() };
         for member in (0..self.shape.members).cycle().take(4) {
@@ -233,8 +245,7 @@ impl Life {
     /// Changes the schema, and records the state with a time that can be restored.
     async fn remember(&mut self, load: Load) {
         self.synced().await;
-        load.is_over.store(true, Ordering::Relaxed);
-        load.clients.join_all().await;
+        load.stop().await;
         let (number, member) = (self.states.len().to_string(), self.random.usize(..self.shape.members));
         let mut connection = self.connect(member).await;
         connection.query_drop("SET wsrep_sync_wait = 15").await.unwrap();
@@ -242,8 +253,15 @@ impl Life {
             connection.query_drop(change.replace('#', &number)).await.expect(change);
         }
         let mut manager = self.cluster.connect_as_manager(member).await;
-        let account = "CREATE USER u# IDENTIFIED BY 'x'; GRANT SELECT ON shop.c# TO u#; CREATE TABLE other.t# (id SERIAL)";
+        let account = "CREATE USER u# IDENTIFIED BY 'x'; GRANT SELECT ON shop.c# TO u#";
         manager.query_drop(account.replace('#', &number)).await.unwrap();
+        self.record(member).await;
+    }
+
+    /// Records this member's state with a time that can be restored.
+    pub(super) async fn record(&mut self, member: usize) {
+        let (number, mut manager) = (self.states.len(), self.cluster.connect_as_manager(member).await);
+        manager.query_drop(format!("CREATE TABLE other.t{number} (id SERIAL)")).await.unwrap();
         let state = state(&self.cluster, member).await;
         // The second point from now has its cut after these writes.
         let mut time = Timestamp::now();
@@ -259,7 +277,8 @@ impl Life {
         self.states.push((time, state));
     }
 
-    async fn restore_all(mut self) {
+    /// Returns the last restored cluster.
+    pub(super) async fn restore_all(mut self) -> Cluster {
         self.cluster.crash();
         let last = self.states.len() - 1;
         for (number, (time, wanted)) in self.states.iter().enumerate() {
@@ -287,7 +306,11 @@ impl Life {
             cluster.settle().await;
             assert_eq!(&state(&cluster, 0).await, wanted, "state {number} at {time}");
             assert!(cluster.connect(0, "app", OLD.password).await.is_err());
+            if number == last {
+                return cluster;
+            }
         }
+        unreachable!("no state was recorded")
     }
 }
 
@@ -308,17 +331,19 @@ async fn write(mut connection: Conn, mut random: fastrand::Rng, is_over: Arc<Ato
     acknowledged
 }
 
-async fn state(cluster: &Cluster, member: usize) -> State {
+pub(super) async fn state(cluster: &Cluster, member: usize) -> State {
     const TABLES: &str = "SELECT CONCAT('shop.', TABLE_NAME) FROM information_schema.TABLES \
         WHERE TABLE_SCHEMA = 'shop' AND TABLE_TYPE = 'BASE TABLE' ORDER BY 1";
     const DEFINITIONS: [&str; 5] = [
-        "TABLE_NAME, COLUMN_NAME, COLUMN_DEFAULT, COLLATION_NAME) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA",
+        "TABLE_NAME, COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, COLUMN_KEY, COLUMN_DEFAULT, COLLATION_NAME) \
+         FROM information_schema.COLUMNS WHERE TABLE_SCHEMA",
         "TABLE_NAME, DEFINER) FROM information_schema.VIEWS WHERE TABLE_SCHEMA",
         "name, definer) FROM mysql.proc WHERE db",
         "name, definer) FROM mysql.event WHERE db",
         "User, Table_name) FROM mysql.tables_priv WHERE Db",
     ];
     let (mut connection, mut definitions) = (cluster.connect_as_manager(member).await, Vec::<String>::new());
+    connection.query_drop("SET wsrep_sync_wait = 15").await.unwrap();
     for query in DEFINITIONS {
         let found: Vec<String> =
             connection.query(format!("SELECT CONCAT_WS(' ', {query} = 'shop' ORDER BY 1")).await.unwrap();

@@ -25,6 +25,8 @@ use crate::server::config::SST_USER;
 use crate::server::installed::{Version, VersionError};
 use crate::server::status::Status;
 use crate::server::{CONFIG, Children};
+use crate::unreplicated::Unreplicated;
+use crate::unreplicated::sequences::Reservation;
 use archive::{Archiver, Point, Store};
 use program::Program;
 
@@ -35,6 +37,7 @@ const PART: &str = "mbstream";
 pub(crate) struct Databases {
     pub(crate) options: Arc<Options>,
     pub(crate) archiver: Option<Arc<Archiver>>,
+    pub(crate) members: Unreplicated,
     pub(crate) children: Children,
     pub(crate) version: Result<Version, VersionError>,
     pub(crate) published: watch::Receiver<Arc<Published>>,
@@ -48,8 +51,10 @@ struct Details {
     version: String,
     /// The last transaction in the backup. None if this release of `mariadb-backup` does not report it.
     position: Option<Position>,
-    /// Where the archive continues it.
+    /// The restore point at which the archive continues the backup.
     point: Option<Point>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sequences: Vec<Reservation>,
 }
 
 #[async_trait]
@@ -78,12 +83,13 @@ impl Source for Databases {
         let ((position, place), (), ()) = tokio::try_join!(program.wait(), pumping, backup.part(PART, from))?;
         let mut point = None;
         if let Some((archiver, place)) = self.archiver.as_ref().zip(place) {
-            // It is still a backup. The writer reports that no archive follows it.
+            // A backup without a restore point is still usable. The writer reports that no archive follows it.
             let completed = archiver.complete(backup, place, &version).await;
             point =
                 completed.inspect_err(|error| tracing::warn!(%error, "the backup has no restore point")).ok();
         }
-        Ok(json!(Details { version, position, point }))
+        let sequences = self.members.all_reservations().await;
+        Ok(json!(Details { version, position, point, sequences }))
     }
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {

@@ -8,7 +8,7 @@ use quartet_client::galera::Position;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
 
-use super::archive::{Place, logs};
+use super::archive::{LogPosition, logs};
 use crate::server::Children;
 
 const LINE_BYTES_MAX: u64 = 400;
@@ -36,7 +36,7 @@ impl<'a> Program<'a> {
     }
 
     /// Waits for its exit. Returns the position of a backup, and its place in the binary log, if it reported them.
-    pub(super) async fn wait(mut self) -> Result<(Option<Position>, Option<Place>), Error> {
+    pub(super) async fn wait(mut self) -> Result<(Option<Position>, Option<LogPosition>), Error> {
         let messages = Messages::read(self.child.stderr.take()).await;
         match self.children.wait(&mut self.child).await {
             Ok(status) if status.success() => Ok((messages.position, messages.place)),
@@ -49,7 +49,7 @@ impl<'a> Program<'a> {
 #[derive(Default)]
 struct Messages {
     position: Option<Position>,
-    place: Option<Place>,
+    place: Option<LogPosition>,
     redo_lost: bool,
     first_errors: Vec<String>,
     last: VecDeque<String>,
@@ -78,7 +78,7 @@ impl Messages {
             let mut quoted = rest.split('\'');
             let (file, offset) =
                 (quoted.next().and_then(logs::number), quoted.nth(1).and_then(|it| it.parse().ok()));
-            self.place = file.zip(offset).map(|(file, offset)| Place { file, offset });
+            self.place = file.zip(offset).map(|(file, offset)| LogPosition { file, offset });
         }
         self.redo_lost |= line.contains(REDO_LOST);
         if has_word("error") || has_word("failed") {

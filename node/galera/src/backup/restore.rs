@@ -17,9 +17,10 @@ use crate::options::Options;
 use crate::schema::restored;
 use crate::server::installed::Version;
 use crate::server::{self, CONFIG, Children};
+use crate::unreplicated::sequences::Reservations;
 use crate::volume::{Restored, Volume, VolumeError};
 
-/// For the redo log of the default size, and temporary tables. The backup contains neither.
+/// Room for the redo log of the default size, and temporary tables. The backup contains neither.
 const SERVER_FILES_BYTES: u64 = 128 << 20;
 /// The files that describe the backup. A state transfer would mistake them for its own.
 const DESCRIPTIONS: [&str; 4] = ["xtrabackup_", "mariadb_backup_", "donor_galera_info", "backup-my.cnf"];
@@ -33,7 +34,9 @@ pub(crate) async fn restore(
 ) -> Position {
     let attempt = |backup: Reader, chosen: Chosen| async move {
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
-        let Details { version, position, point } = details(backup.manifest(), version)?;
+        let Details { version, position, point, sequences } = details(backup.manifest(), version)?;
+        let mut reserved = Reservations::default();
+        reserved.add(sequences);
         tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");
         on_volume(volume, |volume| volume.note_restored(Restored::Partly).and_then(|()| volume.clear()))
             .await?;
@@ -44,9 +47,11 @@ pub(crate) async fn restore(
             let unknown = || Error::new(format!("{until} is no restore point of this backup"));
             let (first, until) = point.zip(until.parse().ok()).ok_or_else(unknown)?;
             let store = Store::new(backup.cluster(), &version);
-            Replay { volume, children, run: &options.run_dir }.run(&backup, &store, first, until).await?;
+            Replay { volume, children, run: &options.run_dir }
+                .run(&backup, &store, first, until, &mut reserved)
+                .await?;
         }
-        hand_over(children, &options.run_dir, settings).await?;
+        run_script(children, &options.run_dir, restored::script(settings) + &reserved.script()).await?;
         let cluster = Uuid::new_v4();
         on_volume(volume, move |volume| {
             let path = volume.data();
@@ -101,10 +106,10 @@ async fn prepare(children: &Children, data: &Path) -> Result<(), Error> {
     Program::spawn(children, command.stdin(Stdio::null()).stdout(Stdio::null()))?.wait().await.map(drop)
 }
 
-/// Runs [`restored::script`] in a server that has no network and no Galera.
-async fn hand_over(children: &Children, run: &Path, settings: &Settings) -> Result<(), Error> {
+/// Runs SQL in a server that has no network and no Galera.
+async fn run_script(children: &Children, run: &Path, script: String) -> Result<(), Error> {
     let path = run.join("restored.sql");
-    let script = fs::write(&path, restored::script(settings)).and_then(|()| fs::File::open(&path));
+    let script = fs::write(&path, script).and_then(|()| fs::File::open(&path));
     let script = script.map_err(|error| Error::caused(format!("cannot write {}", path.display()), &error))?;
     let mut command = Command::new(server::PROGRAM);
     command.arg(format!("--defaults-file={}", run.join(CONFIG).display()));

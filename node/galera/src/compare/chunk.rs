@@ -26,6 +26,9 @@ const TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, \
     AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'quartet')";
 const COLUMNS: &str = "SELECT COLUMN_NAME, DATA_TYPE FROM information_schema.COLUMNS \
     WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND IS_GENERATED = 'NEVER' ORDER BY ORDINAL_POSITION";
+/// Settings of a session, such as `old_mode`, can give a column another type on one member.
+const DEFINITION: &str = "SELECT BIT_XOR(CRC32(CONCAT_WS(',', ORDINAL_POSITION, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, \
+    CHARACTER_SET_NAME))) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
 const KEY: &str = "SELECT COLUMN_NAME, SUB_PART IS NULL AND COLLATION <=> 'A' FROM information_schema.STATISTICS \
     WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX";
 
@@ -60,6 +63,16 @@ pub(super) struct Chunk {
     pub(super) checksums: BTreeSet<u64>,
     /// The last row, if more may follow.
     pub(super) last: Option<RowKey>,
+    /// None from a member of an earlier release.
+    pub(super) definition: Option<Definition>,
+}
+
+/// The names and types of a table's columns.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Definition {
+    /// The version of MariaDB. Another version may print the same types differently.
+    pub(super) server: (u16, u16, u16),
+    pub(super) checksum: u64,
 }
 
 pub(super) async fn tables(sql: &Sql) -> Result<Definitions, SqlError> {
@@ -70,7 +83,7 @@ pub(super) async fn tables(sql: &Sql) -> Result<Definitions, SqlError> {
     Ok(tables?.into_iter().collect())
 }
 
-/// A table that does not exist has no rows.
+/// A table that does not exist has no rows and no columns.
 pub(super) async fn read(sql: &Sql, request: &ChunkRequest) -> Result<Chunk, SqlError> {
     let mut connection = connect(sql).await?;
     let chunk = within(TIMEOUT, select(&mut connection, request)).await;
@@ -87,10 +100,13 @@ async fn connect(sql: &Sql) -> Result<Conn, SqlError> {
 async fn select(connection: &mut Conn, request: &ChunkRequest) -> Result<Chunk, Error> {
     let (Table { database, name }, limit) = (&request.table, request.rows.min(ROWS_MAX));
     let table = format!("{}.{}", identifier(database), identifier(name));
+    let server = connection.server_version();
     // The lock on the definition lasts until the end of the transaction.
     connection.query_drop("START TRANSACTION READ ONLY").await?;
     match connection.query_drop(format!("SELECT 1 FROM {table} LIMIT 0")).await {
-        Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => return Ok(Chunk::default()),
+        Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => {
+            return Ok(Chunk { definition: Some(Definition { server, checksum: 0 }), ..Chunk::default() });
+        }
         opened => opened?,
     }
     let columns: Vec<(String, String)> = connection.exec(COLUMNS, (database, name)).await?;
@@ -125,7 +141,9 @@ async fn select(connection: &mut Conn, request: &ChunkRequest) -> Result<Chunk, 
     }
     let last = rows.last().filter(|_| !key.is_empty() && rows.len() == usize::from(limit));
     let last = last.map(|row| (1..=key.len()).map(|column| value(row, column)).collect()).transpose()?;
-    Ok(Chunk { checksums, last })
+    let checksum = connection.exec_first(DEFINITION, (database, name)).await?;
+    let definition = checksum.map(|checksum| Definition { server, checksum });
+    Ok(Chunk { checksums, last, definition })
 }
 
 fn value<T: FromValue>(row: &Row, column: usize) -> Result<T, Error> {

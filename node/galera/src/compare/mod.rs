@@ -4,16 +4,14 @@
 mod chunk;
 mod progress;
 
-use std::error::Error;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::{Json, Router};
-use quartet_client::galera::{CHECK_PORT, MemberState};
-use quartet_security::MemberHttp;
+use quartet_client::galera::{Consistency, MemberState};
 use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, token};
 use tokio::sync::watch;
@@ -22,27 +20,28 @@ use uuid::Uuid;
 use crate::Options;
 use crate::error::chain;
 use crate::manager::Published;
-use crate::peers::{Peers, read_json};
+use crate::peers::requests::{Failure, PeerClient};
 use crate::server::config::SOCKET;
 use crate::server::sql::Sql;
+use crate::volume::Volume;
 use chunk::{Chunk, ChunkRequest};
-use progress::Progress;
+use progress::{Progress, Saved};
 
 const PATH: &str = "/checksums";
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const COPY_PATH: &str = "/copy";
+/// The file with the progress, on the volume.
+const SAVED: &str = "compared.json";
 const IDLE: Duration = Duration::from_secs(1);
 /// A comparison is followed by a pause of this many times its duration.
 const PAUSE: u32 = 9;
 /// A slow comparison has often only waited, for DDL or a large transaction.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// The same before a chunk that failed or differs is compared again. Other tables continue meanwhile.
+/// The same factor for a chunk that failed or differs. Other tables continue meanwhile.
 const RETRY_PAUSE: u32 = 100;
 const RETRY_PAUSE_MAX: Duration = Duration::from_mins(5);
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// Added to the interval, because the list opens each table.
 const LIST_INTERVAL_PER_TABLE: Duration = Duration::from_millis(30);
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
@@ -53,9 +52,10 @@ pub struct Findings {
 }
 
 /// For the next member. Checksums tell about rows, so they need the cluster's token.
-pub(crate) fn router(options: &Options) -> Router {
-    let routes =
-        Router::new().route(PATH, post(checksums)).with_state(Sql::new(&options.run_dir.join(SOCKET)));
+pub(crate) fn router(options: &Options, volume: Arc<Volume>) -> Router {
+    let routes = Router::new()
+        .route(PATH, post(checksums).with_state(Sql::new(&options.run_dir.join(SOCKET))))
+        .route(COPY_PATH, get(last_copy).with_state(volume));
     token::required(routes, options.admin_token_file.clone())
 }
 
@@ -64,38 +64,42 @@ async fn checksums(State(sql): State<Sql>, body: Body) -> Result<Json<Chunk>, Re
     chunk.map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&error)))
 }
 
+async fn last_copy(State(volume): State<Arc<Volume>>) -> Result<Json<Uuid>, Refusal> {
+    volume.last_copy().map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&error)))
+}
+
 pub(crate) struct Comparison {
-    options: Arc<Options>,
-    sql: Sql,
-    http: MemberHttp,
-    peers: Peers,
-    published: watch::Receiver<Arc<Published>>,
+    pub(crate) sql: Sql,
+    pub(crate) client: PeerClient,
+    pub(crate) volume: Arc<Volume>,
+    pub(crate) settings: watch::Receiver<Consistency>,
+    pub(crate) published: watch::Receiver<Arc<Published>>,
 }
 
 impl Comparison {
-    pub(crate) fn new(
-        options: Arc<Options>,
-        peers: Peers,
-        published: watch::Receiver<Arc<Published>>,
-    ) -> reqwest::Result<Self> {
-        let http = MemberHttp::new(options.security.clone(), |http| http.timeout(chunk::TIMEOUT))?;
-        Ok(Self { sql: Sql::new(&options.run_dir.join(SOCKET)), options, http, peers, published })
-    }
-
     pub(crate) async fn run(self, findings: watch::Sender<Findings>) {
-        let (mut progress, mut known_runs) = (Progress::default(), None);
+        // Without a readable file, all tables are compared again.
+        let mut saved: Saved = self.volume.read(SAVED).ok().flatten().unwrap_or_default();
+        let (mut progress, mut known_runs) = (Progress::resume(saved.clone()), None);
         let (mut list_at, mut pause, mut has_warned) = (Instant::now(), IDLE, false);
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, IDLE)).await;
+            if self.settings.borrow().skip_comparison {
+                (progress, known_runs) = (Progress::default(), None);
+                findings.send_replace(Findings::default());
+                self.save(&progress, &mut saved).await;
+                continue;
+            }
             let Some((address, runs)) = self.pair() else { continue };
             let start = Instant::now();
-            // A server that starts may have received other data.
-            if known_runs.replace(runs) != Some(runs) {
-                progress.restart();
-                findings.send_modify(|findings| findings.unverified = None);
-                list_at = start + LIST_INTERVAL;
-            }
-            let done = if start >= list_at {
+            let done = if known_runs != Some(runs) {
+                let copies = self.copies(address, runs[1]).await.map_err(|error| chain(&*error));
+                copies.map(|copies| {
+                    progress.set_copies(copies);
+                    (known_runs, list_at) = (Some(runs), start + LIST_INTERVAL);
+                })
+            } else if start >= list_at {
+                self.save(&progress, &mut saved).await;
                 let tables = chunk::tables(&self.sql).await;
                 let count =
                     tables.as_ref().map_or(0, |tables| u32::try_from(tables.len()).unwrap_or(u32::MAX));
@@ -125,8 +129,8 @@ impl Comparison {
 
     /// The address of the previous member, and the runs of both, while both serve clients.
     fn pair(&self) -> Option<(IpAddr, [Uuid; 2])> {
-        let previous = self.options.ordinal.checked_sub(1)?;
-        let peer = self.peers.now().into_iter().find(|peer| peer.ordinal == previous)?;
+        let previous = self.published.borrow().peer.ordinal.checked_sub(1)?;
+        let peer = self.client.peers.now().into_iter().find(|peer| peer.ordinal == previous)?;
         let (own, other) = (Arc::clone(&self.published.borrow()), peer.report?);
         let both_serve = [&own.peer, &other].iter().all(|it| it.serves && it.state == MemberState::Synced);
         both_serve.then_some((peer.address?, [own.peer.run, other.run]))
@@ -142,11 +146,25 @@ impl Comparison {
     }
 
     async fn ask(&self, address: IpAddr, request: &ChunkRequest) -> Result<Chunk, Failure> {
-        let token = tokio::fs::read_to_string(&self.options.admin_token_file).await?;
-        let target = format!("{}{PATH}", SocketAddr::from((address, CHECK_PORT)));
-        let post = self.http.request(reqwest::Method::POST, &target).bearer_auth(token.trim()).json(request);
-        let answer = post.send().await?.error_for_status()?;
-        Ok(read_json(answer, ANSWER_BYTES_MAX).await.ok_or("the answer is incomplete")?)
+        let chunk = self.client.post(address, PATH, request, chunk::TIMEOUT).await?;
+        Ok(chunk.ok_or("the member runs an earlier release")?)
+    }
+
+    /// The last full copies of both members. An earlier release does not tell, so each of its runs counts as one.
+    async fn copies(&self, address: IpAddr, run: Uuid) -> Result<[Uuid; 2], Failure> {
+        let other = self.client.get(address, COPY_PATH).await?.unwrap_or(run);
+        Ok([self.volume.last_copy()?, other])
+    }
+
+    async fn save(&self, progress: &Progress, saved: &mut Saved) {
+        let (new, volume) = (progress.to_saved(), Arc::clone(&self.volume));
+        if new == *saved {
+            return;
+        }
+        match tokio::task::spawn_blocking(move || volume.write(SAVED, &new).map(|()| new)).await {
+            Ok(Ok(new)) => *saved = new,
+            failed => tracing::warn!(?failed, "cannot save the progress of the comparison"),
+        }
     }
 }
 

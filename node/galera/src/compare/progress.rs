@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
 use super::Findings;
 use super::chunk::{Chunk, ChunkRequest, Definitions, ROWS_MAX, RowKey, Table};
 
@@ -16,6 +19,10 @@ const NAMES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Progress {
+    /// The last full copies of both members. The scans hold only for these.
+    copies: [Uuid; 2],
+    /// The tables have been listed since the last full copy.
+    is_listed: bool,
     scans: BTreeMap<Table, Scan>,
     /// Tables take turns, so that a large one does not delay the others.
     turns: VecDeque<Table>,
@@ -23,70 +30,109 @@ pub(super) struct Progress {
     differing: BTreeSet<Table>,
 }
 
+/// The part of the [`Progress`] that survives a restart.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Saved {
+    copies: [Uuid; 2],
+    cursors: Vec<(Table, Cursor)>,
+    differing: BTreeSet<Table>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Cursor {
+    /// The time of the table's last DDL.
+    changed: Option<u64>,
+    /// The last row that was equal. None: all chunks were equal.
+    after: Option<RowKey>,
+    /// DDL has changed the table, or it has differed. Other tables wait for it.
+    has_priority: bool,
+}
+
 #[derive(Debug)]
 struct Scan {
-    changed: Option<u64>,
-    /// None: all chunks were equal.
-    after: Option<RowKey>,
+    cursor: Cursor,
     rows: u16,
     /// Checksums that only one member had in each of the last `comparisons`, and whether it was this member.
     suspects: BTreeSet<(u64, bool)>,
     comparisons: u8,
-    /// Its next turn, if it has failed or differs.
-    retry_at: Instant,
+    /// The table's next turn, if it has failed or differs.
+    retry_at: Option<Instant>,
+}
+
+impl Scan {
+    fn new(cursor: Cursor) -> Self {
+        Self { cursor, rows: FIRST_ROWS, suspects: BTreeSet::new(), comparisons: 0, retry_at: None }
+    }
 }
 
 impl Progress {
-    /// Compares all tables again after the next list.
-    pub(super) fn restart(&mut self) {
-        self.scans.clear();
-        self.turns.clear();
+    pub(super) fn resume(Saved { copies, cursors, differing }: Saved) -> Self {
+        let is_listed = !cursors.is_empty();
+        let scans = cursors.into_iter().map(|(table, cursor)| (table, Scan::new(cursor))).collect();
+        Self { copies, is_listed, scans, turns: VecDeque::new(), differing }
+    }
+
+    pub(super) fn to_saved(&self) -> Saved {
+        let cursors = self.scans.iter().map(|(table, scan)| (table.clone(), scan.cursor.clone())).collect();
+        Saved { copies: self.copies, cursors, differing: self.differing.clone() }
+    }
+
+    /// After a full copy to either member, all tables are compared again.
+    pub(super) fn set_copies(&mut self, copies: [Uuid; 2]) {
+        if copies != self.copies {
+            *self = Self { copies, differing: std::mem::take(&mut self.differing), ..Self::default() };
+        }
     }
 
     /// Tables start again after DDL. Those that failed or differ get their next turn.
     pub(super) fn listed(&mut self, tables: Definitions, now: Instant) {
         self.differing.retain(|table| tables.contains_key(table));
-        self.scans.retain(|table, scan| scan.changed.is_some() && tables.get(table) == Some(&scan.changed));
+        self.scans.retain(|table, Scan { cursor, .. }| {
+            cursor.changed.is_some() && tables.get(table) == Some(&cursor.changed)
+        });
         self.turns.retain(|table| tables.contains_key(table));
         let waiting: BTreeSet<Table> = self.turns.iter().cloned().collect();
         for (table, changed) in tables {
-            let new = Scan {
-                changed,
-                after: Some(vec![]),
-                rows: FIRST_ROWS,
-                retry_at: now,
-                suspects: [].into(),
-                comparisons: 0,
-            };
+            let has_priority = self.is_listed || self.differing.contains(&table);
+            let new = Scan::new(Cursor { changed, after: Some(vec![]), has_priority });
             let scan = self.scans.entry(table.clone()).or_insert(new);
-            if scan.after.is_some() && scan.retry_at <= now && !waiting.contains(&table) {
+            if scan.cursor.after.is_some() && scan.retry_at <= Some(now) && !waiting.contains(&table) {
                 self.turns.push_back(table);
             }
         }
+        self.is_listed = true;
     }
 
     pub(super) fn take_turn(&mut self) -> Option<ChunkRequest> {
-        let table = self.turns.pop_front()?;
+        let has_priority = |table: &Table| self.scans.get(table).is_some_and(|scan| scan.cursor.has_priority);
+        let next = self.turns.iter().position(has_priority).unwrap_or(0);
+        let table = self.turns.remove(next)?;
         let scan = self.scans.get(&table)?;
-        Some(ChunkRequest { after: scan.after.clone()?, rows: scan.rows, table })
+        Some(ChunkRequest { after: scan.cursor.after.clone()?, rows: scan.rows, table })
     }
 
-    /// `chunks`: of this member and the other one. None if one could not be read.
+    /// `chunks`: this member's and the other one's. None if one could not be read.
     pub(super) fn compared(&mut self, table: Table, chunks: Option<[Chunk; 2]>, retry_at: Instant) {
         let Some(scan) = self.scans.get_mut(&table) else { return };
-        scan.retry_at = retry_at;
-        let Some([own, other]) = chunks else {
+        scan.retry_at = Some(retry_at);
+        let Some([mut own, mut other]) = chunks else {
             // The rows may be too large for one statement's time.
             (scan.rows, scan.comparisons) = (scan.rows.div_ceil(4), 0);
             return;
         };
+        if let Some((ours, theirs)) = own.definition.zip(other.definition)
+            && ours.server == theirs.server
+        {
+            own.checksums.insert(ours.checksum);
+            other.checksums.insert(theirs.checksum);
+        }
         let unequal = own.checksums.symmetric_difference(&other.checksums);
         let suspects = unequal.map(|checksum| (*checksum, own.checksums.contains(checksum)));
         scan.suspects = suspects.filter(|it| scan.comparisons == 0 || scan.suspects.contains(it)).collect();
         if scan.suspects.is_empty() {
             // Rows can differ in another way after a repair, so that chunk is compared once more.
             if scan.comparisons < CONFIRMATIONS {
-                (scan.after, scan.rows) = (own.last, ROWS_MAX.min(2 * scan.rows));
+                (scan.cursor.after, scan.rows) = (own.last, ROWS_MAX.min(2 * scan.rows));
             }
             scan.comparisons = 0;
         } else {
@@ -94,7 +140,7 @@ impl Progress {
         }
         if scan.comparisons == CONFIRMATIONS {
             self.differing.insert(table);
-        } else if scan.after.is_none() {
+        } else if scan.cursor.after.is_none() {
             self.differing.remove(&table);
         } else if self.is_urgent(&table) {
             self.turns.push_front(table);
@@ -112,7 +158,9 @@ impl Progress {
     pub(super) fn findings(&self) -> Findings {
         Findings {
             differing: self.differing.iter().take(NAMES_MAX).map(Table::to_string).collect(),
-            unverified: Some(self.scans.values().filter(|scan| scan.after.is_some()).count()),
+            unverified: self
+                .is_listed
+                .then(|| self.scans.values().filter(|scan| scan.cursor.after.is_some()).count()),
         }
     }
 }
@@ -128,7 +176,7 @@ mod tests {
     /// Takes all turns. `read`: the rows of both members.
     fn compare(progress: &mut Progress, mut read: impl FnMut() -> [[u64; 2]; 2]) -> (usize, Option<usize>) {
         while let Some(request) = progress.take_turn() {
-            let chunks = read().map(|rows| Chunk { checksums: rows.into(), last: None });
+            let chunks = read().map(|rows| Chunk { checksums: rows.into(), ..Chunk::default() });
             progress.compared(request.table, Some(chunks), Instant::now());
         }
         (progress.findings().differing.len(), progress.findings().unverified)
@@ -149,13 +197,34 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_continues_with_changed_tables_first_and_a_full_copy_starts_again() {
+        let mut progress = Progress::default();
+        let turn = |progress: &mut Progress, changed| {
+            let mut tables = defined_at(changed);
+            tables.insert(Table { database: "shop".into(), name: "archive".into() }, Some(1));
+            progress.listed(tables, Instant::now());
+            let ChunkRequest { table, after, .. } = progress.take_turn().unwrap();
+            let row = after.first().map_or(0, |key| key[0]);
+            let chunk = || Chunk { last: (row < 2).then(|| vec![vec![row + 1]]), ..Chunk::default() };
+            progress.compared(table.clone(), Some([chunk(), chunk()]), Instant::now());
+            let file = serde_json::to_vec(&progress.to_saved()).unwrap();
+            *progress = Progress::resume(serde_json::from_slice(&file).unwrap());
+            format!("{} {row}", table.name)
+        };
+        let turns = [1, 2, 2, 2, 2].map(|changed| turn(&mut progress, changed));
+        assert_eq!(turns, ["archive 0", "items 0", "items 1", "items 2", "archive 1"]);
+        progress.set_copies([Uuid::nil(), Uuid::max()]);
+        assert_eq!(turn(&mut progress, 2), "archive 0");
+    }
+
+    #[test]
     fn a_difference_stays_until_the_table_was_equal() {
         let mut progress = Progress::default();
         progress.listed(defined_at(1), Instant::now());
         assert_eq!(compare(&mut progress, || [[1, 2], [1, 3]]), (1, Some(1)));
         progress.listed(defined_at(1), Instant::now());
         assert_eq!(compare(&mut progress, || [[1, 4], [1, 5]]), (1, Some(1)));
-        progress.restart();
+        progress.set_copies([Uuid::max(); 2]);
         progress.listed(defined_at(2), Instant::now());
         let table = progress.take_turn().unwrap().table;
         let later = Instant::now() + std::time::Duration::from_hours(1);

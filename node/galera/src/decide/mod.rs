@@ -19,6 +19,7 @@ use quartet_client::galera::{BegunFrom, MemberState, Position};
 use uuid::Uuid;
 
 use run::run;
+pub(crate) use start::DONOR_CLIENTS_TIMEOUT;
 use start::{reason_to_keep, start};
 use view::{Peer, Phase, View};
 

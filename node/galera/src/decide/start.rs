@@ -12,7 +12,7 @@ use super::view::{Peer, Phase, View};
 use super::{Action, Join, Start, Waiting};
 
 /// Then the join starts even if the donor has clients: they may never be idle, or the request was lost.
-const DONOR_CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DONOR_CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for members that have not reported: one of them may be a better donor.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -12,6 +12,7 @@ use super::{Event, Manager, step};
 use crate::decide::view::{Phase, View};
 use crate::decide::{self, Action, Restart, Start, Waiting};
 use crate::server::upgrade;
+use crate::unreplicated::votes;
 
 impl Manager {
     /// Starts the next step. Returns true if the member has stopped and the manager must end.
@@ -60,6 +61,8 @@ impl Manager {
         }
         let action = decide::decide(&view);
         self.schema.applied_here = decide::should_apply_schema(&view);
+        let asked_for = view.donor_asked_for;
+        let (action, only_named_donors) = self.join_through_source(action, asked_for);
         self.waiting = Waiting::Nothing;
         match action {
             Action::Wait(why) => {
@@ -69,7 +72,7 @@ impl Manager {
                 self.read_last_component(now, &peers);
             }
             Action::Examine => self.examine(),
-            Action::Start(start) => self.start(start),
+            Action::Start(start) => self.start(start, only_named_donors),
             Action::Evict(node) => self.evict(node),
             Action::Unevict => self.unevict(now),
             Action::Restart(why) => self.restart(now, why),
@@ -107,15 +110,24 @@ impl Manager {
         });
     }
 
-    fn start(&mut self, start: Start) {
+    fn start(&mut self, mut start: Start, only_named_donors: bool) {
         tracing::info!(?start, "starting the server");
         (self.unused_permission, self.donor_asked) = (None, None);
         self.state = State::Starting { founding: start == Start::Found };
         let (volume, children, options) =
             (Arc::clone(&self.volume), self.children.clone(), Arc::clone(&self.options));
-        let inputs = self.inputs.borrow().clone();
+        let (inputs, client) = (self.inputs.borrow().clone(), self.client.clone());
         self.spawn_step(async move {
-            Event::ServerStarted(step::start(&volume, &children, &options, &inputs, start).await)
+            let mut more = Vec::new();
+            if let Start::Join(join) = &mut start {
+                let names = step::donor_names(&inputs, &join.donors);
+                let names = if only_named_donors { names.trim_end_matches(',') } else { &names };
+                more.push(format!("--wsrep-sst-donor={names}"));
+                if let Some(client) = &client {
+                    more.extend(votes::before_join(client, join).await);
+                }
+            }
+            Event::ServerStarted(step::start(&volume, &children, &options, &inputs, start, more).await)
         });
     }
 

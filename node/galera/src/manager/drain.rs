@@ -35,6 +35,8 @@ pub(super) struct Draining {
     operator_until: Option<Instant>,
     /// Requested by a member that needs a full copy from this one, until then.
     joiner_until: Option<Instant>,
+    /// The member waits for a resync, until then.
+    resync_until: Option<Instant>,
     /// The member must stop.
     stopping: bool,
     requested: Option<Instant>,
@@ -62,6 +64,16 @@ impl Draining {
         }
     }
 
+    /// If the source of the resync is away for long, the member serves clients again.
+    pub(super) fn set_resync(&mut self, now: Instant, is_pending: bool, has_source: bool) {
+        if !is_pending {
+            self.resync_until = None;
+        } else if has_source {
+            self.resync_until = Some(now + DRAIN_EXPIRES_AFTER);
+            self.start(now);
+        }
+    }
+
     fn stop(&mut self, now: Instant) {
         self.stopping = true;
         self.start(now);
@@ -80,7 +92,12 @@ impl Draining {
     }
 
     pub(super) fn is_active(&self, now: Instant) -> bool {
-        self.stopping || self.operator_until.max(self.joiner_until).is_some_and(|until| now < until)
+        self.stopping
+            || self
+                .operator_until
+                .max(self.joiner_until)
+                .max(self.resync_until)
+                .is_some_and(|until| now < until)
     }
 
     /// The number of clients at the last check.
@@ -103,7 +120,7 @@ impl Draining {
     }
 
     /// The server can be stopped. `blocks_writes`: its flow control blocks all writes.
-    fn is_done(&self, now: Instant, timeout: Duration, blocks_writes: bool) -> bool {
+    pub(super) fn is_done(&self, now: Instant, timeout: Duration, blocks_writes: bool) -> bool {
         let longest = if blocks_writes { timeout.min(BLOCKING_DRAIN_MAX) } else { timeout };
         self.clients == Some(0) || self.requested.is_some_and(|asked| now - asked >= longest)
     }

@@ -19,6 +19,8 @@ impl Manager {
     pub(super) fn maintain(&mut self, now: Instant) {
         self.note_restarts(now);
         self.note_handover(now);
+        self.note_votes();
+        self.continue_resync(now);
         self.close_idle_clients(now);
         self.check_tables(now);
         self.guard_space(now);

@@ -14,6 +14,7 @@ mod message;
 mod outcome;
 mod primary_group;
 mod published;
+mod resync;
 mod rolling_restart;
 mod rounds;
 mod route;
@@ -25,12 +26,13 @@ mod status_poller;
 mod step;
 mod tables;
 mod transfer;
+mod votes;
 mod writer;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quartet_client::galera::{Bootstrap, Drain, Position, SchemaReport};
+use quartet_client::galera::{Bootstrap, Consistency, Drain, Position, SchemaReport};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 use uuid::Uuid;
@@ -47,10 +49,12 @@ use crate::examine::{ExamineError, Found};
 use crate::inputs::Inputs;
 use crate::options::Options;
 use crate::peers::Peers;
+use crate::peers::requests::PeerClient;
 use crate::proxies::Proxies;
 use crate::server::installed::Installed;
 use crate::server::upgrade::UpgradeError;
 use crate::server::{Children, Ended};
+use crate::unreplicated::votes::Votes;
 use crate::volume::{Identity, Volume, VolumeError};
 use drain::Draining;
 use last_component::LastComponent;
@@ -95,6 +99,7 @@ enum Event {
     },
     /// Tables that are not replicated.
     TablesChecked(Result<Vec<String>, String>),
+    ResyncFinished(Result<Identity, String>),
     ReadOnlySet(Result<bool, String>),
     /// Received bytes of a state transfer.
     TransferMeasured(u64),
@@ -152,10 +157,14 @@ pub struct Manager {
     donor_asked: Option<Instant>,
     draining: Draining,
     rounds: Rounds,
+    resync: resync::Resync,
     rolling_restart: RollingRestart,
     writer: writer::WriterState,
     schema: Schema,
     tables: Tables,
+    /// The votes that were acted on.
+    votes: Votes,
+    client: Option<PeerClient>,
     events: mpsc::Sender<Event>,
     event_receiver: mpsc::Receiver<Event>,
     commands: mpsc::Receiver<Command>,
@@ -214,10 +223,13 @@ impl Manager {
             donor_asked: None,
             draining: Draining::default(),
             rounds: Rounds::default(),
+            resync: resync::Resync::new(watch::Sender::default().subscribe()),
             rolling_restart: RollingRestart::default(),
             writer: writer::WriterState::default(),
             schema: Schema::default(),
             tables: Tables::default(),
+            votes: Votes::default(),
+            client: None,
             events,
             event_receiver,
             commands,
@@ -227,6 +239,11 @@ impl Manager {
             options,
         };
         (manager, published_receiver)
+    }
+
+    /// Lets the manager follow resyncs, and ask other members about their votes.
+    pub(crate) fn with_repairs(self, settings: watch::Receiver<Consistency>, client: PeerClient) -> Self {
+        Self { resync: resync::Resync::new(settings), client: Some(client), ..self }
     }
 
     /// Runs until the member has stopped after a stop request.
@@ -269,6 +286,7 @@ impl Manager {
             }
             Event::IdleClientsClosed { all, clients } => self.idle_clients_closed(all, clients),
             Event::TablesChecked(found) => self.tables.checked(found),
+            Event::ResyncFinished(result) => self.resync_finished(result),
             Event::ReadOnlySet(result) => self.read_only_set(result),
             Event::TransferMeasured(bytes) => {
                 if let Some(running) = self.state.running_mut() {

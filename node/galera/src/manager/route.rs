@@ -76,10 +76,14 @@ impl Manager {
             return Route::No;
         };
         let is_donor = sst == Sst::Mariabackup && response.status.is_donor();
-        let alone = is_donor && !self.any_peer(|report| report.state == MemberState::Synced);
+        let has_substitute = self.any_peer(|report| report.state == MemberState::Synced && report.serves);
+        let alone = is_donor && !has_substitute;
         // If no other member serves, wait for the status: the member may remain usable as a donor.
         let desynced = another_serves && running.has_just_desynced();
-        if !serves(&response.status, desynced, alone) && !running.is_paused_by_backup(now) {
+        if running.is_paused_by_client() {
+            // Closing the connections would end the dump that holds the lock.
+            if has_substitute || self.draining.is_active(now) { Route::Drain } else { Route::Serve }
+        } else if !serves(&response.status, desynced, alone) && !running.is_paused_by_backup(now) {
             let answers = response.status.is_primary() && response.status.is_ready();
             let drain = drain_duration(running.server.is_ist_donor(), self.proxies.all_know(now));
             running.unsynced_for(now).map_or(Route::No, |unsynced| desynced_route(unsynced, answers, drain))

@@ -209,6 +209,15 @@ impl RunningServer {
             && self.status(|status| status.is_primary() && status.is_ready()) == Some(true)
     }
 
+    /// The server is not Synced only because of a client's `FLUSH TABLES WITH READ LOCK`, or is catching up after it.
+    pub(super) fn is_paused_by_client(&self) -> bool {
+        let is_backup = |(since, backup): (Instant, Instant)| since <= backup + BACKUP_SEEN_EVERY;
+        self.server.was_paused()
+            && !self.server.is_donor()
+            && !self.server.desynced().zip(self.backup_seen).is_some_and(is_backup)
+            && self.status(|status| status.is_primary() && status.is_ready()) == Some(true)
+    }
+
     /// How long ago it was last known to be Synced.
     pub(super) fn unsynced_for(&self, now: Instant) -> Option<Duration> {
         let last = self.last_synced.max(self.server.desynced());

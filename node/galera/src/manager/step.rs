@@ -20,6 +20,7 @@ use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
+use crate::unreplicated::events;
 use crate::volume::{Identity, Volume, VolumeError};
 use crate::{backup, tls};
 
@@ -140,6 +141,7 @@ pub(super) async fn start(
     options: &Options,
     inputs: &Inputs,
     start: Start,
+    more_arguments: Vec<String>,
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
     end_orphans(children).await?;
     let group_name = group_name(&start, inputs);
@@ -165,9 +167,10 @@ pub(super) async fn start(
         prepared.forget_expelled()
     };
     tokio::task::spawn_blocking(preparing).await.map_err(|_| StepError::Interrupted)??;
-    let mut arguments = arguments(&effective);
-    if let Start::Join(Join { donors, .. }) = &start {
-        arguments.push(format!("--wsrep-sst-donor={}", donor_names(inputs, donors)));
+    let mut arguments = [arguments(&effective), more_arguments].concat();
+    if events::is_scheduler_configured(&options.server_config) {
+        // It is turned on when no other member runs this member's events.
+        arguments.push("--event-scheduler=OFF".into());
     }
     let (server, ended) = Server::spawn(children, &options.run_dir, &arguments)?;
     let sql = Sql::new(&options.run_dir.join(server::config::SOCKET));
@@ -191,7 +194,7 @@ async fn found(
 }
 
 /// The comma at the end allows any other member as donor if none of these is available.
-fn donor_names(inputs: &Inputs, donors: &[u16]) -> String {
+pub(super) fn donor_names(inputs: &Inputs, donors: &[u16]) -> String {
     let name = |ordinal: &u16| server::server_name(&inputs.settings.name, *ordinal);
     let names: Vec<String> = donors.iter().map(name).collect();
     format!("{},", names.join(","))
@@ -257,6 +260,9 @@ pub(super) fn remove_markers(volume: &Volume, history: Option<Uuid>) -> Result<I
         volume.note_history(history)?;
     }
     let is_kept = volume.joining()?.map_or(Ok(true), |joining| volume.witnessed(&joining))?;
+    if !is_kept {
+        volume.note_copy()?;
+    }
     logs::after_start(volume.data(), !is_kept).map_err(unwritten(volume))?;
     volume.end_joining()?;
     volume.end_founding()?;

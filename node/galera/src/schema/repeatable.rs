@@ -8,7 +8,14 @@ const STRING: &str = "0";
 const CONSTANT: &str = "( ) , ; + - NULL TRUE FALSE B X N _BINARY _UTF8MB4 JSON_ARRAY JSON_OBJECT NOW CURRENT_TIMESTAMP \
     CURRENT_DATE CURDATE UTC_TIMESTAMP CHARSET CHARACTER COLLATE";
 
-/// False if it may fill a column with new values, or depend on the order of rows.
+/// A name follows these signs and reserved words, never a type or an attribute.
+const BEFORE_NAME: &str = "( , . ADD ALTER AND BY CHANGE COLUMN CONSTRAINT DROP ELSE EXISTS FULLTEXT INDEX OR REFERENCES \
+    RENAME SPATIAL TABLE THEN TO WHEN = < > + -";
+/// Only a name comes before these.
+const AFTER_NAME: &str =
+    "( . BIGINT BLOB CHAR DECIMAL INT INTEGER MEDIUMINT SMALLINT TEXT TINYINT UUID VARBINARY VARCHAR";
+
+/// False if the statement may fill a column with new values, or depend on the order of rows.
 pub(crate) fn is_repeatable(statement: &str) -> bool {
     let statement = statement.to_ascii_uppercase();
     // `sql_mode` decides whether a backslash escapes.
@@ -18,12 +25,29 @@ pub(crate) fn is_repeatable(statement: &str) -> bool {
         let differs = |at: usize| match &tokens[at..] {
             ["IGNORE", "TABLE" | "ONLINE", ..] => true,
             ["AUTO_INCREMENT", "=", ..] => false,
-            ["AUTO_INCREMENT" | "SERIAL", ..] => has("ADD"),
+            ["AUTO_INCREMENT" | "SERIAL", ..] => has("ADD") && !is_name(&tokens, at),
             ["DEFAULT", rest @ ..] => !is_constant(rest) && has("ADD"),
             _ => false,
         };
-        !(has("ALTER") && has("TABLE") && (0..tokens.len()).any(differs))
+        // The body of a routine does not run when it is created.
+        tokens.first() == Some(&"CREATE") || !(has("ALTER") && has("TABLE") && (0..tokens.len()).any(differs))
     })
+}
+
+/// Whether this word is certainly the name of a column, key or table. MariaDB allows many keywords as names.
+fn is_name(tokens: &[&str], at: usize) -> bool {
+    let (before, rest) = tokens.split_at(at);
+    match (before, rest) {
+        ([.., last], _) if is_among(last, BEFORE_NAME) => true,
+        ([.., earlier, "AFTER"], _) if !is_among(earlier, BEFORE_NAME) => true,
+        ([.., "KEY" | "UNIQUE"], ["SERIAL", ..]) => true,
+        (_, [_, next, ..]) => is_among(next, AFTER_NAME),
+        _ => false,
+    }
+}
+
+fn is_among(token: &str, words: &str) -> bool {
+    words.split(' ').any(|word| word == token)
 }
 
 /// Looks at the value, call or parentheses at the beginning.
@@ -32,7 +56,7 @@ fn is_constant(tokens: &[&str]) -> bool {
     for (at, token) in tokens.iter().copied().enumerate() {
         let is_called = tokens.get(at + 1) == Some(&"(");
         let is_literal = token.starts_with(|it: char| it.is_ascii_digit()) && !is_called;
-        if !is_literal && CONSTANT.split(' ').all(|word| word != token) {
+        if !is_literal && !is_among(token, CONSTANT) {
             return false;
         }
         depth += i32::from(token == "(") - i32::from(token == ")");
@@ -100,6 +124,27 @@ mod tests {
             let statement = format!("-- don't\nalter table é add c text default {value}");
             assert_eq!(is_repeatable(&statement), same.contains(&value), "{value}");
             assert!(is_repeatable(&format!("CREATE TABLE t (c text DEFAULT {value})")));
+        }
+    }
+
+    #[test]
+    fn keywords_count_only_where_they_are_no_names() {
+        for word in ["serial", "auto_increment"] {
+            for change in [
+                "t ADD # VARCHAR(40)",
+                "t ADD COLUMN IF NOT EXISTS # DATE, ADD UNIQUE KEY # (a, #)",
+                "# ADD (a INT, # INT)",
+                "d.# ADD a INT AFTER #, DROP #",
+                "t ADD a INT REFERENCES # (#), MODIFY # TEXT, CHANGE b # INT",
+            ] {
+                assert!(is_repeatable(&format!("ALTER TABLE {}", change.replace('#', word))), "{change}");
+            }
+        }
+        for column in
+            ["serial SERIAL", "after SERIAL", "a INT KEY AUTO_INCREMENT", "a INT KEY SERIAL DEFAULT VALUE"]
+        {
+            assert!(!is_repeatable(&format!("ALTER TABLE t ADD {column}")), "{column}");
+            assert!(is_repeatable(&format!("CREATE PROCEDURE p() ALTER TABLE t ADD {column}")), "{column}");
         }
     }
 

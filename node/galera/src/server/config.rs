@@ -55,6 +55,14 @@ const ROUND: &str = "PT0.1S";
 /// FORCE` and `CREATE TABLE … LIKE` for partitioned InnoDB tables, and temporary tables of other engines.
 const MODE: &str = "STRICT_REPLICATION";
 
+/// `wsrep_ignore_apply_errors`. Members vote on every error, except that `DROP` finds nothing to drop. With a vote,
+/// `DROP TABLE existing, missing` would be left out of an IST.
+pub(crate) const IGNORED_ERRORS: u8 = 1;
+
+/// Other members and a restore run DDL with the server's values of these settings, not with the session's. So they must
+/// allow all that a session can allow. Otherwise the majority would undo a statement that the client saw succeed.
+pub(crate) const PERMISSIVE: [&str; 2] = ["innodb_strict_mode=OFF", "system_versioning_alter_history=KEEP"];
+
 impl Config<'_> {
     pub fn socket(&self) -> std::path::PathBuf {
         self.run.join(SOCKET)
@@ -118,6 +126,8 @@ impl Config<'_> {
              loose_innodb_snapshot_isolation = {snapshot_isolation}\n\
              loose_plugin_wsrep_provider = OFF\n\
              wsrep_on = ON\n\
+             wsrep_ignore_apply_errors = {IGNORED_ERRORS}\n\
+             {permissive}\n\
              wsrep_mode = {MODE}\n\
              wsrep_provider = {PROVIDER}\n\
              wsrep_provider_options = \"{provider}\"\n\
@@ -128,6 +138,7 @@ impl Config<'_> {
              wsrep_sst_method = {sst}\n\
              wsrep_sst_auth = \"{SST_USER}:\"\n\
              wsrep_sst_receive_address = {host}:{transfer_port}\n",
+            permissive = PERMISSIVE.join("\n"),
             data = data.display(),
             run = run.display(),
             files = self.files().display(),

@@ -12,6 +12,8 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::task::coop::consume_budget;
 use uuid::Uuid;
 
+use crate::unreplicated::votes::Votes;
+
 const LINES_MAX: usize = 200;
 /// Longer lines are truncated.
 const LINE_BYTES_MAX: usize = 4096;
@@ -23,6 +25,9 @@ const MESSAGE_BYTES_MAX: usize = PIPE_BUF;
 /// The member is no longer Synced, for any reason.
 const DESYNCED: &str = "Shifting SYNCED -> ";
 const SYNCED: &str = "Shifting JOINED -> SYNCED";
+/// A session takes a global read lock. The first message comes before [`DESYNCED`], the second one after it.
+const PAUSING: &str = "Desyncing and pausing the provider";
+const PAUSED: &str = "Provider paused at";
 /// The server runs the script of a state transfer. With [`BYPASS`] it is the donor of an IST.
 const SST_SCRIPT: &str = "Running: 'wsrep_sst_";
 const BYPASS: &str = " --bypass";
@@ -48,6 +53,7 @@ const IST_START_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Tail(Arc<Mutex<Log>>);
 
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Log {
     pub(super) lines: VecDeque<String>,
     /// When the member last stopped being Synced.
@@ -58,6 +64,9 @@ pub(super) struct Log {
     pub(super) donates: bool,
     /// It has become the donor of an IST since then.
     pub(super) donates_ist: bool,
+    /// A global read lock has paused the server, and it has not been Synced since.
+    pub(super) was_paused: bool,
+    pub(super) votes: Votes,
     catch_up: CatchUp,
     /// Its node UUID in the group.
     pub(super) node: Option<Uuid>,
@@ -118,6 +127,9 @@ impl Tail {
                 log.synced_again = false;
             }
             log.synced_again |= text.starts_with(SYNCED);
+            log.was_paused &= !text.starts_with(SYNCED);
+            log.was_paused |= text.starts_with(PAUSING) || text.starts_with(PAUSED);
+            log.votes.read(text);
             log.donates |= text.starts_with(SST_SCRIPT);
             log.donates_ist |= text.starts_with(SST_SCRIPT) && text.contains(BYPASS);
             log.catch_up = log.catch_up.after(text);

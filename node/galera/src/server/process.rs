@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::logs::{CatchUp, Log, Output, Tail, pipe};
 use super::{CONFIG, Children, PROGRAM, scripts};
 use crate::examine::recovered;
+use crate::unreplicated::votes::Votes;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start {PROGRAM}")]
@@ -100,6 +101,15 @@ impl Server {
     /// It is not Synced because it is the donor of an IST, which takes only a moment.
     pub fn is_ist_donor(&self) -> bool {
         self.tail.read(|log| log.donates_ist)
+    }
+
+    /// A global read lock has paused the server, and it has not been Synced since.
+    pub(crate) fn was_paused(&self) -> bool {
+        self.tail.read(|log| log.was_paused)
+    }
+
+    pub(crate) fn votes(&self) -> Votes {
+        self.tail.read(|log| log.votes)
     }
 
     /// Its node UUID in the Galera group, once it has joined the group.

@@ -103,9 +103,13 @@ impl Sql {
     }
 
     async fn set_provider_options(&self, options: &str) -> Result<(), SqlError> {
+        self.execute(ROUND, &format!("SET GLOBAL wsrep_provider_options = '{options}'")).await
+    }
+
+    /// Runs one statement in a new connection.
+    pub(crate) async fn execute(&self, limit: Duration, statement: &str) -> Result<(), SqlError> {
         let mut connection = self.connect().await?;
-        let statement = format!("SET GLOBAL wsrep_provider_options = '{options}'");
-        let done = within(ROUND, connection.query_drop(statement)).await;
+        let done = within(limit, connection.query_drop(statement)).await;
         disconnect(connection).await;
         done
     }

@@ -1,4 +1,4 @@
-//! The writer follows the pieces from the newest backup on, and asks for a backup if they do not reach its own.
+//! The writer follows the pieces from the newest backup on, and asks for a backup if there is a gap.
 
 use std::time::Duration;
 
@@ -11,21 +11,22 @@ use super::scan::Piece;
 use super::store::{Store, whole_second};
 use crate::backup::Details;
 
-/// Other members have so many intervals to close a gap.
+/// Other members have this many intervals to close a gap.
 const GRACE_INTERVALS: u32 = 4 * FOLLOWER_INTERVALS;
 /// Each backup that does not help doubles that time, because it replaces an older one.
 const DOUBLINGS_MAX: u32 = 10;
-/// Between two looks for a newer backup, while there is no gap.
-const LOOK_INTERVAL: Duration = Duration::from_mins(5);
+/// The time between two checks for a newer backup, while there is no gap.
+const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// After this time without a gap, the next one counts as the first.
-const CALM: Duration = Duration::from_hours(1);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_hours(1);
 
 pub(super) struct Chain {
     interval: Duration,
     /// The last piece of this member that is in the bucket.
     head: Option<Piece>,
     base: Option<Base>,
-    looked: Option<Instant>,
+    checked: Option<Instant>,
+    /// How many backups were requested in a row.
     requests: u32,
 }
 
@@ -35,7 +36,7 @@ struct Base {
     series: String,
     completed: Timestamp,
     found: Instant,
-    /// The last point that follows it. None if it has no point.
+    /// The last point that follows the backup without a gap. None if the backup has no point.
     reached: Option<Timestamp>,
     /// When a gap was noticed.
     gap: Option<(Instant, Timestamp)>,
@@ -44,7 +45,7 @@ struct Base {
 
 impl Chain {
     pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, head: None, base: None, looked: None, requests: 0 }
+        Self { interval, head: None, base: None, checked: None, requests: 0 }
     }
 
     pub(super) fn add(&mut self, piece: Piece) {
@@ -57,17 +58,17 @@ impl Chain {
     }
 
     pub(super) async fn report(&mut self, cluster: &Folder) -> Result<Archive, Error> {
-        let pause = if self.is_whole() { LOOK_INTERVAL } else { self.interval };
-        if self.looked.is_none_or(|looked| looked.elapsed() >= pause) {
-            self.look(cluster).await?;
-            self.looked = Some(Instant::now());
+        let pause = if self.has_no_gap() { CHECK_INTERVAL } else { self.interval };
+        if self.checked.is_none_or(|checked| checked.elapsed() >= pause) {
+            self.read_bucket(cluster).await?;
+            self.checked = Some(Instant::now());
         }
-        let is_whole = self.is_whole();
+        let has_no_gap = self.has_no_gap();
         let Some(base) = &mut self.base else { return Ok(Archive::default()) };
         let until = base.reached.map(|reached| whole_second(reached.max(base.completed)));
-        if is_whole {
+        if has_no_gap {
             (base.gap, base.is_reported) = (None, false);
-            self.requests = if base.found.elapsed() > CALM { 0 } else { self.requests };
+            self.requests = if base.found.elapsed() > BACKOFF_RESET_AFTER { 0 } else { self.requests };
             return Ok(Archive { until, ..Archive::default() });
         }
         let (since, at) = *base.gap.get_or_insert_with(|| (Instant::now(), Timestamp::now()));
@@ -82,11 +83,11 @@ impl Chain {
         Ok(Archive { problem, needs_backup_after: base.is_reported.then_some(at), until })
     }
 
-    fn is_whole(&self) -> bool {
+    fn has_no_gap(&self) -> bool {
         self.base.as_ref().is_some_and(|base| base.reached >= self.head.as_ref().map(|head| head.to.at))
     }
 
-    async fn look(&mut self, cluster: &Folder) -> Result<(), Error> {
+    async fn read_bucket(&mut self, cluster: &Folder) -> Result<(), Error> {
         for name in catalog::names(cluster).await? {
             if self.base.as_ref().is_some_and(|base| base.name == name) {
                 break;

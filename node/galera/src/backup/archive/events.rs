@@ -12,7 +12,7 @@ pub(super) const MAGIC: &[u8] = b"\xfebin";
 pub(super) const FIRST_OFFSET: u64 = MAGIC.len() as u64;
 const HEADER_BYTES: usize = 19;
 const CHECKSUM_BYTES: usize = 4;
-/// Only so much of a body is kept in memory.
+/// At most this many bytes of a body are kept in memory.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 pub(super) const QUERY: u8 = 2;
@@ -27,7 +27,7 @@ pub(super) const POINTS: &[u8] = b"\x07quartet\0\x06points\0";
 
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The first of a file, with the series of the server.
+    /// The first event of a file, with the series of the server.
     Format(String),
     /// Begins a transaction, or a single statement.
     Begin {
@@ -36,14 +36,14 @@ pub(super) enum Event {
     Statement,
     /// A statement that may give other rows in a replay.
     Unrepeatable,
-    /// With Galera's seqno, if InnoDB took part.
+    /// Ends a transaction. Has Galera's seqno if InnoDB took part.
     End(Option<u64>),
     Table {
         is_points: bool,
     },
-    /// With the last 8 bytes of the new row.
+    /// Updates a row. Has the last 8 bytes of the new row.
     Update(i64),
-    /// Its checksum is wrong, or the server says that it could not log something.
+    /// The event's checksum is wrong, or the server says that it could not log something.
     Damage,
     Other,
 }
@@ -51,9 +51,9 @@ pub(super) enum Event {
 pub(super) struct Events {
     file: BufReader<File>,
     body: Vec<u8>,
-    /// Of the next event.
+    /// The offset of the next event.
     pub(super) offset: u64,
-    /// When the file was opened.
+    /// The file's length when it was opened.
     pub(super) length: u64,
 }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::events;
 use crate::volume::Volume;
 
-/// Lines of my.cnf after the user's. With a binary log, it decides after a crash what is committed, so it must be synced.
+/// Lines of my.cnf after the user's. After a crash the binary log decides what is committed, so it must be synced.
 pub(crate) const CONFIG: &str = "
 log_bin = quartet-binlog
 log_slave_updates = ON
@@ -25,7 +25,7 @@ loose_slave_connections_needed_for_purge = 0
 ";
 const PREFIX: &str = "quartet-binlog.";
 const INDEX: &str = "quartet-binlog.index";
-/// Contains the [`Span`]. Every manager uses up this temporary file when it starts a server. So the proof is also gone
+/// Contains the [`Span`]. Every manager replaces this temporary file when it starts a server. So the proof is also gone
 /// after an earlier release has run the server without a log.
 const SPAN: &str = ".grastate.dat.new";
 
@@ -54,7 +54,7 @@ pub(crate) fn exist(data: &Path) -> io::Result<bool> {
     data.join(INDEX).try_exists()
 }
 
-/// Before a start. Deletes the logs, unless the server continues them from this seqno. Pass the result to [`keep`].
+/// Deletes the logs before a start, unless the server continues them from this seqno. Pass the result to [`keep`].
 pub(crate) fn before_start(data: &Path, seqno: Option<u64>) -> io::Result<Option<Span>> {
     if let (Some(seqno), Some(span), true) = (seqno, read_span(data), exist(data)?) {
         let mut newest_first = files(data, span)?.into_iter().rev();
@@ -69,7 +69,7 @@ pub(crate) fn before_start(data: &Path, seqno: Option<u64>) -> io::Result<Option
     remove_all(data, PREFIX).map(|()| None)
 }
 
-/// When the server has its data. `is_replaced`: by an SST, which no log shows.
+/// Called when the server has its data. `is_replaced`: an SST has replaced the data, which no log shows.
 pub(crate) fn after_start(data: &Path, is_replaced: bool) -> io::Result<()> {
     if is_replaced {
         remove(&data.join(SPAN))?;
@@ -85,7 +85,7 @@ pub(crate) fn keep(data: &Path, span: Option<Span>) -> io::Result<()> {
     span.map_or(Ok(()), |span| fs::write(data.join(SPAN), serde_json::to_vec(&span)?))
 }
 
-/// None while the data may be replaced.
+/// The logs that are proven complete. None while the data may be replaced.
 pub(super) fn span(volume: &Volume) -> Option<Span> {
     matches!(volume.joining(), Ok(None)).then(|| read_span(volume.data()))?
 }
@@ -94,7 +94,7 @@ fn read_span(data: &Path) -> Option<Span> {
     serde_json::from_slice(&fs::read(data.join(SPAN)).ok()?).ok()
 }
 
-/// Numbers and sizes, oldest first.
+/// The logs' numbers and sizes, oldest first.
 pub(super) fn files(data: &Path, span: Span) -> io::Result<Vec<(u32, u64)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(data)? {
@@ -119,7 +119,7 @@ pub(super) fn path(data: &Path, file: u32) -> PathBuf {
     data.join(name(file))
 }
 
-/// `prefix` contains a dot, which the folder of a database never does.
+/// Removes files by `prefix`. It contains a dot, which the folder of a database never does.
 pub(super) fn remove_all(data: &Path, prefix: &str) -> io::Result<()> {
     for entry in fs::read_dir(data)? {
         let entry = entry?;

@@ -4,6 +4,7 @@
 //! two of them to the bucket. The others send what is still missing a little later, so members need not agree on anything.
 
 mod chain;
+mod confirm;
 mod events;
 pub(crate) mod logs;
 mod point;
@@ -18,26 +19,23 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mysql_async::prelude::Queryable;
 use quartet_backup::{Archive, Error, Folder, Writer};
 use quartet_client::galera::is_volume_full;
 use tokio::io::{DuplexStream, duplex};
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 pub(super) use point::Point;
+pub(crate) use point::make_gap;
 pub(super) use replay::Replay;
-pub(super) use scan::Place;
+pub(super) use scan::LogPosition;
 pub(super) use store::Store;
 
 use super::failed;
 use super::pump::CHUNK_BYTES;
-use crate::manager::Published;
-use crate::options::Options;
-use crate::server::config::SOCKET;
-use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::unreplicated::Unreplicated;
 use crate::volume::Volume;
 use chain::Chain;
+use confirm::confirm;
 use logs::Span;
 use scan::{Piece, Scanner};
 use store::Listing;
@@ -46,56 +44,48 @@ use store::Listing;
 const PART: &str = "binlog";
 const TICK: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(55);
-/// So many intervals pass before other members than the writer look for a piece.
+/// Members other than the writer check after this many intervals whether a piece is in the bucket.
 const FOLLOWER_INTERVALS: u32 = 3;
 /// Without a new point in the bucket for this time, the archive has a problem.
-const LATE: Duration = Duration::from_secs(150);
-const PATIENCE: Duration = Duration::from_mins(1);
-/// The logs may fill one in so many parts of the volume.
-const VOLUME_PARTS: u64 = 4;
+const DELAY_MAX: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// Binary logs may use 1/N of the volume.
+const VOLUME_DIVISOR: u64 = 4;
 
 pub(crate) struct Archiver {
-    options: Arc<Options>,
+    members: Unreplicated,
     interval: Duration,
     volume: Arc<Volume>,
-    published: watch::Receiver<Arc<Published>>,
-    sql: Sql,
     state: Mutex<State>,
-    /// Held by a backup, which needs the logs after its end.
+    /// A running backup holds this lock, so that the logs after its end are kept.
     pub(super) backup: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Not known to be in the bucket, with the time at which they were found.
+    /// Pieces that are not known to be in the bucket, with the time at which they were found.
     pending: VecDeque<(Span, Piece, Instant)>,
     needs_point: bool,
     /// The logs have used half of their room.
     is_urgent: bool,
     error: Option<String>,
-    /// Only on the writer: with the time of the last progress.
+    /// The writer's report, and the time of its last progress. None on other members.
     report: Option<(Archive, Instant)>,
 }
 
 impl Archiver {
-    /// None if the server writes no logs for it.
-    pub(crate) fn new(
-        options: &Arc<Options>,
-        volume: Arc<Volume>,
-        published: watch::Receiver<Arc<Published>>,
-    ) -> Option<Arc<Self>> {
+    /// None if the archive is turned off.
+    pub(crate) fn new(members: Unreplicated, volume: Arc<Volume>) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
-            interval: options.restore_point_interval?,
-            sql: Sql::new(&options.run_dir.join(SOCKET)),
-            options: Arc::clone(options),
+            interval: members.options.restore_point_interval?,
+            members,
             volume,
-            published,
             state: Mutex::default(),
             backup: tokio::sync::Mutex::default(),
         }))
     }
 
-    /// Never ends. The server or the bucket may keep one of its loops waiting.
+    /// Never ends. The loops are separate, because the server or the bucket can block each of them.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(self.make_points(), self.read_logs(), self.send_pieces());
     }
@@ -103,7 +93,7 @@ impl Archiver {
     pub(super) fn report(&self) -> Archive {
         let state = self.state();
         let Some((mut report, progress)) = state.report.clone() else { return Archive::default() };
-        if progress.elapsed() > LATE {
+        if progress.elapsed() > DELAY_MAX {
             let why = state.error.as_deref().unwrap_or("the server or the bucket is slow");
             report.problem.get_or_insert(format!("the archiving of transactions is behind: {why}"));
         }
@@ -114,23 +104,24 @@ impl Archiver {
     pub(super) async fn complete(
         &self,
         backup: &mut Writer,
-        end: Place,
+        end: LogPosition,
         series: &str,
     ) -> Result<Point, Error> {
         let lost = || Error::new("the binary log after the backup is incomplete");
         let span = logs::span(&self.volume).ok_or_else(lost)?;
         let (mut scanner, began) = (Scanner::after(end, series), Instant::now());
         let piece = loop {
-            let made = point::make(&self.sql).await;
+            let made = point::make(&self.members.sql).await;
             let pieces = self.scan(span, &mut scanner).await.map_err(|error| failed(&error))?;
             if let Some(piece) = pieces.into_iter().next() {
                 break Some(piece).filter(|piece| piece.start == end).ok_or_else(lost)?;
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 return Err(made.map_or_else(|error| failed(&error), |()| lost()));
             }
             sleep(TICK).await;
         };
+        confirm(&self.members).await?;
         let (to, from) = duplex(CHUNK_BYTES);
         tokio::try_join!(self.copy(span, &piece, to), backup.part(PART, from))?;
         Ok(piece.to)
@@ -140,16 +131,18 @@ impl Archiver {
         let mut last: Option<Instant> = None;
         loop {
             sleep(TICK).await;
-            if !self.published.borrow().member.writes || self.options.backups.target().is_none() {
+            if !self.members.published.borrow().member.writes
+                || self.members.options.backups.target().is_none()
+            {
                 (self.state().report, last) = (None, None);
                 continue;
             }
             self.state().report.get_or_insert_with(|| (Archive::default(), Instant::now()));
             let pause = if self.state().needs_point { self.interval } else { IDLE_INTERVAL };
             if last.is_none_or(|last| last.elapsed() >= pause) {
-                match point::make(&self.sql).await {
+                match point::make(&self.members.sql).await {
                     Ok(()) => last = Some(Instant::now()),
-                    Err(error) => self.note(&Error::caused("cannot make a restore point", &error)),
+                    Err(error) => self.record_error(&Error::caused("cannot make a restore point", &error)),
                 }
             }
         }
@@ -171,58 +164,54 @@ impl Archiver {
                     state.needs_point = scanner.needs_point();
                 }
                 Err(error) => {
-                    self.note(&Error::caused("cannot read the binary log", &error));
+                    self.record_error(&Error::caused("cannot read the binary log", &error));
                     known = None;
                 }
             }
             if let Err(error) = self.purge(span, scanner.needed_file()).await {
-                self.note(&Error::caused("cannot remove old binary logs", &error));
+                self.record_error(&Error::caused("cannot remove old binary logs", &error));
             }
         }
     }
 
     async fn scan(&self, span: Span, scanner: &mut Scanner) -> io::Result<Vec<Piece>> {
-        let (mut moved, data) = (std::mem::take(scanner), self.volume.data().to_owned());
-        let read = move || moved.scan(&data, &logs::files(&data, span)?).map(|pieces| (moved, pieces));
-        let (moved, pieces) = tokio::task::spawn_blocking(read).await??;
-        *scanner = moved;
+        let (mut owned, data) = (std::mem::take(scanner), self.volume.data().to_owned());
+        let read = move || owned.scan(&data, &logs::files(&data, span)?).map(|pieces| (owned, pieces));
+        let (owned, pieces) = tokio::task::spawn_blocking(read).await??;
+        *scanner = owned;
         Ok(pieces)
     }
 
-    /// Removes the logs that are archived. Others go before they would stop writes.
+    /// Removes the logs that are archived. Other logs are removed only if they would fill the volume.
     async fn purge(&self, span: Span, needed: u32) -> io::Result<()> {
         let (files, room) = (logs::files(self.volume.data(), span)?, self.volume.room()?);
         let Some(&(oldest, _)) = files.first() else { return Ok(()) };
         let kept = {
             let mut state = self.state();
             state.pending.retain(|(_, piece, _)| piece.start.file >= oldest);
-            state.is_urgent = files.iter().map(|(_, bytes)| bytes).sum::<u64>() > room.1 / VOLUME_PARTS / 2;
+            state.is_urgent = files.iter().map(|(_, bytes)| bytes).sum::<u64>() > room.1 / VOLUME_DIVISOR / 2;
             let needed = state.pending.front().map_or(needed, |(_, piece, _)| piece.start.file);
             oldest_kept(&files, if self.backup.try_lock().is_ok() { needed } else { oldest }, room)
         };
-        let Some(kept) = kept.filter(|kept| *kept > oldest && self.published.borrow().status.is_some())
+        let Some(kept) =
+            kept.filter(|kept| *kept > oldest && self.members.published.borrow().status.is_some())
         else {
             return Ok(());
         };
-        let purging = async {
-            let mut connection = self.sql.connect().await?;
-            within(PATIENCE, connection.query_drop(format!("PURGE BINARY LOGS TO '{}'", logs::name(kept))))
-                .await?;
-            disconnect(connection).await;
-            Ok::<_, SqlError>(())
-        };
-        purging.await.map_err(io::Error::other)
+        let purge = format!("PURGE BINARY LOGS TO '{}'", logs::name(kept));
+        self.members.sql.execute(TIMEOUT, &purge).await.map_err(io::Error::other)
     }
 
     async fn send_pieces(&self) {
         loop {
             sleep(TICK).await;
-            let Some(target) = self.options.backups.target() else { continue };
-            let cluster = self.options.backups.open(&target.s3).map(|prefix| prefix.child(&target.cluster));
+            let Some(target) = self.members.options.backups.target() else { continue };
+            let cluster =
+                self.members.options.backups.open(&target.s3).map(|prefix| prefix.child(&target.cluster));
             let mut chain = Chain::new(self.interval);
-            while self.options.backups.target().as_ref() == Some(&target) {
+            while self.members.options.backups.target().as_ref() == Some(&target) {
                 if let Err(error) = async { self.send_due(&cluster.clone()?, &mut chain).await }.await {
-                    self.note(&error);
+                    self.record_error(&error);
                     sleep(self.interval).await;
                 }
                 sleep(TICK).await;
@@ -233,26 +222,35 @@ impl Archiver {
     async fn send_due(&self, cluster: &Folder, chain: &mut Chain) -> Result<(), Error> {
         let is_writer = self.state().report.is_some();
         let due = self.due(is_writer);
-        // The writer's one new piece is hardly there already.
-        let (must_look, mut listed, mut stored) = (!is_writer || due.len() > 1, None, Listing::default());
+        // The writer sends a single new piece without a listing: no other member has sent it yet.
+        let (must_list, mut listed, mut stored) = (!is_writer || due.len() > 1, None, Listing::default());
         let (mut listed_at, mut sent) = (Instant::now(), None);
-        // It differs, so that members do not step in together.
-        let patience = self.interval * (2 + u32::from(self.options.ordinal));
+        let (mut is_confirmed, mut reserved) = (false, Vec::new());
+        // Each member waits for a different time, so that they do not all send the same piece.
+        let takeover_delay = self.interval * (2 + u32::from(self.members.options.ordinal));
         for (span, piece) in due {
             let (store, hour) = (Store::new(cluster, &piece.series), store::hour(piece.from));
             let folder = Some((piece.series.clone(), hour.clone()));
-            if must_look && (listed != folder || listed_at.elapsed() > self.interval) {
+            if must_list && (listed != folder || listed_at.elapsed() > self.interval) {
                 (stored, listed, listed_at) = (store.list(&hour).await?, folder, Instant::now());
             }
             if stored.pieces.get(&piece.from) != Some(&piece.to.at) {
                 // A slow bucket must not get everything from all members.
-                if !is_writer && stored.is_coming(piece.from, sent, patience) {
+                if !is_writer && stored.is_being_sent(piece.from, sent, takeover_delay) {
                     sleep(self.interval).await;
                     break;
                 }
-                sent = Some(piece.from);
+                if piece.has_ddl && !std::mem::replace(&mut is_confirmed, true) {
+                    confirm(&self.members).await?;
+                }
+                if sent.replace(piece.from).is_none() {
+                    reserved = self.members.all_reservations().await;
+                }
                 let (to, from) = duplex(CHUNK_BYTES);
-                tokio::try_join!(self.copy(span, &piece, to), store.put(piece.from, piece.to, from))?;
+                tokio::try_join!(
+                    self.copy(span, &piece, to),
+                    store.put(piece.from, piece.to, reserved.clone(), from)
+                )?;
             }
             let mut state = self.state();
             state.pending.pop_front_if(|(_, first, _)| *first == piece);
@@ -273,7 +271,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// Other members than the writer look for several pieces with one listing.
+    /// The pieces to send now. Members other than the writer collect several, to check them with one listing.
     fn due(&self, is_writer: bool) -> Vec<(Span, Piece)> {
         let state = self.state();
         let delay =
@@ -283,7 +281,7 @@ impl Archiver {
         due.map(|(span, piece, _)| (*span, piece.clone())).collect()
     }
 
-    /// After an error, the reader of `to` must not go on: it would take what it has for the whole.
+    /// After an error, the reader of `to` must not go on: it would store an incomplete piece.
     async fn copy(&self, span: Span, piece: &Piece, mut to: DuplexStream) -> Result<(), Error> {
         let copied = piece.copy(self.volume.data(), &mut to).await;
         copied.map_err(|error| Error::caused("cannot read the binary log", &error))?;
@@ -294,7 +292,7 @@ impl Archiver {
         }
     }
 
-    fn note(&self, error: &Error) {
+    fn record_error(&self, error: &Error) {
         if self.state().error.replace(error.to_string()) != Some(error.to_string()) {
             tracing::warn!(%error, "the archiving of transactions is delayed");
         }
@@ -305,11 +303,11 @@ impl Archiver {
     }
 }
 
-/// The newest file always stays.
+/// The oldest log to keep. The newest one is always kept.
 fn oldest_kept(files: &[(u32, u64)], needed: u32, (mut free, total): (u64, u64)) -> Option<u32> {
     let mut used: u64 = files.iter().map(|(_, bytes)| bytes).sum();
     for (file, bytes) in files {
-        if *file >= needed && used <= total / VOLUME_PARTS && !is_volume_full(free / 3 * 2, total) {
+        if *file >= needed && used <= total / VOLUME_DIVISOR && !is_volume_full(free / 3 * 2, total) {
             return Some(*file);
         }
         (used, free) = (used - bytes, free + bytes);

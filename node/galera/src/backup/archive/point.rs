@@ -17,23 +17,48 @@ const CREATE: [&str; 3] = [
     "INSERT IGNORE INTO quartet.points VALUES (1, 0)",
 ];
 
-/// DDL holds up all commits. A connection that is given up would wait on.
-const LIMIT: Duration = Duration::from_mins(30);
+/// DDL that no release archives, because `IGNORE` can give other rows in a replay.
+const GAP: &str = "ALTER IGNORE TABLE IF EXISTS quartet.points COMMENT ''";
+/// A transaction that is replicated, and leaves the table as it was.
+const TEST_WRITE: [&str; 4] = [
+    "BEGIN",
+    "INSERT INTO quartet.points VALUES (2, 0)",
+    "DELETE FROM quartet.points WHERE id = 2",
+    "COMMIT",
+];
+
+/// DDL holds up all commits. After a timeout, the statement would still wait in the server.
+const WRITE_TIMEOUT: Duration = Duration::from_mins(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Point {
-    /// Identifies it. Times only increase.
+    /// The time identifies the point. Times only increase.
     pub(crate) at: Timestamp,
     /// The row's value after a replay.
     pub(super) cut: i64,
 }
 
-/// Makes none if another member does so at the same time.
+/// Makes a restore point, unless another member makes one at the same time.
 pub(super) async fn make(sql: &Sql) -> Result<(), SqlError> {
     let mut connection = sql.connect().await?;
-    let made = within(LIMIT, write(&mut connection)).await;
+    let made = within(WRITE_TIMEOUT, write(&mut connection)).await;
     disconnect(connection).await;
     made
+}
+
+/// Makes a gap in the archive, so that later times are restored only from a new backup.
+pub(crate) async fn make_gap(sql: &Sql) -> Result<(), SqlError> {
+    sql.execute(WRITE_TIMEOUT, GAP).await
+}
+
+/// Fails if this member has lost a vote.
+pub(super) async fn test_write(sql: &Sql) -> Result<(), SqlError> {
+    let mut connection = sql.connect().await?;
+    for statement in TEST_WRITE {
+        within(WRITE_TIMEOUT, connection.query_drop(statement)).await?;
+    }
+    disconnect(connection).await;
+    Ok(())
 }
 
 async fn write(connection: &mut Conn) -> Result<(), Error> {

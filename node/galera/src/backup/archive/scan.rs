@@ -10,8 +10,8 @@ use super::events::{Event, Events, FIRST_OFFSET};
 use super::logs;
 use super::point::Point;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogPosition {
     pub(crate) file: u32,
     pub(crate) offset: u64,
 }
@@ -19,25 +19,30 @@ pub(crate) struct Place {
 /// All transactions after one point, up to the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// Of the server that wrote it.
+    /// The series of the MariaDB that logged the piece.
     pub(super) series: String,
     pub(super) from: Timestamp,
     pub(super) to: Point,
-    pub(super) start: Place,
-    pub(super) end: Place,
+    pub(super) start: LogPosition,
+    pub(super) end: LogPosition,
+    /// The piece may contain DDL.
+    pub(super) has_ddl: bool,
 }
 
-/// Whatever is doubtful in the logs is part of no piece.
+/// Reads the logs in order. No piece contains a part of them that is damaged, incomplete or unrepeatable.
 #[derive(Default)]
 pub(super) struct Scanner {
-    next: Place,
+    next: LogPosition,
     series: String,
     open: Option<Transaction>,
     /// The value of a cut that has no time yet, and its end.
-    cut: Option<(i64, Place)>,
-    last: Option<(Timestamp, Place)>,
+    cut: Option<(i64, LogPosition)>,
+    /// The last restore point, and where its cut ends.
+    last: Option<(Timestamp, LogPosition)>,
     /// Something was written after the last cut.
     is_changed: bool,
+    /// Where the last DDL statement ends.
+    last_ddl: LogPosition,
 }
 
 #[derive(Default)]
@@ -49,11 +54,11 @@ struct Transaction {
 
 impl Scanner {
     pub(super) fn at_file(file: u32) -> Self {
-        Self { next: Place { file, offset: FIRST_OFFSET }, ..Self::default() }
+        Self { next: LogPosition { file, offset: FIRST_OFFSET }, ..Self::default() }
     }
 
-    /// Its first piece begins at this place, unless something is missing.
-    pub(super) fn after(start: Place, series: &str) -> Self {
+    /// A scanner whose first piece begins at this place, unless something is missing.
+    pub(super) fn after(start: LogPosition, series: &str) -> Self {
         Self {
             next: start,
             series: series.into(),
@@ -71,7 +76,7 @@ impl Scanner {
         self.last.map(|it| it.1).or(self.cut.map(|it| it.1)).unwrap_or(self.next).file
     }
 
-    /// Reads what is new. Blocks. `files`: see [`logs::files`].
+    /// Reads the new events, and returns the pieces that they complete. Blocks. `files`: see [`logs::files`].
     pub(super) fn scan(&mut self, data: &Path, files: &[(u32, u64)]) -> io::Result<Vec<Piece>> {
         let (mut pieces, first) = (Vec::new(), self.next.file);
         let mut files = files.iter().map(|(file, _)| *file).filter(|file| *file >= first).peekable();
@@ -82,7 +87,7 @@ impl Scanner {
             let mut events = Events::open(&logs::path(data, file), self.next.offset)?;
             while let Some(event) = events.read()? {
                 if self.next.offset == FIRST_OFFSET && !matches!(event, Event::Format(_)) {
-                    // Each piece of this file would begin with it.
+                    // A piece needs the format event of its file.
                     self.series.clear();
                 }
                 self.next.offset = events.offset;
@@ -90,18 +95,21 @@ impl Scanner {
             }
             if files.peek().is_some() {
                 if self.open.is_some() || events.offset != events.length {
-                    self.forget();
+                    self.discard_piece();
                 }
-                self.next = Place { file: file + 1, offset: FIRST_OFFSET };
+                self.next = LogPosition { file: file + 1, offset: FIRST_OFFSET };
             }
         }
         Ok(pieces)
     }
 
     fn follow(&mut self, event: Event) -> Option<Piece> {
+        if matches!(event, Event::Statement) {
+            self.last_ddl = self.next;
+        }
         match (event, &mut self.open) {
             (Event::Format(series), _) if series != self.series => {
-                self.forget();
+                self.discard_piece();
                 self.series = series;
             }
             (Event::Begin { is_single }, None) => {
@@ -117,7 +125,7 @@ impl Scanner {
                 if self.last.is_some() {
                     tracing::warn!(?event, place = ?self.next, "the archive cannot continue after this event of the binary log");
                 }
-                self.forget();
+                self.discard_piece();
             }
         }
         None
@@ -134,17 +142,24 @@ impl Scanner {
         }
         let ((cut, end), at) = (self.cut.take()?, Timestamp::from_microsecond(value).ok()?);
         let (from, start) = self.last.replace((at, end))?;
-        let piece = Piece { series: self.series.clone(), from, to: Point { at, cut }, start, end };
+        let piece = Piece {
+            series: self.series.clone(),
+            from,
+            to: Point { at, cut },
+            start,
+            end,
+            has_ddl: self.last_ddl > start,
+        };
         (from < at && !self.series.is_empty()).then_some(piece)
     }
 
-    fn forget(&mut self) {
+    fn discard_piece(&mut self) {
         (self.open, self.cut, self.last) = (None, None, None);
     }
 }
 
 impl Piece {
-    /// Writes its events, after the description of their format.
+    /// Writes the piece's events, after the description of their format.
     pub(super) async fn copy(&self, data: &Path, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let Self { start, end, .. } = *self;
         let mut format = Events::open(&logs::path(data, start.file), FIRST_OFFSET)?;

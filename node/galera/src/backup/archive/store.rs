@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! binlog/SERIES/HOUR/FROM-TO       a checksum, a line of JSON, and the end of the piece; written last
-//! binlog/SERIES/HOUR/FROM.SHA256   what a large piece has before its end
+//! binlog/SERIES/HOUR/FROM.SHA256   a chunk of a large piece
 //! ```
 //!
 //! Two members have the same transactions in different bytes. Either may replace the other's piece.
@@ -18,6 +18,7 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::point::Point;
+use crate::unreplicated::sequences::Reservation;
 
 const FOLDER: &str = "binlog";
 const CHUNK_BYTES: u64 = if cfg!(test) { 100 } else { 4 << 20 };
@@ -25,7 +26,7 @@ const CHECKSUM_CHARS: usize = 64;
 /// A time is refused if the last point before it is older.
 const AGE_MAX: SignedDuration = SignedDuration::from_mins(2);
 
-/// For one series of MariaDB. An older one may misread the events of a newer one.
+/// The pieces of one series of MariaDB. An older series may misread the events of a newer one.
 #[derive(Clone)]
 pub(crate) struct Store(Folder);
 
@@ -33,24 +34,29 @@ pub(crate) struct Store(Folder);
 pub(super) struct Stored {
     pub(super) from: Timestamp,
     pub(super) to: Point,
-    /// For [`Store::chunk`].
+    /// The checksums of the piece's chunks, for [`Store::chunk`].
     pub(super) chunks: Vec<String>,
+    /// What the members had reserved when the piece was sent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sequences: Vec<Reservation>,
+    /// The bytes after the last chunk.
     #[serde(skip)]
     pub(super) end: Vec<u8>,
 }
 
-/// What begins in one hour.
+/// The pieces that begin in one hour.
 #[derive(Default)]
 pub(super) struct Listing {
-    /// Their ends, by their starts.
+    /// The end of each piece, by its start.
     pub(super) pieces: BTreeMap<Timestamp, Timestamp>,
     /// For each object, the start of its piece, and when it was written.
     written: Vec<(Timestamp, Timestamp)>,
 }
 
 impl Listing {
-    /// Whether another member has just sent a part of this piece or of an earlier one. `own`: the last that this one sent.
-    pub(super) fn is_coming(&self, piece: Timestamp, own: Option<Timestamp>, within: Duration) -> bool {
+    /// Whether another member has just sent a part of this piece or of an earlier one.
+    /// `own`: the last piece that this member sent.
+    pub(super) fn is_being_sent(&self, piece: Timestamp, own: Option<Timestamp>, within: Duration) -> bool {
         let is_recent = |at: Timestamp| Timestamp::now().duration_since(at).unsigned_abs() < within;
         self.written.iter().any(|&(from, at)| own < Some(from) && from <= piece && is_recent(at))
     }
@@ -74,7 +80,7 @@ impl Store {
         Ok(())
     }
 
-    /// The point for `spec.restore.time`, or the newest. `first`: that of the backup.
+    /// The point for `spec.restore.time`, or the newest. `first`: the backup's point.
     pub(crate) async fn choose(&self, first: Timestamp, time: Option<Timestamp>) -> Result<Timestamp, Error> {
         let points = self.points(first, time.unwrap_or(Timestamp::MAX)).await?;
         let last = points.last().copied().unwrap_or(first);
@@ -147,9 +153,10 @@ impl Store {
         &self,
         from: Timestamp,
         to: Point,
+        sequences: Vec<Reservation>,
         mut events: impl AsyncRead + Unpin,
     ) -> Result<(), Error> {
-        let mut stored = Stored { from, to, chunks: Vec::new(), end: Vec::new() };
+        let mut stored = Stored { from, to, chunks: Vec::new(), sequences, end: Vec::new() };
         loop {
             let read = (&mut events).take(CHUNK_BYTES).read_to_end(&mut stored.end).await;
             if (read.map_err(|error| Error::caused("cannot read the binary log", &error))? as u64)

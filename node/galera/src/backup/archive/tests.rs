@@ -14,7 +14,7 @@ fn event(kind: u8, body: &[u8]) -> Vec<u8> {
     [&event, &sum[..4]].concat()
 }
 
-/// With the seqno 7.
+/// A transaction with the seqno 7.
 fn update(table: &[u8], value: i64) -> Vec<u8> {
     let (map, row) = (event(TABLE_MAP, &[&[0; 8], table].concat()), event(UPDATE_ROWS, &value.to_le_bytes()));
     [event(GTID, &[0; 13]), map, row, event(XID, &7_u64.to_le_bytes())].concat()
@@ -29,8 +29,8 @@ fn at(second: i64) -> Timestamp {
 }
 
 fn piece(from: i64, to: i64) -> Piece {
-    let (start, to) = (Place::default(), Point { at: at(to), cut: -to });
-    Piece { series: "10.11".into(), from: at(from), to, start, end: start }
+    let (start, to) = (LogPosition::default(), Point { at: at(to), cut: -to });
+    Piece { series: "10.11".into(), from: at(from), to, start, end: start, has_ddl: false }
 }
 
 #[tokio::test]
@@ -38,7 +38,7 @@ async fn a_piece_has_exactly_the_transactions_between_its_points_whatever_happen
     let mut random = random();
     for fault in (0..4).cycle().take(60) {
         let (data, mut contents) = (tempfile::tempdir().unwrap(), vec![empty_log()]);
-        // Those between a cut and its time belong to the next point.
+        // Transactions between a cut and its time belong to the next point.
         let writes = |point: i64| [update(b"early", point), update(b"late", -point)];
         for point in 1..=10 {
             let ([early, _], [_, late]) = (writes(point + 1), writes(point));
@@ -129,7 +129,7 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     let cluster = Folder::in_memory();
     let store = Store::new(&cluster, "10.11");
     for Piece { from, to, .. } in [piece(3590, 3610), piece(3610, 9000), piece(9010, 9020)] {
-        store.put(from, to, &[7; 250][..]).await.unwrap();
+        store.put(from, to, Vec::new(), &[7; 250][..]).await.unwrap();
     }
     for (time, point) in
         [(3609, Some(3590)), (3610, Some(3610)), (3731, None), (9009, Some(9000)), (9020, None)]
@@ -140,11 +140,11 @@ async fn no_time_is_chosen_across_a_gap_and_no_damaged_piece_is_read() {
     assert_eq!(store.choose(at(9010), None).await, Ok(at(9020)));
 
     let listing = store.list("19700101-02").await.unwrap();
-    let is_coming = |piece, own: Option<i64>, hours| {
-        listing.is_coming(at(piece), own.map(at), Duration::from_hours(hours))
+    let is_being_sent = |piece, own: Option<i64>, hours| {
+        listing.is_being_sent(at(piece), own.map(at), Duration::from_hours(hours))
     };
-    assert!(is_coming(9020, None, 1) && !is_coming(9020, None, 0));
-    assert!(!is_coming(9000, None, 1) && !is_coming(9020, Some(9010), 1));
+    assert!(is_being_sent(9020, None, 1) && !is_being_sent(9020, None, 0));
+    assert!(!is_being_sent(9000, None, 1) && !is_being_sent(9020, Some(9010), 1));
 
     let stored = store.clone().get(at(3590), at(3610)).await.unwrap();
     assert_eq!((stored.chunks.len(), stored.end.len()), (2, 50));
@@ -164,12 +164,12 @@ async fn a_gap_that_nobody_closes_asks_for_a_backup_and_later_each_time() {
         let name = quartet_client::backup::name("shop", at(second));
         let backup = Writer::begin(cluster.clone(), "galeracluster", &name).await.unwrap();
         backup.complete(json!({"version": "10.11", "point": piece(0, second).to})).await.unwrap();
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
         assert_eq!(chain.report(&cluster).await.unwrap().problem, None);
         chain.add(piece(second + 5, second + 10));
         for _ in 0..minutes {
             assert_eq!(chain.report(&cluster).await.unwrap().needs_backup_after, None);
-            sleep(PATIENCE).await;
+            sleep(TIMEOUT).await;
         }
         let report = chain.report(&cluster).await.unwrap();
         assert!(report.problem.is_some() && report.needs_backup_after.is_some(), "{report:?}");

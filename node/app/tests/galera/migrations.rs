@@ -1,0 +1,137 @@
+//! Generated migrations, with random settings of the session, on random members. The members are each other's oracle,
+//! and that of the restores.
+
+use mysql_async::prelude::Queryable;
+use quartet_client::galera::MemberState;
+use quartet_test_support::until;
+
+use super::OLD;
+use super::to_a_time::{Life, state};
+use crate::bucket;
+
+const TABLES: &str = "CREATE TABLE big (id INT PRIMARY KEY, phone VARCHAR(40), mail VARCHAR(40)); \
+    INSERT INTO big SELECT seq, 'phone', 'mail' FROM seq_1_to_50000; \
+    CREATE TABLE versioned (id INT PRIMARY KEY) WITH SYSTEM VERSIONING";
+const SETTINGS: [&str; 16] = [
+    "max_statement_time = 0.02",
+    "innodb_strict_mode = OFF",
+    "innodb_strict_mode = ON",
+    "system_versioning_alter_history = KEEP",
+    "system_versioning_alter_history = ERROR",
+    "alter_algorithm = INSTANT",
+    "alter_algorithm = COPY",
+    "sql_mode = ''",
+    "sql_mode = 'ANSI,TRADITIONAL'",
+    "foreign_key_checks = OFF",
+    "check_constraint_checks = OFF",
+    "explicit_defaults_for_timestamp = OFF",
+    "sql_if_exists = ON",
+    "lock_wait_timeout = 0",
+    "lc_messages = 'de_DE'",
+    "NAMES latin1",
+];
+/// `#` is a small random number, so many statements fail. `WIDE` is 40 columns.
+const MIGRATIONS: [&str; 16] = [
+    "ALTER TABLE big ADD name# VARCHAR(40) AFTER id, ADD KEY (name#)",
+    "CREATE TABLE wide# (id INT PRIMARY KEY, WIDE)",
+    "ALTER TABLE versioned ADD c# INT",
+    "ALTER TABLE big ADD serial VARCHAR(40)",
+    "ALTER TABLE big DROP name#",
+    "ALTER TABLE big ADD UNIQUE (phone)",
+    "ALTER TABLE big MODIFY mail VARCHAR(7#) DEFAULT 'é'",
+    "CREATE TABLE m# (id INT PRIMARY KEY, n INT, at TIMESTAMP); INSERT INTO m# (id, n) VALUES (1, 300)",
+    "CREATE OR REPLACE TABLE m# (PRIMARY KEY (id)) SELECT id, 300 AS n FROM big LIMIT 9",
+    "ALTER TABLE m# MODIFY n TINYINT",
+    "ALTER TABLE m# ADD CHECK (n < 5)",
+    "ALTER TABLE m# ADD FOREIGN KEY (n) REFERENCES wide0 (id)",
+    "RENAME TABLE m# TO renamed",
+    "DROP TABLE renamed, m#",
+    "CREATE VIEW v# AS SELECT id FROM big",
+    "CREATE TEMPORARY TABLE scratch (id INT); RENAME TABLE scratch TO scratch#",
+];
+/// These fail in the same way on all members.
+const MISTAKES: [&str; 8] = [
+    "CREATE TABLE big (id INT)",
+    "DROP TABLE missing",
+    "DROP VIEW missing",
+    "ALTER TABLE missing ADD c INT",
+    "ALTER TABLE big ADD phone INT",
+    "ALTER TABLE big DROP missing",
+    "ALTER TABLE big ADD UNIQUE (phone)",
+    "ALTER TABLE big MODIFY phone CHAR(1)",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets() {
+    let mut life = Box::pin(Life::begin(3)).await;
+    life.connect(0).await.query_drop(TABLES).await.unwrap();
+    let mut confirmed = write_everywhere(&life, 0).await;
+    bucket::back_up(&life.cluster.admin(1), &life.target).await.unwrap();
+    for (member, mistake) in (0..3).cycle().zip(MISTAKES) {
+        life.connect(member).await.query_drop(mistake).await.expect_err(mistake);
+    }
+    confirmed.extend(write_everywhere(&life, 1).await);
+    assert_eq!(expulsions(&life), 0);
+
+    let wide = (0..40).map(|column| format!("c{column} VARCHAR(60)")).collect::<Vec<_>>().join(", ");
+    // The first of these fails only on the writer, and the last succeeds only there.
+    let mut known = [(0, 0), (1, 1), (3, 2), (1, 3), (1, 15)].into_iter();
+    for round in 1..=3 {
+        let load = life.load().await;
+        for step in 0..10 {
+            let (member, settings, migration) = if let Some((setting, migration)) = known.next() {
+                (life.writer().await, vec![SETTINGS[setting]], MIGRATIONS[migration])
+            } else {
+                let random = &mut life.random;
+                (random.usize(..3), random.choose_multiple(SETTINGS, 3), random.choice(MIGRATIONS).unwrap())
+            };
+            let (settings, migration) =
+                (settings.join(", "), migration.replace('#', &life.random.u8(..2).to_string()));
+            let mut connection = life.connect(member).await;
+            let result =
+                connection.query_drop(format!("SET {settings}; {}", migration.replace("WIDE", &wide))).await;
+            println!("member {member}: SET {settings}; {migration}: {result:?}");
+            confirmed.extend(write_everywhere(&life, round * 10 + step).await);
+        }
+        let journal = load.stop().await;
+        confirmed.extend(write_everywhere(&life, 100 + round).await);
+        let first = state(&life.cluster, 0).await;
+        for member in 0..3 {
+            assert_eq!(state(&life.cluster, member).await, first, "member {member}");
+            let mut connection = life.connect(member).await;
+            for (rows, wanted) in
+                [("big WHERE phone = 'phone' AND mail = 'mail'", &confirmed), ("journal", &journal)]
+            {
+                let found: Vec<u64> =
+                    connection.query(format!("SELECT id FROM {rows} ORDER BY id")).await.unwrap();
+                assert_eq!(wanted.iter().find(|id| found.binary_search(id).is_err()), None, "{rows}");
+            }
+        }
+        life.record(0).await;
+    }
+    assert!(expulsions(&life) > 0);
+    println!("{} members were expelled", expulsions(&life));
+    Box::pin(life.restore_all()).await;
+}
+
+/// Returns the IDs of the new rows. After the first write of each member, all earlier votes are decided. After the
+/// second one, an expelled member is back.
+async fn write_everywhere(life: &Life, step: u64) -> Vec<u64> {
+    let ids: Vec<u64> = (0..6).map(|write| 100_000 + step * 6 + write).collect();
+    for (member, id) in (0..3).cycle().zip(&ids) {
+        let write = async || {
+            life.cluster.reaches(member, MemberState::Synced).await;
+            let mut connection = life.cluster.connect(member, "app", OLD.password).await.ok()?;
+            connection
+                .query_drop(format!("REPLACE INTO big (id, phone, mail) VALUES ({id}, 'phone', 'mail')"))
+                .await
+                .ok()
+        };
+        until("the member accepts a write", write).await;
+    }
+    ids
+}
+
+fn expulsions(life: &Life) -> usize {
+    (0..3).map(|member| life.cluster.log(member).matches("marked this data as inconsistent").count()).sum()
+}

@@ -1,0 +1,249 @@
+//! Keeps each enabled event (`CREATE EVENT`) on exactly one member.
+//!
+//! An event is `ENABLED` or `DISABLED` only on the member that ran the last statement for it, and `SLAVESIDE_DISABLED`
+//! on the others. A full copy loses or duplicates that status. So the table `quartet.events` records it, and
+//! `ALTER EVENT … ENABLE` repairs it: this statement also disables the event on all other members.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
+use serde::{Deserialize, Serialize};
+
+use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
+use crate::peers::requests::Failure;
+use crate::schema::statement::identifier;
+use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
+
+pub(super) const PATH: &str = "/events";
+const EVENTS: &str = "SELECT db, name, UNIX_TIMESTAMP(created), UNIX_TIMESTAMP(modified), \
+    IF(status = 'SLAVESIDE_DISABLED', NULL, status = 'ENABLED') FROM mysql.event ORDER BY 1, 2";
+const RECORDS: &str = "SELECT db, name, created, modified, enabled FROM quartet.events";
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS quartet.events (db VARBINARY(256), name VARBINARY(256), \
+    created BIGINT NOT NULL, modified BIGINT NOT NULL, enabled BOOLEAN, PRIMARY KEY (db, name)) ENGINE=InnoDB";
+
+/// An event on one member, or its record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ScheduledEvent {
+    database: String,
+    name: String,
+    /// Both times are equal on all members.
+    created: u64,
+    modified: u64,
+    /// None: another member has the status.
+    is_enabled: Option<bool>,
+}
+
+/// The events of all members at about the same time.
+#[derive(Debug, Default)]
+struct Survey {
+    own: Vec<ScheduledEvent>,
+    /// The events of the other members that have answered.
+    others: Vec<ScheduledEvent>,
+    members: usize,
+    records: Vec<ScheduledEvent>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Repair {
+    Forget(ScheduledEvent),
+    Record(ScheduledEvent),
+    EnableHere(ScheduledEvent),
+}
+
+/// Whether the user's lines of my.cnf turn the scheduler on.
+pub(crate) fn is_scheduler_configured(config: &str) -> bool {
+    let config = config.to_lowercase().replace('-', "_").replace([' ', '\t', '"', '\''], "");
+    let mut settings =
+        config.lines().rev().filter_map(|line| line.trim_start_matches("loose_").split('#').next());
+    let last = settings.find(|setting| setting.contains("event_scheduler"));
+    matches!(
+        last.and_then(|setting| setting.strip_prefix("event_scheduler")),
+        Some("" | "=on" | "=1" | "=true")
+    )
+}
+
+pub(super) async fn read(sql: &Sql) -> Result<Vec<ScheduledEvent>, SqlError> {
+    let mut connection = sql.connect().await?;
+    let events = within(READ_TIMEOUT, select(&mut connection, EVENTS)).await;
+    disconnect(connection).await;
+    events
+}
+
+impl Unreplicated {
+    /// `is_start`: the server has just started, and its scheduler is still off.
+    pub(super) async fn assign_events(&self, is_start: bool) -> Result<(), Failure> {
+        let mut connection = self.sql.connect().await?;
+        let mut repairs = self.survey(&mut connection).await?.repairs();
+        if !repairs.is_empty() {
+            // A client's statement may have come between the answers of two members.
+            let again = self.survey(&mut connection).await?.repairs();
+            repairs.retain(|repair| again.contains(repair));
+        }
+        // One event that cannot be repaired must not stop the others.
+        let mut result = Ok(());
+        for repair in repairs {
+            result = result.and(within(WRITE_TIMEOUT, repair.apply(&mut connection)).await);
+        }
+        if is_start && is_scheduler_configured(&self.options.server_config) {
+            within(READ_TIMEOUT, connection.query_drop("SET GLOBAL event_scheduler = ON")).await?;
+        }
+        disconnect(connection).await;
+        Ok(result?)
+    }
+
+    async fn survey(&self, connection: &mut Conn) -> Result<Survey, SqlError> {
+        if within(WRITE_TIMEOUT, select(connection, EVENTS)).await?.is_empty() {
+            return Ok(Survey::default());
+        }
+        let answers = self.client.get_from_all::<Vec<ScheduledEvent>>(PATH, READ_TIMEOUT).await;
+        let others = answers.into_iter().flatten().flatten().flatten().collect();
+        let reading = async {
+            connection.query_drop("SET SESSION wsrep_sync_wait = 1").await?;
+            let records = match select(connection, RECORDS).await {
+                Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => {
+                    connection.query_drop(CREATE).await.map(|()| Vec::new())
+                }
+                read => read,
+            }?;
+            let own = select(connection, EVENTS).await?;
+            Ok(Survey { own, others, members: 1 + self.client.peers.now().len(), records })
+        };
+        within(WRITE_TIMEOUT, reading).await
+    }
+}
+
+impl ScheduledEvent {
+    fn is(&self, other: &Self) -> bool {
+        (self.created, &self.name, &self.database) == (other.created, &other.name, &other.database)
+    }
+}
+
+impl Survey {
+    fn repairs(&self) -> Vec<Repair> {
+        let dropped = self.records.iter().filter(|record| !self.own.iter().any(|event| event.is(record)));
+        let mut repairs: Vec<_> = dropped.cloned().map(Repair::Forget).collect();
+        for event in &self.own {
+            // A member with another time has not applied the last statement yet.
+            let current =
+                self.others.iter().filter(|other| other.is(event) && other.modified == event.modified);
+            let answers: Vec<_> = current.chain([event]).map(|copy| copy.is_enabled).collect();
+            let record = self.records.iter().find(|record| record.is(event));
+            let must_enable = if let Some(is_enabled) = answers.iter().flatten().min().copied() {
+                let found = ScheduledEvent { is_enabled: Some(is_enabled), ..event.clone() };
+                repairs.extend((record != Some(&found)).then_some(Repair::Record(found)));
+                is_enabled && answers.iter().flatten().count() > 1
+            } else {
+                // If the event has changed since its record, a missing member may have disabled it.
+                let is_known = |record: &&ScheduledEvent| {
+                    record.modified == event.modified || answers.len() == self.members
+                };
+                record.filter(is_known).is_some_and(|record| record.is_enabled == Some(true))
+            };
+            repairs.extend(must_enable.then(|| Repair::EnableHere(event.clone())));
+        }
+        repairs
+    }
+}
+
+impl Repair {
+    async fn apply(self, connection: &mut Conn) -> Result<(), Error> {
+        connection.query_drop("SET NAMES utf8mb4").await?;
+        match self {
+            Self::Forget(ScheduledEvent { database, name, created, .. }) => {
+                let delete = "DELETE FROM quartet.events WHERE db = ? AND name = ? AND created = ?";
+                connection.exec_drop(delete, (database, name, created)).await
+            }
+            Self::Record(ScheduledEvent { database, name, created, modified, is_enabled }) => {
+                let replace = "REPLACE INTO quartet.events VALUES (?, ?, ?, ?, ?)";
+                connection.exec_drop(replace, (database, name, created, modified, is_enabled)).await
+            }
+            Self::EnableHere(event) => enable(connection, &event).await,
+        }
+    }
+}
+
+/// `ALTER EVENT` gives the event the session's account and character set, so the statement repeats the event's own.
+async fn enable(connection: &mut Conn, event: &ScheduledEvent) -> Result<(), Error> {
+    let ScheduledEvent { database, name, modified, .. } = event;
+    let query = "SELECT definer, IFNULL(character_set_client, 'utf8mb4'), IFNULL(collation_connection, 'utf8mb4_general_ci') \
+                 FROM mysql.event WHERE db = ? AND name = ? AND UNIX_TIMESTAMP(modified) = ?";
+    let found: Option<(String, String, String)> =
+        connection.exec_first(query, (database, name, *modified)).await?;
+    let Some((definer, charset, collation)) = found else { return Ok(()) };
+    let (user, host) = definer.rsplit_once('@').unwrap_or((&definer, ""));
+    // A role has no host.
+    let host = if host.is_empty() { String::new() } else { format!("@{}", identifier(host)) };
+    let alter = format!(
+        "ALTER DEFINER = {}{host} EVENT {}.{} ENABLE",
+        identifier(user),
+        identifier(database),
+        identifier(name)
+    );
+    let convert = format!(
+        "SELECT BINARY sent, CONVERT(sent USING utf8mb4) FROM (SELECT CONVERT(? USING {}) AS sent) AS statement",
+        identifier(&charset)
+    );
+    let converted: Option<(Vec<u8>, Vec<u8>)> = connection.exec_first(convert, (&alter,)).await?;
+    let Some((statement, _)) = converted.filter(|(_, back)| back == alter.as_bytes()) else {
+        return Err(Error::Other(
+            format!("the names of event {database}.{name} are not valid in {charset}").into(),
+        ));
+    };
+    tracing::info!(database, name, "this member takes over an event");
+    connection
+        .exec_drop("SET character_set_client = ?, collation_connection = ?", (charset, collation))
+        .await?;
+    connection.query_drop(statement).await
+}
+
+async fn select(connection: &mut Conn, query: &str) -> Result<Vec<ScheduledEvent>, Error> {
+    let event = |(database, name, created, modified, is_enabled): (_, _, Option<u64>, Option<u64>, _)| {
+        ScheduledEvent {
+            database,
+            name,
+            created: created.unwrap_or(0),
+            modified: modified.unwrap_or(0),
+            is_enabled,
+        }
+    };
+    connection.query_drop("SET NAMES utf8mb4, sql_select_limit = 18446744073709551615").await?;
+    connection.query_map(query, event).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_enabled_only_if_no_member_can_have_disabled_it() {
+        let event =
+            |is_enabled, modified| ScheduledEvent { modified, is_enabled, ..ScheduledEvent::default() };
+        let (on, off) = (Some(true), Some(false));
+        for (others, record, is_enabled) in [
+            (vec![on, None], Some(event(on, 2)), false),
+            (vec![on, on], None, true),
+            (vec![on, off], Some(event(on, 2)), false),
+            (vec![None], Some(event(on, 2)), true),
+            (vec![None], Some(event(on, 1)), false),
+            (vec![None, None], Some(event(on, 1)), true),
+            (vec![None, None], Some(event(off, 2)), false),
+            (vec![None, None], None, false),
+        ] {
+            let others = others.into_iter().map(|status| event(status, 2)).collect();
+            let survey =
+                Survey { own: vec![event(None, 2)], others, members: 3, records: Vec::from_iter(record) };
+            assert_eq!(
+                survey.repairs().contains(&Repair::EnableHere(event(None, 2))),
+                is_enabled,
+                "{survey:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_last_setting_of_the_scheduler_counts() {
+        for line in ["event_scheduler", "loose-event-scheduler = 'On' # nightly", "event_scheduler=1"] {
+            assert!(is_scheduler_configured(line), "{line}");
+            assert!(!is_scheduler_configured(&format!("{line}\nevent_scheduler = DISABLED")), "{line}");
+        }
+    }
+}

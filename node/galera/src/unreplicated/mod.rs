@@ -1,0 +1,123 @@
+//! State that Galera does not keep equal on all members. The members ask each other for it.
+
+pub(crate) mod events;
+pub(crate) mod sequences;
+pub(crate) mod votes;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::routing::get;
+use axum::{Json, Router};
+use quartet_client::galera::MemberState;
+use quartet_serve::{Refusal, token};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::Options;
+use crate::error::chain;
+use crate::manager::Published;
+use crate::peers::requests::{Failure, PeerClient};
+use crate::server::sql::Sql;
+use crate::volume::Volume;
+
+const TICK: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// DDL holds up all commits. After a timeout, the statement would still wait in the server.
+const WRITE_TIMEOUT: Duration = Duration::from_mins(30);
+const SEQUENCES_INTERVAL: Duration = Duration::from_secs(5);
+/// With many tables, the search for sequences is slow. It is followed by a pause of this many times its duration.
+const SEQUENCES_PAUSE: u32 = 20;
+const SEQUENCES_PAUSE_MAX: Duration = Duration::from_mins(1);
+
+/// Access to this member's server and to the other members.
+#[derive(Clone)]
+pub(crate) struct Unreplicated {
+    pub(crate) options: Arc<Options>,
+    pub(crate) sql: Sql,
+    pub(crate) client: PeerClient,
+    pub(crate) published: watch::Receiver<Arc<Published>>,
+}
+
+impl Unreplicated {
+    pub(crate) fn router(&self, volume: Arc<Volume>) -> Router {
+        let (sql, own) = (self.sql.clone(), self.clone());
+        let routes = Router::new()
+            .route(events::PATH, get(|| async move { answer(events::read(&sql).await) }))
+            .route(sequences::PATH, get(|| async move { answer(own.own_reservations().await) }))
+            .route(votes::PATH, get(|| async move { answer(votes::last_skipped(&volume)) }));
+        token::required(routes, self.options.admin_token_file.clone())
+    }
+
+    /// Never ends.
+    pub(crate) async fn run(self) {
+        tokio::join!(self.keep_events(), self.keep_sequences(), self.keep_voting());
+    }
+
+    /// The writer assigns events all the time, and each member once before it starts its scheduler.
+    async fn keep_events(&self) {
+        let (mut started, mut warning) = (None, Warning::default());
+        loop {
+            let own = self.next_tick().await;
+            let is_start = started != Some(own.peer.run);
+            if (is_start || own.member.writes)
+                && warning.is_ok("assign events", self.assign_events(is_start).await)
+            {
+                started = Some(own.peer.run);
+            }
+        }
+    }
+
+    async fn keep_sequences(&self) {
+        let (mut ahead, mut warning) = (Vec::new(), Warning::default());
+        loop {
+            self.next_tick().await;
+            let start = Instant::now();
+            warning.is_ok("replicate sequences", self.replicate_reservations(&mut ahead).await);
+            sleep((SEQUENCES_PAUSE * start.elapsed()).clamp(SEQUENCES_INTERVAL, SEQUENCES_PAUSE_MAX)).await;
+        }
+    }
+
+    async fn keep_voting(&self) {
+        let (mut voting, mut warning) = (None, Warning::default());
+        loop {
+            let run = Some(self.next_tick().await.peer.run);
+            if voting != run
+                && self.can_all_vote().await
+                && warning.is_ok("turn on votes", self.start_voting().await)
+            {
+                voting = run;
+            }
+        }
+    }
+
+    /// Waits for the next tick at which this member is Synced.
+    async fn next_tick(&self) -> Arc<Published> {
+        loop {
+            sleep(TICK).await;
+            let own = Arc::clone(&self.published.borrow());
+            if own.member.state == MemberState::Synced {
+                return own;
+            }
+        }
+    }
+}
+
+fn answer<T>(read: Result<T, impl std::error::Error>) -> Result<Json<T>, Refusal> {
+    read.map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&error)))
+}
+
+/// Logs an error once, however often it repeats.
+#[derive(Default)]
+struct Warning(Option<String>);
+
+impl Warning {
+    fn is_ok(&mut self, action: &str, result: Result<(), Failure>) -> bool {
+        let error = result.err().map(|error| chain(&*error));
+        if error.is_some() && error != self.0 {
+            tracing::warn!(error, "cannot {action}, retrying");
+        }
+        self.0 = error;
+        self.0.is_none()
+    }
+}

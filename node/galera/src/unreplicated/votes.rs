@@ -1,0 +1,118 @@
+//! Galera's votes on statements that fail. Members whose result differs from the majority's leave, and get a full copy.
+//!
+//! If a statement fails on all members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
+//! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too.
+
+use std::time::Duration;
+
+use quartet_client::galera::Position;
+
+use super::{READ_TIMEOUT, Unreplicated};
+use crate::decide::Join;
+use crate::peers::requests::{Failure, PeerClient};
+use crate::server::config::IGNORED_ERRORS;
+use crate::volume::{Volume, VolumeError};
+
+pub(super) const PATH: &str = "/votes";
+const FILE: &str = "skipped.json";
+/// A member that does not answer must not delay a start. The others know the same votes.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Errors of statements that have changed nothing: an object exists or is missing, or the rows do not fit.
+const WITHOUT_EFFECT: [u16; 20] = [
+    1007, 1008, 1050, 1054, 1060, 1061, 1062, 1068, 1072, 1091, 1146, 1265, 1304, 1305, 1359, 1360, 1406,
+    1452, 1537, 1539,
+];
+/// Errors of rows that cannot be applied: a missing row, a duplicate key, and foreign keys.
+const OTHER_ROWS: [u16; 4] = [1032, 1062, 1451, 1452];
+
+/// What the votes in a server's log mean.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Votes {
+    /// The last statement that failed, and may have had an effect.
+    pub(crate) skipped: Option<Position>,
+    /// The last transaction that a member could not apply, because it had other rows.
+    pub(crate) other_rows: Option<Position>,
+}
+
+impl Votes {
+    /// Reads `Member 1(NAME) initiates vote on UUID:SEQNO,HASH: MESSAGE, Error_code: 1032;`. DDL has no message.
+    pub(crate) fn read(&mut self, text: &str) -> Option<()> {
+        let (position, rest) =
+            text.strip_prefix("Member ")?.split_once(" initiates vote on ")?.1.split_once(',')?;
+        let (position, mut parts) = (position.parse().ok()?, rest.split_once(':')?.1.split("Error_code:"));
+        let has_message = !parts.next()?.trim().is_empty();
+        let codes: Vec<u16> = parts.filter_map(|part| part.split(';').next()?.trim().parse().ok()).collect();
+        if has_message && codes.iter().any(|code| OTHER_ROWS.contains(code)) {
+            self.other_rows = Some(position);
+        } else if codes.is_empty() || codes.iter().any(|code| !WITHOUT_EFFECT.contains(code)) {
+            self.skipped = Some(position);
+        }
+        Some(())
+    }
+}
+
+pub(crate) fn note_skipped(volume: &Volume, position: Position) -> Result<(), VolumeError> {
+    volume.write(FILE, &position)
+}
+
+pub(super) fn last_skipped(volume: &Volume) -> Result<Option<Position>, VolumeError> {
+    volume.read(FILE)
+}
+
+/// Asks for a full copy if an IST would skip a statement. Returns a further argument for the server.
+pub(crate) async fn before_join(client: &PeerClient, join: &mut Join) -> Option<String> {
+    let answers = client.get_from_all::<Option<Position>>(PATH, JOIN_TIMEOUT).await;
+    let is_missed = |skipped: &&Position| {
+        join.from.is_some_and(|own| own.cluster == skipped.cluster && own.seqno < skipped.seqno)
+    };
+    if let Some(skipped) = answers.iter().flatten().flatten().flatten().find(is_missed) {
+        tracing::warn!(%skipped, "a statement failed partly while this member was away; requesting a full copy");
+        join.from = None;
+    }
+    // Members of an earlier release ignore all errors. They would outvote this one after each statement that fails.
+    answers
+        .iter()
+        .any(|answer| matches!(answer, Ok(None)))
+        .then(|| "--wsrep-ignore-apply-errors=7".to_owned())
+}
+
+impl Unreplicated {
+    pub(super) async fn can_all_vote(&self) -> bool {
+        let answers = self.client.get_from_all::<Option<Position>>(PATH, READ_TIMEOUT).await;
+        let size = self.published.borrow().member.server.as_ref().map(|server| server.cluster_size as usize);
+        size == Some(1 + answers.iter().flatten().flatten().count())
+    }
+
+    pub(super) async fn start_voting(&self) -> Result<(), Failure> {
+        Ok(self
+            .sql
+            .execute(READ_TIMEOUT, &format!("SET GLOBAL wsrep_ignore_apply_errors = {IGNORED_ERRORS}"))
+            .await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_errors_count_as_harmless() {
+        for (error, is_skipped, has_other_rows) in [
+            ("Error_code: 1062;", false, false),
+            ("Error_code: 1091; Error_code: 1396;", true, false),
+            ("(null)", true, false),
+            ("Can't find record in 't', Error_code: 1032;", false, true),
+        ] {
+            let mut votes = Votes::default();
+            votes.read(&format!(
+                "Member 0(a) initiates vote on {}:233,ed215d2e22bce6bc:  {error}",
+                uuid::Uuid::max()
+            ));
+            assert_eq!(
+                (votes.skipped.is_some(), votes.other_rows.is_some()),
+                (is_skipped, has_other_rows),
+                "{error}"
+            );
+        }
+    }
+}
