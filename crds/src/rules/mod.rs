@@ -111,11 +111,12 @@ fn every_list_map_and_string_has_a_maximum_size() {
 }
 
 fn visit(schema: &Value, path: &str, unbounded: &mut Vec<String>) {
-    const FOREIGN: [&str; 4] = [
+    const FOREIGN: [&str; 5] = [
         "spec.scheduling.affinity",
         "spec.scheduling.tolerations",
         "spec.scheduling.topologySpread",
         "spec.networkPolicy.clients.from",
+        "spec.env",
     ];
     let bounded = match schema["type"].as_str() {
         Some("array") => schema["maxItems"].is_u64(),
