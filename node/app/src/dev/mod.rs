@@ -25,7 +25,7 @@ use crate::process::stops;
 use console::Shown;
 use ports::{address, peers};
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_WITHIN: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(100);
 const DRAIN: Duration = Duration::from_secs(5);
 

@@ -1,6 +1,8 @@
 //! Waits until the ShardedDatabase is ready, or until it is clear that it will not be.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -13,8 +15,9 @@ use tokio::sync::watch;
 use super::spec::{Login, Spec};
 use crate::dev::{POLL, console};
 
-/// Creating and copying the databases takes most of this time.
-const READY_WITHIN: Duration = Duration::from_secs(90);
+/// The start may take any time, but fails after this time without progress.
+const STALLED_AFTER: Duration = Duration::from_secs(90);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Managers repeat what has failed. An error that is still there after this time needs another spec.
 const ERROR_LASTS: Duration = Duration::from_secs(5);
 
@@ -33,9 +36,13 @@ pub(super) async fn wait(
         try_join_all(instances.chunks(per_shard).map(|shard| has_databases(shard, &spec))).await?;
         view.wait_for(complete).await.context("the router stopped").map(drop)
     };
-    match tokio::time::timeout(READY_WITHIN, all).await {
-        Ok(ready) => ready?,
-        Err(_) => bail!("the ShardedDatabase was not ready within {} s", READY_WITHIN.as_secs()),
+    tokio::select! {
+        ready = all => ready?,
+        states = stalled(|| futures::future::join_all(instances.iter().map(progress))) => bail!(
+            "the ShardedDatabase is not ready, and has made no progress for {} s: {}",
+            STALLED_AFTER.as_secs(),
+            states.join("; ")
+        ),
     }
     let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  psql {}", login.uri));
     Ok(format!(
@@ -45,13 +52,57 @@ pub(super) async fn wait(
     ))
 }
 
+/// Returns the last states when there has been no new one for [`STALLED_AFTER`]. A loop of failures repeats its states.
+async fn stalled<F: Future<Output = Vec<String>>>(mut states: impl FnMut() -> F) -> Vec<String> {
+    let (mut seen, mut idle) = (BTreeSet::new(), Duration::ZERO);
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let now = states().await;
+        idle = if now.iter().all(|state| seen.contains(state)) {
+            idle + PROGRESS_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        if idle >= STALLED_AFTER {
+            return now;
+        }
+        seen.extend(now);
+    }
+}
+
+/// Describes how far an instance is. It counts in MiB, because an idle server also writes a little.
+async fn progress(instance: &Options) -> String {
+    let state = match report(&console::http(), instance).await {
+        Ok(report) => format!("is {:?} at {} MiB of WAL", report.state, report.replayed.0 >> 20),
+        Err(_) => "does not answer".to_owned(),
+    };
+    format!(
+        "{} of shard {} {state}, with {} MiB of data",
+        instance.address,
+        instance.shard,
+        size(&instance.data) >> 20
+    )
+}
+
+/// The bytes in a folder, without files that disappear meanwhile.
+fn size(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| {
+            entry.metadata().ok().map(|it| if it.is_dir() { size(&entry.path()) } else { it.len() })
+        })
+        .sum()
+}
+
+async fn report(http: &reqwest::Client, instance: &Options) -> reqwest::Result<InstanceReport> {
+    http.get(format!("http://{}/status", instance.http)).timeout(PROGRESS_INTERVAL).send().await?.json().await
+}
+
 async fn has_databases(shard: &[Options], spec: &Spec) -> anyhow::Result<()> {
     let (http, mut errors) = (console::http(), std::collections::HashMap::new());
     loop {
         for instance in shard {
-            let answer =
-                async { http.get(format!("http://{}/status", instance.http)).send().await?.json().await };
-            let Ok::<InstanceReport, _>(report) = answer.await else { continue };
+            let Ok(report) = report(&http, instance).await else { continue };
             let error = match report.state {
                 InstanceState::Primary if are_initialised(&spec.logins(&instance.address)).await => {
                     return Ok(());
@@ -92,4 +143,16 @@ async fn is_initialised(login: &Login) -> bool {
         .await;
     connection.abort();
     done.is_ok_and(|row| row.get::<_, bool>(0) || !login.has_init_sql)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_start_is_awaited_until_its_states_only_repeat() {
+        let mut steps = (0..1000).map(|step| step / 10).chain([1, 2].into_iter().cycle()).enumerate();
+        stalled(|| std::future::ready(vec![steps.next().unwrap().1.to_string()])).await;
+        assert_eq!(steps.next().unwrap().0, 991 + 18);
+    }
 }
