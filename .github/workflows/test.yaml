@@ -2,19 +2,31 @@ name: test
 on:
   push: {branches: [main]}
   pull_request:
+  # These run all tests, in parts.
+  schedule: [{cron: "17 2 * * *"}]
+  workflow_dispatch:
 permissions: {contents: read}
 concurrency:
-  group: test-${{ github.ref }}
+  group: test-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 jobs:
   test:
     runs-on: ubuntu-24.04
-    # Nothing is cached, so everything is compiled.
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["default"]' || '[1, 2, 3, 4, 5, 6]') }}
+    env:
+      CARGO_INCREMENTAL: 0
+      CARGO_TARGET_DIR: ${{ github.workspace }}/target
+    # Without the cache, everything is compiled.
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+        # The long tests compile earlier releases.
+        with: {fetch-depth: 0}
       - uses: mamba-org/setup-micromamba@v2
-      # For compiling kind.
+      # For compiling the plugin that enforces NetworkPolicies.
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
       # The runner's software is listed in actions/runner-images, images/ubuntu/Ubuntu2404-Readme.md.
@@ -35,13 +47,21 @@ jobs:
           sudo systemctl stop postgresql
       - name: Install the Rust toolchain
         run: rustup toolchain install
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+          cache-directories: ~/.cache/quartet/earlier
+          cache-on-failure: true
       # Root is for installing packages and for the routes to pods.
       - name: Run the tests on kind
-        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
-      - if: failure()
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ matrix.part != 'default' && format('--all --part {0}/6', matrix.part) || '' }}
+      - name: Let the cache read what root has written
+        if: always()
+        run: sudo chown -R "$USER" target ~/.cargo ~/.cache/quartet
+      - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: logs
+          name: logs-${{ matrix.part }}
           path: |
             target/e2e/logs
             target/e2e/failures

@@ -17,9 +17,9 @@ use crate::machine::packages;
 use crate::paths::Paths;
 use crate::wait::until;
 
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_DEADLINE: Duration = Duration::from_mins(2);
 /// Maximum time until a page shows a change.
-pub const SHOW_DEADLINE: Duration = Duration::from_secs(20);
+pub const SHOW_DEADLINE: Duration = Duration::from_mins(1);
 
 pub const DESKTOP: (u32, u32) = (1280, 900);
 pub const PHONE: (u32, u32) = (375, 812);

@@ -22,14 +22,14 @@ const MEMBERS: u16 = 3;
 const NEWMAN: &str = "newman@6.2.2";
 const USERS: &str = "200";
 
-pub async fn check(paths: &Paths, progress: &Progress) -> Result<()> {
+pub async fn check(paths: &Paths, progress: &Progress, profile: &str) -> Result<()> {
     tools::ensure(paths, progress, tools::Need::Clients).await?;
     let newman = newman(paths).await.context("install newman")?;
     let base = free_ports()?;
     let (sync, storage) = (base, base + MEMBERS);
     let arguments = format!("--console off --http-base {sync} --storage-base {storage}");
     let [sync, storage] = [sync, storage].map(|port| format!("http://127.0.0.1:{port}"));
-    with_dev(paths, "clients", &arguments, use_all(paths, &newman, &sync, &storage)).await
+    with_dev(paths, profile, "clients", &arguments, use_all(paths, &newman, &sync, &storage)).await
 }
 
 async fn use_all(paths: &Paths, newman: &Path, sync: &str, storage: &str) -> Result<()> {

@@ -29,8 +29,8 @@ const UP_WITHIN: Duration = Duration::from_mins(2);
 pub const HOSTILE: &str = "<img src=x onerror=document.title='taken'>";
 const LOCKS: usize = 1000;
 
-pub async fn check(paths: &Paths) -> Result<()> {
-    with_dev(paths, "console", ARGUMENTS, pages(paths)).await
+pub async fn check(paths: &Paths, profile: &str) -> Result<()> {
+    with_dev(paths, profile, "console", ARGUMENTS, pages(paths)).await
 }
 
 async fn pages(paths: &Paths) -> Result<()> {

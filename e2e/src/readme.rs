@@ -1,5 +1,4 @@
-//! Tests the README's example without Kubernetes: runs its commands and compares the output. Uses the `quick` build
-//! instead of a release build, which takes minutes.
+//! Tests the README's example without Kubernetes: runs its commands and compares the output.
 
 use std::time::Duration;
 
@@ -14,15 +13,15 @@ use crate::wait::until;
 
 const READY: Duration = Duration::from_mins(1);
 /// The command in the README, followed by its arguments.
-const RUN: &str = "cargo run --release -p quartet-node -- dev";
+const RUN: &str = "cargo run --bin quartet-node -- dev";
 const MEMBER: &str = "http://127.0.0.1:8101";
 
-pub async fn check(paths: &Paths) -> Result<()> {
+pub async fn check(paths: &Paths, profile: &str) -> Result<()> {
     let page = std::fs::read_to_string(paths.checkout().join("README.md")).context("read README.md")?;
     let arguments = page.lines().find_map(|line| line.strip_prefix(RUN));
     let arguments = arguments.with_context(|| format!("README.md does not contain `{RUN}`"))?;
     let (request, documented) = request_and_answer(&page).context("README.md contains no curl example")?;
-    with_dev(paths, "readme", arguments, async {
+    with_dev(paths, profile, "readme", arguments, async {
         let member = SyncClient::new(MEMBER)?;
         until("the members to be ready", READY, async || {
             ensure!(member.is_ready().await?, "not ready");

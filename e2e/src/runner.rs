@@ -19,7 +19,7 @@ use crate::scenarios::Scenario;
 use crate::stage::Stage;
 use crate::up::TestCluster;
 
-const AT_ONCE: usize = 3;
+pub const AT_ONCE: usize = 3;
 const RECOVERY_DEADLINE: Duration = Duration::from_mins(3);
 const REPLICAS: i32 = 2;
 
@@ -66,7 +66,7 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
 }
 
 /// Groups the scenarios, and keeps their order. One that belongs to no series is a series of its own.
-fn in_series(scenarios: Vec<Scenario>) -> Vec<Vec<Scenario>> {
+pub fn in_series(scenarios: Vec<Scenario>) -> Vec<Vec<Scenario>> {
     let mut all: Vec<Vec<Scenario>> = Vec::new();
     for scenario in scenarios {
         match all.iter_mut().find(|series| stage_name(&series[0]) == stage_name(&scenario)) {
@@ -124,6 +124,7 @@ async fn one(
         Err(error) => return Outcome::report(scenario.name, started.elapsed(), Err(error)),
     };
     stage.server = scenario.server;
+    stage.checks_speed = test_cluster.is_optimized;
     let mut result = bounded(scenario, &stage).await;
     let took = started.elapsed();
     if result.is_ok() && keep.passed {

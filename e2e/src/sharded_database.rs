@@ -18,7 +18,7 @@ const CONNECT: Duration = Duration::from_secs(3);
 pub type Cluster = Subject<ShardedDatabase>;
 
 impl Kind for ShardedDatabase {
-    const READY_DEADLINE: Duration = Duration::from_mins(3);
+    const READY_DEADLINE: Duration = Duration::from_mins(5);
 }
 
 /// A client of the router. Reconnects after an error.

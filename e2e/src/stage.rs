@@ -22,6 +22,8 @@ use crate::wait::until;
 /// or soon after the namespace was changed.
 const GONE: Duration = Duration::from_mins(4);
 
+/// Replaces a limit on speed in the default run.
+const ANY_SPEED: Duration = Duration::from_mins(2);
 const HTTP_DEADLINE: Duration = Duration::from_secs(5);
 const EXEC_DEADLINE: Duration = Duration::from_mins(1);
 
@@ -36,6 +38,8 @@ pub struct Stage {
     pub images: Option<Images>,
     /// See [`crate::scenarios::Scenario::server`].
     pub server: Option<Server>,
+    /// See [`Self::speed_limit`].
+    pub checks_speed: bool,
     http: reqwest::Client,
 }
 
@@ -46,6 +50,7 @@ impl Stage {
             namespace,
             images,
             server: None,
+            checks_speed: true,
             http: quartet_client::http().timeout(HTTP_DEADLINE).build()?,
         })
     }
@@ -90,6 +95,11 @@ impl Stage {
             Ok(())
         })
         .await
+    }
+
+    /// The time that the docs promise, or a generous one in the default run, which must pass on any machine.
+    pub fn speed_limit(&self, promised: Duration) -> Duration {
+        if self.checks_speed { promised } else { ANY_SPEED }
     }
 
     pub fn api<K>(&self) -> Api<K>

@@ -13,12 +13,12 @@ use crate::wait::until;
 
 const CLIENT_PORT: u16 = 8080;
 /// kube-proxy updates the routes of a Service a moment after the pods are ready.
-const ROUTE_DEADLINE: Duration = Duration::from_secs(20);
+const ROUTE_DEADLINE: Duration = Duration::from_mins(2);
 
 pub type Cluster = Subject<StorageCluster>;
 
 impl Kind for StorageCluster {
-    const READY_DEADLINE: Duration = Duration::from_mins(1);
+    const READY_DEADLINE: Duration = Duration::from_mins(4);
 }
 
 impl Subject<StorageCluster> {

@@ -4,50 +4,54 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 
 use crate::args::Test;
-use crate::machine::rust;
-use crate::machine::{lock::RunLock, tools};
-use crate::needs;
+use crate::checks::{self, Checks};
+use crate::machine::{lock::RunLock, rust};
+use crate::parts::{self, Chosen};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
-use crate::scenarios::{self, Scenario};
-use crate::{checks, clients, consent, console, readme, runner, up};
+use crate::scenarios::Scenario;
+use crate::{consent, needs, runner, up};
 
-pub async fn run(paths: &Paths, progress: &Progress, options: &Test) -> Result<ExitCode> {
-    let chosen = choose(options)?;
-    consent::ask(paths, options).await?;
-    let may_build = !options.up.existing && rust::can_build_here() && rust::was_last_to_build(paths);
-    if options.filter.is_some() && may_build {
-        // Build before taking the lock, because another run may still use the cluster.
-        rust::build(paths, rust::QUICK).await?;
+pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Result<ExitCode> {
+    let chosen = Chosen::new(&options)?;
+    if options.list {
+        chosen.print();
+        return Ok(ExitCode::SUCCESS);
     }
+    if options.all || chosen.scenarios.iter().any(|scenario| !scenario.by_default) {
+        options.up.profile.get_or_insert_with(|| rust::QUICK.to_owned());
+    }
+    consent::ask(paths, &options, !chosen.checks.is_empty()).await?;
     let _lock = RunLock::take(paths).await?;
-    let outcomes = if options.filter.is_some() {
-        on_cluster(paths, progress, options, chosen, async { Vec::new() }).await
-    } else if let Some(reason) = needs::check_tests(paths, progress, options).await? {
+    let checks = Checks { paths, progress, options: &options, chosen: &chosen.checks };
+    let mut outcomes = if chosen.checks.is_empty() {
+        on_cluster(checks, chosen.scenarios).await
+    } else if chosen.scenarios.is_empty() {
+        Box::pin(without_cluster(checks)).await
+    } else if let Some(reason) = needs::check_tests(paths, progress, &options).await? {
         progress.note(&format!("{reason:#}\n    only the checks that need no cluster will run"));
-        let checked = Box::pin(without_cluster(paths, progress, options)).await;
-        [checked, not_run(&chosen, Duration::ZERO, reason)].concat()
+        [Box::pin(without_cluster(checks)).await, not_run(&chosen.scenarios, Duration::ZERO, reason)].concat()
     } else {
-        let first = first_checks(paths, progress, options).await;
-        let rest = on_cluster(paths, progress, options, chosen, local_checks(paths, progress, options.all));
-        let (background, rest) = tokio::join!(checks::in_background(paths, options), Box::pin(rest));
+        let (first, ()) = tokio::join!(checks.first(), prepare(checks));
+        let rest = Box::pin(on_cluster(checks, chosen.scenarios));
+        let (background, rest) = tokio::join!(checks.run(checks::BACKGROUND), rest);
         [first, background, rest].concat()
     };
+    if !options.all && options.filter.is_none() {
+        let long = checks::LONG.iter().chain(&["long unit tests"]);
+        outcomes.extend(long.map(|name| Outcome::skipped(name, "only with --all")));
+    }
+    parts::record(paths, &outcomes)?;
     Ok(if report::print(&outcomes) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs `meanwhile` while the cluster starts, and then the scenarios.
-async fn on_cluster(
-    paths: &Paths,
-    progress: &Progress,
-    options: &Test,
-    chosen: Vec<Scenario>,
-    meanwhile: impl Future<Output = Vec<Outcome>>,
-) -> Vec<Outcome> {
+/// Runs the local checks while the cluster starts, and then the scenarios.
+async fn on_cluster(checks: Checks<'_>, chosen: Vec<Scenario>) -> Vec<Outcome> {
+    let Checks { paths, progress, options, .. } = checks;
     let started = Instant::now();
     let starting = async {
         let cluster = up::bring_up(paths, progress, &options.up).await?;
@@ -57,7 +61,7 @@ async fn on_cluster(
         }
         Ok(cluster)
     };
-    let (mut outcomes, cluster) = tokio::join!(meanwhile, Box::pin(starting));
+    let (mut outcomes, cluster) = tokio::join!(checks.run(checks::LOCAL), Box::pin(starting));
     match cluster {
         Ok(test_cluster) => {
             println!("==> {} scenarios", chosen.len());
@@ -69,10 +73,9 @@ async fn on_cluster(
     outcomes
 }
 
-async fn without_cluster(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
-    let first = checks::first(paths, progress, options).await;
-    let (background, local) =
-        tokio::join!(checks::in_background(paths, options), local_checks(paths, progress, options.all));
+async fn without_cluster(checks: Checks<'_>) -> Vec<Outcome> {
+    let first = checks.first().await;
+    let (background, local) = tokio::join!(checks.run(checks::BACKGROUND), checks.run(checks::LOCAL));
     [first, background, local].concat()
 }
 
@@ -83,47 +86,12 @@ fn not_run(chosen: &[Scenario], took: Duration, reason: anyhow::Error) -> Vec<Ou
     skipped.chain([Outcome::report("cluster", took, Err(reason))]).collect()
 }
 
-fn choose(options: &Test) -> Result<Vec<Scenario>> {
-    let is_name = |part: &str| scenarios::all().any(|scenario| scenario.name == part);
-    let wanted = |scenario: &&Scenario| match &options.filter {
-        None => options.all || scenario.by_default,
-        Some(filter) => filter
-            .split(',')
-            .any(|part| scenario.name == part || (!is_name(part) && scenario.name.contains(part))),
-    };
-    let chosen: Vec<_> = scenarios::all().filter(wanted).copied().collect();
-    if chosen.is_empty() {
-        let names: Vec<_> = scenarios::all().map(|scenario| scenario.name).collect();
-        bail!("no scenario has this name; available scenarios:\n  {}", names.join("\n  "));
+/// Builds the images in the background.
+async fn prepare(Checks { paths, progress, options, .. }: Checks<'_>) {
+    if !options.up.existing
+        && let Err(error) = up::prepare(paths, progress, &options.up).await
+    {
+        // bring_up tries it again and reports the failure.
+        progress.note(&format!("{error:#}"));
     }
-    Ok(chosen)
-}
-
-/// Runs the first checks, and builds the images in the background.
-async fn first_checks(paths: &Paths, progress: &Progress, options: &Test) -> Vec<Outcome> {
-    // Both need the tools, which must not be compiled twice. Each reports a missing tool itself.
-    tools::ensure(paths, progress, tools::Need::Client).await.ok();
-    let prepared = async {
-        if !options.up.existing
-            && let Err(error) = up::prepare(paths, progress, &options.up).await
-        {
-            // bring_up tries it again and reports the failure.
-            progress.note(&format!("{error:#}"));
-        }
-    };
-    tokio::join!(checks::first(paths, progress, options), prepared).0
-}
-
-/// They need the node's program of the images, but no cluster.
-async fn local_checks(paths: &Paths, progress: &Progress, all: bool) -> Vec<Outcome> {
-    vec![
-        checks::one("readme", readme::check(paths)).await,
-        if all {
-            checks::one("clients", clients::check(paths, progress)).await
-        } else {
-            Outcome::skipped("clients", checks::ONLY_WITH_ALL)
-        },
-        checks::one("workflows", checks::workflows(paths, progress)).await,
-        checks::one("console-pages", Box::pin(console::check(paths))).await,
-    ]
 }

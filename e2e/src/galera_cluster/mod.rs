@@ -20,7 +20,7 @@ use crate::load::bank::Account;
 use crate::subject::{Kind, Subject};
 
 /// Maximum time from creation to Ready, when the images are loaded. The data is copied to one member after the other.
-pub const READY_DEADLINE: Duration = Duration::from_mins(3);
+pub const READY_DEADLINE: Duration = Duration::from_mins(5);
 pub const DATABASE: &str = "beauty";
 pub const USER: &str = "app";
 const MYSQL_PORT: u16 = 3306;

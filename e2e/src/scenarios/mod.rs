@@ -13,7 +13,7 @@ macro_rules! scenarios {
             series: None,
             exclusive: false,
             on_kind: false,
-            deadline: Duration::from_mins(10),
+            deadline: Duration::from_mins(15),
             by_default: false,
             server: None,
             run: |stage| Box::pin($run(stage)),

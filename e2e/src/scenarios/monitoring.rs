@@ -95,7 +95,7 @@ fn metrics(query: &str) -> BTreeSet<String> {
 }
 
 pub(super) async fn samples(pods: &Api<Pod>, labels: &str) -> Result<BTreeSet<String>> {
-    let http = quartet_client::http().timeout(Duration::from_secs(5)).build()?;
+    let http = quartet_client::http().timeout(Duration::from_secs(20)).build()?;
     let mut names = BTreeSet::new();
     for pod in pods.list(&ListParams::default().labels(labels)).await?.items {
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);

@@ -20,7 +20,7 @@ impl Cluster {
 
     pub async fn member(&self, ordinal: u16) -> Result<SyncClient> {
         let url = self.stage.pod_url(&self.pod(ordinal), CLIENT_PORT).await?;
-        Ok(SyncClient::new(&url)?.timeout(REQUEST_DEADLINE))
+        Ok(SyncClient::new(&url)?.timeout(self.stage.speed_limit(REQUEST_DEADLINE).min(5 * REQUEST_DEADLINE)))
     }
 
     /// The leader of each partition, from the first member that knows all of them.

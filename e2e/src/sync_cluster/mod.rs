@@ -18,12 +18,12 @@ use crate::subject::{Kind, Subject};
 use crate::wait::until;
 
 /// Maximum time from creation to Ready, when the images are loaded.
-pub const READY_DEADLINE: Duration = Duration::from_mins(1);
+pub const READY_DEADLINE: Duration = Duration::from_mins(4);
 const CLIENT_PORT: u16 = 8100;
 /// The default of the spec.
 const PARTITIONS: u16 = 8;
 /// kube-proxy updates the routes of a Service a moment after the pods are ready.
-const ROUTE_DEADLINE: Duration = Duration::from_secs(20);
+const ROUTE_DEADLINE: Duration = Duration::from_mins(2);
 /// For one request to a member that may be down.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 

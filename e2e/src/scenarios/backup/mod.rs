@@ -26,9 +26,9 @@ use crate::stage::Stage;
 use crate::subject::{Kind, Subject};
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "backup-sync" = life::with_operator_killed::<sync_cluster::Messages>, on_kind, exclusive, within_mins(15):
+    "backup-sync" = life::with_operator_killed::<sync_cluster::Messages>, on_kind, exclusive:
         "a member and the operator killed during a backup and a restore: messages are back, fencing tokens are higher";
-    "backup-storage" = life::run::<storage_cluster::Files>, on_kind, within_mins(15):
+    "backup-storage" = life::run::<storage_cluster::Files>, on_kind:
         "a member killed during a backup and a restore: only new blocks are sent, all files and objects are back";
     "backup-galera" = life::run::<galera_cluster::Bank>, on_kind, within_mins(25):
         "a member killed during a backup and a restore to a time: tables have their checksums, only the new password works";

@@ -11,11 +11,14 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use super::stand::{LoadedCluster, MEMBERS, NAME, RECOVERY_DEADLINE, ROLLOUT_DEADLINE, SOON, load};
+use crate::cluster::images;
 use crate::cluster::{CONTEXT, client_without_retries};
 use crate::faults::hosts::cordon;
 use crate::galera_cluster::{Cluster, USER};
 use crate::load::bank::{self, Account, Options, TABLES};
 use crate::objects::MANAGER;
+use crate::paths::Paths;
+use crate::progress::Progress;
 use crate::stage::Stage;
 use crate::wait::until;
 
@@ -32,8 +35,7 @@ fn pools() -> Options {
 
 pub(super) async fn rolled_and_scaled(stage: Stage) -> Result<()> {
     let mut spec = Cluster::spec(MEMBERS);
-    spec["image"] =
-        json!(stage.images.as_ref().context("needs the images of a kind cluster")?.mariadb_old.to_string());
+    spec["image"] = json!(images::old_mariadb(&Paths::find()?, &Progress::default()).await?.to_string());
     let test = LoadedCluster::with(&stage, spec, pools()).await?;
     // Each client may be disconnected twice: by the first member that restarts and by the last one.
     step(&test, "restarted one by one", restart(), MEMBERS, 2).await?;

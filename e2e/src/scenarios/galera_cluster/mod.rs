@@ -16,6 +16,7 @@ mod open_transaction;
 mod partitions;
 mod primary_component;
 mod proxy;
+mod resync;
 mod writer;
 
 use std::time::Duration;
@@ -70,6 +71,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "galera-forged-volume" = bad_volumes::forged, series("galera-rsync"), on_kind, exclusive, within_mins(20):
         "all killed with a forged grastate.dat: the cluster never bootstraps from that member";
 
+    "galera-resync" = resync::from_one_member:
+        "members with different rows get those of the annotated one, under load: no acknowledged write is lost";
     "galera-input" = invalid_input::reported:
         "mistakes of users are reported in a condition, and the cluster keeps working";
     "galera-storage-growth" = volume_growth::of_galera_cluster:

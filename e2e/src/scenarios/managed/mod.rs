@@ -1,7 +1,6 @@
 //! What clusters of other people need: their user IDs, Services and zones, and upgrades.
 
 mod all_kinds;
-mod earlier;
 mod recreated;
 mod settings;
 mod tables;
@@ -18,7 +17,7 @@ use super::Scenario;
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "managed-user" = user::unknown, within_mins(20):
         "all kinds run, copy their data and restart with a user ID that no image knows";
-    "managed-settings" = settings::changed_and_removed, within_mins(15):
+    "managed-settings" = settings::changed_and_removed:
         "Service types and annotations, priority and network policies of all kinds can be set, changed and removed";
     "managed-adopted" = recreated::adopted, within_mins(20):
         "all kinds adopt their objects after a deletion with --cascade=orphan, and keep data and passwords";

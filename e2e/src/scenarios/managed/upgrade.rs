@@ -7,22 +7,20 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::all_kinds::{AllKinds, Data};
-use super::earlier::Earlier;
 use crate::cluster::images::Images;
 use crate::cluster::install;
+use crate::earlier::{self, Earlier};
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::stage::Stage;
 use crate::wait::until;
 
-/// The last release.
-const FROM: &str = "663fc257";
 const ROLLOUT_DEADLINE: Duration = Duration::from_mins(15);
 
 pub(super) async fn under_load(stage: Stage) -> Result<()> {
     let paths = Paths::find()?;
     let images = stage.images.as_ref().context("needs the images of a kind cluster")?;
-    let from = std::env::var("QUARTET_UPGRADE_FROM").unwrap_or_else(|_| FROM.to_owned());
+    let from = earlier::release();
     let earlier = Earlier::build(&paths, &from).await?;
     let [operator, node] = earlier.images(&paths).await?;
     // The images of the databases contain nothing of Quartet.

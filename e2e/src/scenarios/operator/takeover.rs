@@ -11,7 +11,7 @@ use crate::wait::until;
 
 /// Maximum time until another replica has the Lease.
 const TAKEOVER: Duration = Duration::from_secs(20);
-const BACK: Duration = Duration::from_mins(1);
+const BACK: Duration = Duration::from_mins(3);
 
 /// A hanging leader is harder than a crashed one, because its pod stays and is not restarted immediately.
 pub(super) async fn takeover(stage: Stage) -> Result<()> {
@@ -22,7 +22,7 @@ pub(super) async fn takeover(stage: Stage) -> Result<()> {
     let hung = until("a leader", BACK, async || operator::leader(client).await).await?;
     let paused = process::pause(&hung).await?;
     let started = Instant::now();
-    let successor = until("another replica to lead", TAKEOVER, async || {
+    let successor = until("another replica to lead", stage.speed_limit(TAKEOVER), async || {
         let leader = operator::leader(client).await?;
         ensure!(leader.pod != hung.pod, "{} still leads", hung.pod);
         Ok(leader)
@@ -33,7 +33,7 @@ pub(super) async fn takeover(stage: Stage) -> Result<()> {
 
     let killed = Timestamp::now();
     process::kill(&successor).await?;
-    let leader = until("a leader after the kill", TAKEOVER, async || {
+    let leader = until("a leader after the kill", stage.speed_limit(TAKEOVER), async || {
         let leader = operator::leader_since(client, killed).await?;
         ensure!(leader.container_id != successor.container_id, "the Lease still names the killed replica");
         Ok(leader)

@@ -15,12 +15,12 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "each member killed during uploads, a byte flipped in a copy: every member returns all acknowledged files";
     "files-whole-life" = life::whole_life, on_kind, by_default:
         "files and an object survive a killed member, a wiped volume, growth and recreation; a SyncCluster is restored from it";
-    "files-come-and-go" = placement::come_and_go, within_mins(15):
+    "files-come-and-go" = placement::come_and_go:
         "3→5→3 members under load: new members take their share, and every acknowledged file has three copies";
-    "files-learners" = placement::learners, on_kind, within_mins(15):
+    "files-learners" = placement::learners, on_kind:
         "five of seven members vote; a learner is killed and loses its volume, and no file is lost";
     "files-zones" = placement::zones, on_kind, exclusive:
         "when hosts get zones, the two copies of every file move to different zones";
-    "files-mysql" = mysql::copied, within_mins(15):
+    "files-mysql" = mysql::copied:
         "the tables in a GaleraCluster follow the files; uploads continue while it is away, and it catches up";
 };

@@ -28,7 +28,7 @@ const RECOVERY_DEADLINE: Duration = Duration::from_mins(3);
 const PAUSE: Duration = Duration::from_secs(20);
 
 pub(super) async fn killed_and_deleted(stage: Stage) -> Result<()> {
-    let loaded = Loaded::create(&stage, RETRY_DEADLINE).await?;
+    let loaded = Loaded::create(&stage, stage.speed_limit(RETRY_DEADLINE)).await?;
 
     let lost = lose_leader(&loaded, "kill -9", process::kill).await?.target;
     let back = stage.wait_pod(&lost.pod, Some(&lost), SOON).await?;
@@ -111,7 +111,8 @@ async fn lose_leader<F>(
         lost.since.elapsed()
     );
     let all = lost.outages.values().max().copied().unwrap_or_default();
-    ensure!(all <= FAILOVER_MAX, "{what}: a partition was unavailable for {all:?}: {:?}", lost.outages);
+    let limit = loaded.cluster.stage.speed_limit(FAILOVER_MAX);
+    ensure!(all <= limit, "{what}: a partition was unavailable for {all:?}: {:?}", lost.outages);
     Ok(lost)
 }
 

@@ -13,8 +13,11 @@ use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use super::loaded::Loaded;
+use crate::cluster::images;
 use crate::cluster::ready::pod_is_ready;
 use crate::load::RETRY_DEADLINE;
+use crate::paths::Paths;
+use crate::progress::Progress;
 use crate::stage::Stage;
 use crate::sync_cluster::Cluster;
 use crate::wait::until;
@@ -32,7 +35,8 @@ pub(super) async fn rolled(stage: Stage) -> Result<()> {
     loaded.fill_cache().await?;
     let cluster = &loaded.cluster;
     let before: BTreeSet<_> = cluster.pods().await?.iter().filter_map(ResourceExt::uid).collect();
-    let image = stage.images.as_ref().context("needs the images of a kind cluster")?.node_next.to_string();
+    let node = &stage.images.as_ref().context("needs the images of a kind cluster")?.node;
+    let image = images::next(&Paths::find()?, &Progress::default(), node).await?.to_string();
 
     let (started, order) = (Instant::now(), Order::default());
     let change = async {

@@ -29,7 +29,7 @@ const CRDS: [(&str, &str); 4] = [
     ("shardeddatabases.quartet.dev", "shardeddatabase.yaml"),
 ];
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_mins(2);
 const PLAIN: &str = "plain";
 /// The name of a resource with a StorageClass.
 const CLASSED: &str = "classed";

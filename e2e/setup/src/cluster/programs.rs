@@ -21,7 +21,7 @@ pub(super) async fn compile_in_docker(paths: &Paths, profile: &str) -> Result<Pa
         .args(["--build-arg", &format!("PROFILE={profile}"), "."])
         .dir(paths.checkout())
         .deadline(BUILD_DEADLINE)
-        .logged(&paths.logs().join("binaries.log"))
+        .with_progress(&paths.logs().join("binaries.log"))
         .await?;
     let folder = paths.output().join(STAGE);
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
@@ -64,7 +64,7 @@ fn name(stage: &str) -> &str {
 mod tests {
     use super::*;
 
-    const TEXT: &str = include_str!("../../../images/programs.Dockerfile");
+    const TEXT: &str = include_str!("../../../../images/programs.Dockerfile");
 
     #[test]
     fn a_compiled_program_is_put_into_the_last_stage() {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_images_are_compiled_with_the_projects_toolchain() {
-        let toolchain = include_str!("../../../rust-toolchain.toml");
+        let toolchain = include_str!("../../../../rust-toolchain.toml");
         let version = toolchain.lines().find_map(|line| line.strip_prefix("channel = ")).unwrap();
         assert!(TEXT.contains(&format!("ARG RUST=rust:{}-", version.trim_matches('"'))));
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::images::{exists, read};
+use super::images::{debian, exists, read};
 use crate::command::Command;
 use crate::machine::{packages, stamp, tools};
 use crate::paths::Paths;
@@ -42,22 +42,22 @@ pub async fn build(paths: &Paths, progress: &Progress) -> Result<String> {
     if !exists(&base).await {
         let started = Instant::now();
         let build = Command::new(files.join("build-base-image")).env("BASE", &base);
-        build.deadline(BUILD_DEADLINE).logged(&log).await?;
+        build.env("DEBIAN", debian(paths, "").await?).deadline(BUILD_DEADLINE).with_progress(&log).await?;
         progress.took(started, "Debian base");
     }
-    let module = paths.go_modules().join("kind");
-    let source = Command::new("go").args(["list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/kind"]).dir(module);
-    let source = source.text().await.context("find kind's source")?;
+    let module = Command::new("go").args(["mod", "download", "-json", tools::KIND_MODULE]);
+    let module: serde_json::Value = serde_json::from_str(&module.deadline(BUILD_DEADLINE).text().await?)?;
+    let source = module["Dir"].as_str().context("find kind's source")?;
     let started = Instant::now();
     Command::new(files.join("build-node-image"))
         .env("IMAGE", &image)
         .env("BASE", &base)
         .env("BIN", paths.bin())
-        .env("KIND_SOURCE", source.trim())
+        .env("KIND_SOURCE", source)
         .env("FILES", &files)
         .env("VERSION", tools::KUBERNETES)
         .deadline(BUILD_DEADLINE)
-        .logged(&log)
+        .with_progress(&log)
         .await?;
     progress.took(started, &image);
     prune(&image).await;

@@ -15,7 +15,8 @@ impl Paths {
         // Set by cargo at run time. The compiled-in path may be that of another checkout.
         let package = std::env::var_os("CARGO_MANIFEST_DIR")
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-        let checkout = package.parent().context("the package has no parent directory")?.to_path_buf();
+        let checkout = package.ancestors().find(|folder| folder.join("kind-config.yaml").is_file());
+        let checkout = checkout.context("the package is not in a checkout of Quartet")?.to_path_buf();
         let cache = match std::env::var_os("QUARTET_CACHE") {
             Some(dir) => PathBuf::from(dir),
             None => std::env::home_dir().context("no home directory")?.join(".cache/quartet"),
@@ -41,9 +42,9 @@ impl Paths {
         self.cache.join("src")
     }
 
-    /// Cargo's build output, shared so that a new checkout does not start with a full build.
+    /// Cargo's build output. It has the libraries of this program already.
     pub fn cargo_target(&self) -> PathBuf {
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| self.cache.join("target"), PathBuf::from)
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| self.checkout.join("target"), PathBuf::from)
     }
 
     /// Output of runs in this checkout.

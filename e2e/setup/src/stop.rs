@@ -9,6 +9,14 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Shells report 128 plus the signal's number as exit code.
 const BY_SIGNAL: u8 = 128;
 
+/// Like [`until_signal`], and prints an error.
+pub async fn exit_code(work: impl Future<Output = Result<ExitCode>>) -> ExitCode {
+    until_signal(work).await.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
 /// Runs until the work ends, or until SIGINT (Ctrl-C), SIGTERM or SIGHUP (closed terminal).
 pub async fn until_signal(work: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];

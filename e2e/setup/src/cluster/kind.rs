@@ -170,10 +170,7 @@ async fn choose_image(paths: &Paths, progress: &Progress) -> Result<Option<Strin
     } else {
         "building the node image, because kind's own needs CAP_SYS_RESOURCE, which this machine does not grant"
     });
-    let built = tools::ensure(paths, progress, tools::Need::Everything).await?;
-    if !built.is_empty() {
-        progress.note(&format!("compiled {} tools", built.len()));
-    }
+    tools::ensure(paths, progress, tools::Need::Everything).await?;
     Ok(Some(node_image::build(paths, progress).await?))
 }
 

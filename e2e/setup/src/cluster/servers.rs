@@ -27,7 +27,7 @@ pub const POSTGRES_18: Server =
     Server { kind: "ShardedDatabase", version: "18", repository: "quartet-postgres-18" };
 
 impl Server {
-    pub async fn build(self, paths: &Paths, progress: &Progress) -> Result<Image> {
+    pub(crate) async fn build(self, paths: &Paths, progress: &Progress) -> Result<Image> {
         // A machine without a registry has no access to the PostgreSQL project's packages either.
         if self == POSTGRES_18 && !images::has_registry(paths).await? && in_path("micromamba") {
             return from_conda_forge(paths, progress).await;

@@ -1,5 +1,6 @@
 //! Functions for Kubernetes objects of any kind.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -9,7 +10,6 @@ use kube::{Api, Client, ResourceExt, discovery};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::subject::is;
 use crate::wait::until;
 
 /// Field manager of the tests.
@@ -25,6 +25,19 @@ pub async fn apply(client: &Client, namespace: &str, yaml: &str) -> Result<Vec<D
         applied.push(done.with_context(|| format!("apply {}", title(&object)))?);
     }
     Ok(applied)
+}
+
+/// The documents of all YAML files in a folder, in the order of their names.
+pub fn read_folder(folder: &Path) -> Result<String> {
+    let read = || -> std::io::Result<Vec<String>> {
+        let mut files = std::fs::read_dir(folder)?
+            .map(|entry| entry.map(|it| it.path()))
+            .collect::<Result<Vec<_>, _>>()?;
+        files.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
+        files.sort();
+        files.iter().map(std::fs::read_to_string).collect()
+    };
+    Ok(read().with_context(|| format!("read {}", folder.display()))?.join("\n---\n"))
 }
 
 pub fn documents(yaml: &str) -> Result<Vec<DynamicObject>> {
@@ -55,12 +68,15 @@ pub async fn wait_ready(client: &Client, object: &DynamicObject, deadline: Durat
     let api = api_of(client, object, "default").await?;
     until(&format!("{} Ready", title(object)), deadline, async || {
         let live = api.get(&object.name_any()).await?;
-        let status = &live.data["status"];
+        let mut conditions = live.data["status"]["conditions"].as_array().into_iter().flatten();
+        let ready =
+            conditions.find(|it| it["type"] == "Ready").context("the status has no condition Ready")?;
         ensure!(
-            status["observedGeneration"].as_i64() == live.metadata.generation,
+            ready["observedGeneration"].as_i64() == live.metadata.generation,
             "the status is of an older generation"
         );
-        is(status, "Ready", "True", "AllMembersReady").map(drop)
+        ensure!(ready["status"] == "True" && ready["reason"] == "AllMembersReady", "{ready}");
+        Ok(())
     })
     .await
 }

@@ -11,16 +11,17 @@ use crate::machine::{self, packages, stamp};
 use crate::paths::Paths;
 
 /// Asks once, and again for further packages or after [`forget`].
-pub async fn ask(paths: &Paths, options: &Test) -> Result<()> {
-    let packages = to_install(options);
+pub async fn ask(paths: &Paths, options: &Test, with_checks: bool) -> Result<()> {
+    let packages = to_install(options, with_checks);
     let names = packages.iter().copied().collect::<Vec<_>>().join(" ");
     println!("==> changes to this machine");
     if !packages.is_empty() {
         println!("    - packages, each when it is needed; database services stay off: {names}");
     }
     println!(
-        "    - tools and build output in {}, and components of the Rust toolchain",
-        paths.cache().display()
+        "    - tools in {}, build output in {}, and components of the Rust toolchain",
+        paths.cache().display(),
+        paths.cargo_target().display()
     );
     if !options.up.existing && machine::is_root() {
         println!("    - Docker is started if it is not running, and gets images");
@@ -51,9 +52,9 @@ fn accepted(paths: &Paths) -> PathBuf {
     paths.cache().join("accepted-changes")
 }
 
-fn to_install(options: &Test) -> BTreeSet<&'static str> {
+fn to_install(options: &Test, with_checks: bool) -> BTreeSet<&'static str> {
     let mut groups = vec![packages::COMPILERS, packages::BROWSER];
-    if options.filter.is_none() {
+    if with_checks {
         groups.extend(packages::UNIT_TESTS);
     }
     if options.filter.is_some() || options.all {

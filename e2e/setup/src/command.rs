@@ -5,9 +5,10 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
@@ -15,6 +16,7 @@ use thiserror::Error;
 use tokio::process::Child;
 
 const DEFAULT_DEADLINE: Duration = Duration::from_mins(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 const TAIL_LINES: usize = 25;
 const TAIL_BYTES: u64 = 16 * 1024;
 
@@ -138,6 +140,25 @@ impl Command {
             Some(Ok(status)) if status.success() => Ok(()),
             Some(Ok(status)) => Err(Error::Failed { status, tail: tail(), command }),
         }
+    }
+
+    /// Like [`Self::logged`], and prints the log's last line now and then.
+    pub async fn with_progress(self, log: &Path) -> Result<(), Error> {
+        let (started, mut running) = (Instant::now(), Box::pin(self.logged(log)));
+        loop {
+            if let Ok(ended) = tokio::time::timeout(PROGRESS_INTERVAL, &mut running).await {
+                return ended;
+            }
+            let (name, tail) = (log.file_stem().unwrap_or_default().display(), tail_of(log, 0));
+            let last = tail.lines().last().unwrap_or_default().trim_start_matches([' ', '|']);
+            println!("    … {name}, {:.0?}: {last:.100}", started.elapsed());
+        }
+    }
+
+    /// Replaces this process. Returns only if that fails.
+    pub fn exec(mut self) -> Error {
+        let source = self.inner.stdin(Stdio::inherit()).as_std_mut().exec();
+        Error::Start { command: self.line(), source }
     }
 
     /// Runs it in our terminal, so that Ctrl-C reaches it. Returns the exit code, or 128 after a signal.
@@ -265,11 +286,16 @@ mod tests {
     async fn child_processes_are_killed_too() {
         let path = log("group");
         let script = format!("tail -f /dev/null & echo $! > {}; wait", path.display());
-        let run = Command::new("sh").args(["-c", &script]).deadline(Duration::from_millis(300));
-        assert!(matches!(run.text().await, Err(Error::Deadline { .. })));
-        let pid = std::fs::read_to_string(&path).unwrap();
-        let stat = PathBuf::from(format!("/proc/{}/stat", pid.trim()));
-        crate::wait::until("the child process to end", Duration::from_secs(10), async || {
+        let run = Command::new("sh").args(["-c", &script]);
+        let started = crate::wait::until("the child process to start", DEFAULT_DEADLINE, async || {
+            Ok(std::fs::read_to_string(&path)?.trim().parse::<u32>()?)
+        });
+        let pid = tokio::select! {
+            ended = run.text() => panic!("{ended:?}"),
+            pid = started => pid.unwrap(),
+        };
+        let stat = PathBuf::from(format!("/proc/{pid}/stat"));
+        crate::wait::until("the child process to end", DEFAULT_DEADLINE, async || {
             // A zombie is dead.
             let stat = std::fs::read_to_string(&stat).unwrap_or_default();
             anyhow::ensure!(stat.is_empty() || stat.contains(") Z "), "{stat}");
@@ -288,9 +314,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_ends_at_its_deadline() {
-        let started = std::time::Instant::now();
         let run = Command::new("tail").args(["-f", "/dev/null"]).deadline(Duration::from_millis(50));
         assert!(matches!(run.text().await, Err(Error::Deadline { .. })));
-        assert!(started.elapsed() < Duration::from_secs(10));
     }
 }

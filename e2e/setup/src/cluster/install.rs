@@ -17,9 +17,9 @@ use crate::paths::Paths;
 use crate::progress::Progress;
 
 const RELEASE: &str = "quartet";
-const INSTALL_DEADLINE: Duration = Duration::from_mins(3);
+const INSTALL_DEADLINE: Duration = Duration::from_mins(6);
 /// For all samples at once. The slowest is a database that is copied member by member.
-const SAMPLE_DEADLINE: Duration = Duration::from_mins(4);
+const SAMPLE_DEADLINE: Duration = Duration::from_mins(10);
 
 /// Installs or upgrades the chart and waits for the operator's pods.
 pub async fn operator(paths: &Paths, progress: &Progress, client: &Client, images: &Images) -> Result<()> {
@@ -61,7 +61,7 @@ pub async fn helm(paths: &Paths, chart: &Path, images: &Images, more: &[&str]) -
         .args(["--set", "console.write=true"])
         // If the CRDs were applied with kubectl, it owns their fields. Helm 3 ignores owners and lacks the option.
         .args((!version.starts_with("v3.")).then_some("--force-conflicts"))
-        .args(["--wait", "--timeout", "150s"])
+        .args(["--wait", "--timeout", "5m"])
         .deadline(INSTALL_DEADLINE)
         .logged(&paths.logs().join("helm.log"))
         .await?;
@@ -73,12 +73,8 @@ pub async fn samples(paths: &Paths, progress: &Progress, client: &Client) -> Res
     progress
         .step("samples", async {
             let started = Instant::now();
-            let mut samples = Vec::new();
-            for file in sample_files(&paths.checkout().join("examples/samples"))? {
-                let text =
-                    std::fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
-                samples.extend(objects::apply(client, "default", &text).await?);
-            }
+            let samples = objects::read_folder(&paths.checkout().join("examples/samples"))?;
+            let samples = objects::apply(client, "default", &samples).await?;
             let ready = try_join_all(samples.iter().map(async |sample| {
                 objects::wait_ready(client, sample, SAMPLE_DEADLINE).await?;
                 let name = objects::title(sample);
@@ -90,14 +86,6 @@ pub async fn samples(paths: &Paths, progress: &Progress, client: &Client) -> Res
         .await
 }
 
-fn sample_files(dir: &Path) -> Result<Vec<std::path::PathBuf>> {
-    let entries = std::fs::read_dir(dir).with_context(|| format!("read {}", dir.display()))?;
-    let mut files: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
-    files.sort();
-    Ok(files)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -106,12 +94,17 @@ mod tests {
 
     #[test]
     fn each_kind_has_one_sample() {
-        let files = sample_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/samples")).unwrap();
-        let texts = files.iter().map(|file| std::fs::read_to_string(file).unwrap());
-        let samples: Vec<_> = texts.flat_map(|text| objects::documents(&text).unwrap()).collect();
+        let read = |folder: &str| {
+            let text = objects::read_folder(&Paths::find().unwrap().checkout().join(folder));
+            objects::documents(&text.unwrap()).unwrap()
+        };
+        let samples = read("examples/samples");
         let kinds: BTreeSet<_> =
             samples.iter().filter_map(|sample| Some(sample.types.as_ref()?.kind.clone())).collect();
-        let ours: BTreeSet<_> = quartet_crds::all().into_iter().map(|(_, crd)| crd.spec.names.kind).collect();
+        let ours: BTreeSet<_> = read("crds")
+            .iter()
+            .map(|crd| crd.data["spec"]["names"]["kind"].as_str().unwrap().to_owned())
+            .collect();
         assert_eq!(kinds, ours);
         assert_eq!(samples.len(), ours.len());
     }

@@ -16,7 +16,6 @@ impl Default for Progress {
     }
 }
 
-#[expect(clippy::unused_self, reason = "only functions that are given a Progress may print")]
 impl Progress {
     /// Prints the title, runs the step, then prints its outcome and duration.
     pub async fn step<T>(&self, title: &str, work: impl Future<Output = Result<(T, String)>>) -> Result<T> {

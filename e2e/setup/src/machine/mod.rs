@@ -4,6 +4,7 @@ pub mod engine;
 pub mod lock;
 pub mod packages;
 pub mod priority;
+mod relink;
 pub mod rust;
 mod services;
 pub mod stamp;

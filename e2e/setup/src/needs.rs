@@ -91,6 +91,9 @@ impl Missing {
                 );
                 self.add_tools(paths, Need::Everything);
                 self.packages.extend(packages::unavailable(packages::NODE_IMAGE));
+                if !in_path("go") {
+                    self.others.push("Go, to download kind's files for its node image".into());
+                }
                 root_for.push("to build kind's node image");
             }
             Ok(false) => {}

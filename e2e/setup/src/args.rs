@@ -3,6 +3,10 @@
 use clap::builder::FalseyValueParser;
 use clap::{Args as Group, Parser, Subcommand};
 
+use crate::machine::rust::{DEV, QUICK, RELEASE};
+
+const MAX_PARTS: usize = 32;
+
 /// Runs and tests Quartet on a kind cluster.
 #[derive(Debug, Parser)]
 #[command(name = "cargo e2e", bin_name = "cargo e2e")]
@@ -38,6 +42,9 @@ pub struct Up {
     /// Build optimized images. Takes minutes longer.
     #[arg(long, env = "QUARTET_RELEASE", conflicts_with = "existing", value_parser = FalseyValueParser::new())]
     pub release: bool,
+    /// Cargo profile of the images. Default: dev, or quick for long scenarios. With dev, default scenarios check no speed.
+    #[arg(long, env = "QUARTET_PROFILE", conflicts_with = "release", value_parser = [DEV, QUICK, RELEASE])]
+    pub profile: Option<String>,
 }
 
 impl Up {
@@ -45,17 +52,27 @@ impl Up {
     pub fn released() -> Self {
         Self { release: true, ..Self::default() }
     }
+
+    pub fn profile(&self) -> &str {
+        if self.release { RELEASE } else { self.profile.as_deref().unwrap_or(DEV) }
+    }
 }
 
 #[derive(Clone, Debug, Group)]
 pub struct Test {
     /// Only scenarios whose names contain this text, or one of several texts separated by commas. A whole name selects
-    /// only that scenario.
+    /// only that scenario, or a check such as `compatibility`.
     #[arg(env = "QUARTET_FILTER")]
     pub filter: Option<String>,
     /// All scenarios, and more seeds in the other tests. Takes hours.
     #[arg(long, env = "QUARTET_ALL", conflicts_with = "filter", value_parser = FalseyValueParser::new())]
     pub all: bool,
+    /// Only the Kth of N parts of `--all`, which take about the same time.
+    #[arg(long, value_name = "K/N", env = "QUARTET_PART", requires = "all", value_parser = part)]
+    pub part: Option<Part>,
+    /// List the chosen checks and scenarios with their expected duration, and run nothing.
+    #[arg(long, env = "QUARTET_LIST", value_parser = FalseyValueParser::new())]
+    pub list: bool,
     /// Change this machine without asking. Without a terminal, it never asks.
     #[arg(long, short, env = "QUARTET_YES", value_parser = FalseyValueParser::new())]
     pub yes: bool,
@@ -64,6 +81,23 @@ pub struct Test {
     /// Number of seeds of the simulation; 200, or 1000 with `--all`.
     #[arg(long, env = "QUARTET_SEEDS")]
     pub seeds: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The first part has the index 0.
+    pub index: usize,
+    pub count: usize,
+}
+
+fn part(text: &str) -> Result<Part, String> {
+    let numbers = text.split_once('/').map(|(k, n)| (k.trim().parse::<usize>(), n.trim().parse()));
+    match numbers {
+        Some((Ok(number), Ok(count))) if (1..=count).contains(&number) && count <= MAX_PARTS => {
+            Ok(Part { index: number - 1, count })
+        }
+        _ => Err(format!("expected K/N such as 2/6, with K from 1 to N, and N at most {MAX_PARTS}")),
+    }
 }
 
 #[derive(Clone, Debug, Group)]
@@ -87,4 +121,17 @@ pub struct Bench {
     /// Name of the benchmark. Without a name, lists all.
     #[arg(env = "QUARTET_BENCH")]
     pub name: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_one_of_its_number() {
+        assert_eq!(part(" 6 / 6\n"), Ok(Part { index: 5, count: 6 }));
+        for wrong in ["0/6", "7/6", "1/0", "1", "1/33", "-1/6", "a/b", "1/2/3"] {
+            assert!(part(wrong).unwrap_err().contains("2/6"), "{wrong}");
+        }
+    }
 }

@@ -5,14 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
+use tokio::sync::OnceCell;
 
 use crate::command::{Command, in_path};
-use crate::machine::{packages, stamp};
+use crate::machine::{packages, relink, stamp};
 use crate::paths::Paths;
 
 const TARGET: &str = "x86_64-unknown-linux-musl";
 
-/// Cargo profile for tests: a code change is in the cluster within a minute.
+/// Cargo profile for the samples and the default tests. It is that of `cargo run` and `cargo test`.
+pub const DEV: &str = "dev";
+/// Cargo profile for the long tests, which have large data and time limits.
 pub const QUICK: &str = "quick";
 /// Cargo profile for benchmarks and registries.
 pub const RELEASE: &str = "release";
@@ -22,7 +25,20 @@ pub const PROGRAMS: [&str; 2] = ["quartet-node", "quartet-operator"];
 pub const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const CRATE_PREFIX: &str = "quartet-";
 
-/// Call it before building. Checkouts share the build output, and cargo compares only file times, so it would reuse
+/// Cargo in the checkout.
+pub fn cargo(paths: &Paths) -> Command {
+    in_checkout(Command::new("cargo"), paths)
+}
+
+pub fn cargo_in_background(paths: &Paths) -> Command {
+    in_checkout(Command::in_background("cargo"), paths)
+}
+
+fn in_checkout(cargo: Command, paths: &Paths) -> Command {
+    cargo.env("CARGO_TARGET_DIR", paths.cargo_target()).dir(paths.checkout()).deadline(BUILD_DEADLINE)
+}
+
+/// Call it before building. Checkouts may share the build output, and cargo compares only file times, so it would reuse
 /// crates that another checkout built later. So Quartet's crates are rebuilt after a change of checkout.
 pub fn take_over_build_output(paths: &Paths) -> Result<()> {
     // This process began as `cargo run`. What that has compiled until it linked this program is of this checkout.
@@ -34,11 +50,6 @@ fn modified(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
-/// Whether this checkout was the last to build.
-pub fn was_last_to_build(paths: &Paths) -> bool {
-    stamp::matches(&owner(&paths.cargo_target()), &paths.checkout().to_string_lossy())
-}
-
 fn owner(target: &Path) -> PathBuf {
     target.join("checkout")
 }
@@ -46,8 +57,8 @@ fn owner(target: &Path) -> PathBuf {
 /// Keeps the crates whose compilation began in the period `own`.
 fn take_over(target: &Path, checkout: &Path, own: &Range<Option<SystemTime>>) -> Result<()> {
     let (owner, checkout) = (owner(target), checkout.to_string_lossy());
-    if stamp::matches(&owner, &checkout) {
-        return Ok(());
+    if stamp::matches(&owner, &checkout) || (!owner.exists() && target.starts_with(&*checkout)) {
+        return stamp::write(&owner, &checkout);
     }
     for profile in ["debug", QUICK, RELEASE]
         .into_iter()
@@ -95,9 +106,8 @@ pub fn can_build_here() -> bool {
 /// Builds `quartet-node` as `cargo install` does, and returns its path.
 pub async fn installed_node(paths: &Paths) -> Result<PathBuf> {
     packages::install(paths, packages::COMPILERS).await?;
-    let cargo = Command::new("cargo").args(["build", "--release", "-p", "quartet-node"]);
-    let cargo = cargo.env("CARGO_TARGET_DIR", paths.cargo_target()).dir(paths.checkout());
-    cargo.deadline(BUILD_DEADLINE).logged(&paths.logs().join("binaries.log")).await?;
+    let cargo = cargo(paths).args(["build", "--release", "-p", "quartet-node"]);
+    cargo.with_progress(&paths.logs().join("binaries.log")).await?;
     Ok(paths.cargo_target().join(RELEASE).join("quartet-node"))
 }
 
@@ -108,18 +118,26 @@ pub async fn node(paths: &Paths, profile: &str) -> Result<PathBuf> {
 
 /// Builds the static programs for the images, together so that shared crates compile once. Returns their folder.
 pub async fn build(paths: &Paths, profile: &str) -> Result<PathBuf> {
+    // Once in a run: a later cargo would wait until the lints release the build folder.
+    static RELINKED: OnceCell<PathBuf> = OnceCell::const_new();
     packages::install(paths, packages::COMPILERS).await?;
+    if profile == DEV && relink::is_possible().await {
+        return RELINKED.get_or_try_init(|| Box::pin(relink::build(paths))).await.cloned();
+    }
+    let profile = for_musl(profile);
     ensure_installed(paths, "target", &[TARGET]).await?;
-    let cargo = Command::in_background("cargo").args(["build", "--profile", profile]);
-    cargo
+    cargo_in_background(paths)
+        .args(["build", "--profile", profile])
         .args(PROGRAMS.iter().flat_map(|program| ["-p", program]))
         .env("CARGO_BUILD_TARGET", TARGET)
-        .env("CARGO_TARGET_DIR", paths.cargo_target())
-        .dir(paths.checkout())
-        .deadline(BUILD_DEADLINE)
-        .logged(&paths.logs().join("binaries.log"))
+        .with_progress(&paths.logs().join("binaries.log"))
         .await?;
     Ok(paths.cargo_target().join(TARGET).join(profile))
+}
+
+/// A build for musl shares nothing with other builds, so it is always optimized.
+pub(crate) fn for_musl(profile: &str) -> &str {
+    if profile == DEV { QUICK } else { profile }
 }
 
 #[cfg(test)]

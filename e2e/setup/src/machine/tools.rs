@@ -13,6 +13,8 @@ use crate::paths::Paths;
 use crate::progress::Progress;
 
 pub const KUBERNETES: &str = "v1.34.3";
+/// The Go module of our version of kind. It has the files of the node image.
+pub(crate) const KIND_MODULE: &str = "sigs.k8s.io/kind@v0.31.0";
 /// Needed by one scenario only, because it takes minutes to compile.
 pub const POLICIES: &str = "kube-network-policies";
 const INSTALL_DEADLINE: Duration = Duration::from_mins(30);
@@ -57,7 +59,7 @@ const fn compiled(name: &'static str, need: Need, path: &'static str, version: &
 
 /// Kubernetes packages have the version [`KUBERNETES`].
 const TOOLS: &[Tool] = &[
-    compiled("kind", Need::Client, "sigs.k8s.io/kind", "v0.33.0"),
+    released("kind", Need::Client, "kubernetes-kind=0.31.0"),
     released("helm", Need::Client, "kubernetes-helm=4.2.0"),
     released("kubectl", Need::Client, "kubernetes-client=1.34.3"),
     released("kubeadm", Need::Everything, "kubernetes-node=1.34.3"),
@@ -78,7 +80,7 @@ const TOOLS: &[Tool] = &[
     released("redis-server", Need::Only("redis-server"), "redis-server=8.8.0"),
     // Needs Go 1.26. Before 2.15 it syncs each message by itself, and Debian's cannot sync before it acknowledges.
     compiled("nats-server", Need::Only("nats-server"), "github.com/nats-io/nats-server/v2", "v2.15.3"),
-    compiled("etcd", Need::Everything, "go.etcd.io/etcd/server/v3", "v3.6.5"),
+    compiled("etcd", Need::Only("etcd"), "go.etcd.io/etcd/server/v3", "v3.6.5"),
     compiled(POLICIES, Need::Only(POLICIES), "sigs.k8s.io/kube-network-policies/cmd", "v0.8.0"),
 ];
 
@@ -109,6 +111,9 @@ pub fn digest() -> String {
 
 /// Installs or compiles tools that are missing or have another version. Returns their names.
 pub async fn ensure(paths: &Paths, progress: &Progress, need: Need) -> Result<Vec<&'static str>> {
+    // Checks and the cluster ask for the same tools at the same time.
+    static LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _lock = LOCK.lock().await;
     let missing = missing(paths, need);
     std::fs::create_dir_all(paths.bin()).context("create the cache's bin folder")?;
     install(paths, progress, &missing).await?;
@@ -235,7 +240,8 @@ mod tests {
                 && package.starts_with("kubernetes-")
                 && tool.name != "helm"
             {
-                assert_eq!(format!("v{version}"), KUBERNETES, "{package}");
+                let wanted = if tool.name == "kind" { KIND_MODULE } else { KUBERNETES };
+                assert!(wanted.ends_with(&format!("v{version}")), "{package}");
             }
         }
     }
@@ -246,7 +252,7 @@ mod tests {
         assert_eq!(wanted(Need::Only("etcd")).collect::<Vec<_>>(), ["etcd"]);
         assert_eq!(wanted(Need::Client).collect::<Vec<_>>(), ["kind", "helm", "kubectl"]);
         assert!(wanted(Need::Everything).all(|name| ![POLICIES, "locust"].contains(&name)));
-        assert!(wanted(Need::Everything).any(|name| name == "etcd"));
+        assert!(wanted(Need::Everything).any(|name| name == "kubelet"));
     }
 
     #[test]

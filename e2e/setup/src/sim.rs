@@ -15,10 +15,7 @@ pub async fn run(paths: &Paths, options: &Sim) -> Result<ExitCode> {
 }
 
 fn command(paths: &Paths, options: &Sim) -> Command {
-    let mut command = Command::new("cargo")
-        .args(["run", "--quiet", "--release", "-p", "quartet-sim", "--"])
-        .env("CARGO_TARGET_DIR", paths.cargo_target())
-        .dir(paths.checkout());
+    let mut command = rust::cargo(paths).args(["run", "--quiet", "--release", "-p", "quartet-sim", "--"]);
     for (name, value) in [("--seeds", options.seeds), ("--seed", options.seed)] {
         if let Some(value) = value {
             command = command.arg(name).arg(value.to_string());

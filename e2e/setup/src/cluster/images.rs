@@ -23,20 +23,16 @@ const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "no_proxy"];
 pub struct Images {
     pub operator: Image,
     pub node: Image,
-    /// The same node image with another tag and digest, for testing rolling updates.
-    pub node_next: Image,
     pub mariadb: Image,
-    /// MariaDB as first released with Debian, without later fixes, for testing upgrades.
-    pub mariadb_old: Image,
     pub haproxy: Image,
     pub postgres: Image,
 }
 
 impl Images {
     /// From the results of [`programs`] and [`databases`].
-    pub fn new(programs: [Image; 3], databases: [Image; 4]) -> Self {
-        let ([operator, node, node_next], [mariadb, mariadb_old, haproxy, postgres]) = (programs, databases);
-        Self { operator, node, node_next, mariadb, mariadb_old, haproxy, postgres }
+    pub fn new(programs: [Image; 2], databases: [Image; 3]) -> Self {
+        let ([operator, node], [mariadb, haproxy, postgres]) = (programs, databases);
+        Self { operator, node, mariadb, haproxy, postgres }
     }
 
     /// The images that the chart uses, by their names in its values.
@@ -63,37 +59,48 @@ impl std::fmt::Display for Image {
     }
 }
 
-/// Builds the missing images of the databases: MariaDB, the old MariaDB, HAProxy and PostgreSQL.
-pub async fn databases(paths: &Paths, progress: &Progress) -> Result<[Image; 4]> {
-    let build = async |repository, version, variant| {
-        build_image(paths, progress, repository, version, variant, None).await
-    };
+/// Builds the missing images of the databases: MariaDB, HAProxy and PostgreSQL.
+pub async fn databases(paths: &Paths, progress: &Progress) -> Result<[Image; 3]> {
+    let build = async |repository, version| build_image(paths, progress, repository, version, "", None).await;
     Ok([
-        build("quartet-mariadb", "10.11", "").await?,
-        build("quartet-mariadb", "10.11", "released").await?,
-        build("quartet-haproxy", "2.6", "").await?,
-        build("quartet-postgres", "15", "").await?,
+        build("quartet-mariadb", "10.11").await?,
+        build("quartet-haproxy", "2.6").await?,
+        build("quartet-postgres", "15").await?,
     ])
 }
 
-/// Compiles the programs and builds their missing images: the operator, the node and the next node.
-pub async fn programs(paths: &Paths, progress: &Progress, profile: &str) -> Result<[Image; 3]> {
+/// Builds and loads MariaDB as first released with Debian, without later fixes, for testing upgrades.
+pub async fn old_mariadb(paths: &Paths, progress: &Progress) -> Result<Image> {
+    let image = build_image(paths, progress, "quartet-mariadb", "10.11", "released", None).await?;
+    load(paths, progress, std::slice::from_ref(&image)).await?;
+    Ok(image)
+}
+
+/// Builds and loads the same image with another tag and digest, for testing rolling updates.
+pub async fn next(paths: &Paths, progress: &Progress, image: &Image) -> Result<Image> {
+    let next = Image { repository: image.repository, tag: format!("{}-next", image.tag) };
+    let folder = tempfile::tempdir()?;
+    std::fs::write(
+        folder.path().join("Dockerfile"),
+        format!("FROM {image}\nLABEL dev.quartet.variant=next\n"),
+    )?;
+    docker_build().args(["-t", &next.to_string()]).arg(folder.path()).deadline(IMAGE_DEADLINE).text().await?;
+    load(paths, progress, std::slice::from_ref(&next)).await?;
+    Ok(next)
+}
+
+/// Compiles the programs and builds their missing images: the operator and the node.
+pub async fn programs(paths: &Paths, progress: &Progress, profile: &str) -> Result<[Image; 2]> {
     let binaries = if rust::can_build_here() {
         rust::build(paths, profile).await?
     } else {
         progress.note(
             "compiling in Docker; on Linux x86-64 with clang and musl-tools, repeated builds are faster",
         );
-        programs::compile_in_docker(paths, profile).await?
+        programs::compile_in_docker(paths, rust::for_musl(profile)).await?
     };
-    let build = async |repository, variant| {
-        build_image(paths, progress, repository, "dev", variant, Some(&binaries)).await
-    };
-    Ok([
-        build("quartet-operator", "").await?,
-        build("quartet-node", "").await?,
-        build("quartet-node", "next").await?,
-    ])
+    let build = async |repository| build_image(paths, progress, repository, "dev", "", Some(&binaries)).await;
+    Ok([build("quartet-operator").await?, build("quartet-node").await?])
 }
 
 pub(super) async fn has_registry(paths: &Paths) -> Result<bool> {
@@ -101,7 +108,7 @@ pub(super) async fn has_registry(paths: &Paths) -> Result<bool> {
 }
 
 /// The Debian that has this version of a server: an image built earlier, or the published one, or one built now.
-async fn debian(paths: &Paths, version: &str) -> Result<&'static str> {
+pub(super) async fn debian(paths: &Paths, version: &str) -> Result<&'static str> {
     static CHOSEN: [OnceCell<String>; 2] = [const { OnceCell::const_new() }; 2];
     let (chosen, suite, published) = match version {
         "11.8" | "17" => (&CHOSEN[1], "trixie", "debian:13-slim"),
@@ -118,13 +125,13 @@ async fn debian(paths: &Paths, version: &str) -> Result<&'static str> {
         }
         packages::install(paths, packages::NODE_IMAGE).await?;
         let build = Command::new(script).env("BASE", &local).env("SUITE", suite).deadline(IMAGE_DEADLINE);
-        build.logged(&paths.logs().join("images.log")).await.context("build the Debian base image")?;
+        build.with_progress(&paths.logs().join("images.log")).await.context("build the Debian base image")?;
         anyhow::Ok(local)
     };
     Ok(chosen.get_or_try_init(choose).await?)
 }
 
-/// `variant` distinguishes images with the same content. `binaries` is the folder with the program of the image's name;
+/// `variant` is an argument of a database's Dockerfile. `binaries` is the folder with the program of the image's name;
 /// without it, the image is a database's.
 pub(super) async fn build_image(
     paths: &Paths,
@@ -166,7 +173,7 @@ pub(super) async fn build_image(
     if server != repository {
         build = build.args(["--build-arg", &format!("VERSION={version}")]);
     }
-    build.arg(&folder).deadline(IMAGE_DEADLINE).logged(&paths.logs().join("images.log")).await?;
+    build.arg(&folder).deadline(IMAGE_DEADLINE).with_progress(&paths.logs().join("images.log")).await?;
     std::fs::remove_dir_all(&folder).ok();
     progress.took(started, &name);
     Ok(image)

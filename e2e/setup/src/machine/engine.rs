@@ -13,7 +13,7 @@ use crate::machine::{packages, stamp};
 use crate::paths::Paths;
 use crate::wait::until;
 
-const RUNC_BOUNDED: &str = include_str!("../../kind/runc-bounded");
+const RUNC_BOUNDED: &str = include_str!("../../../kind/runc-bounded");
 const START_DEADLINE: Duration = Duration::from_mins(1);
 /// dockerd takes about 10 s to stop its containers.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! An earlier commit of this repository: its chart, and images of its programs. Both are kept in the cache.
+//! An earlier commit of this repository: its source, its programs and their images. All are kept in the cache.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,13 +10,19 @@ use crate::command::Command;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
+const LAST_RELEASE: &str = "c757d29b";
 const PROGRAMS: [&str; 2] = ["quartet-operator", "quartet-node"];
 /// Other names than those of the current images, whose old tags are pruned.
 const REPOSITORIES: [&str; 2] = ["earlier-quartet-operator", "earlier-quartet-node"];
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const IMAGE_DEADLINE: Duration = Duration::from_mins(5);
 
-pub(super) struct Earlier {
+/// The commit that this one must be compatible with.
+pub fn release() -> String {
+    std::env::var("QUARTET_UPGRADE_FROM").unwrap_or_else(|_| LAST_RELEASE.to_owned())
+}
+
+pub struct Earlier {
     /// The full hash. It is the tag of the images.
     commit: String,
     folder: PathBuf,
@@ -24,15 +30,15 @@ pub(super) struct Earlier {
 
 impl Earlier {
     /// `name`: of a commit, as git takes it. Compiles it unless that was done before.
-    pub(super) async fn build(paths: &Paths, name: &str) -> Result<Self> {
+    pub async fn build(paths: &Paths, name: &str) -> Result<Self> {
         let git = || Command::new("git").dir(paths.checkout());
         let found = git().args(["rev-parse", "--verify", "--end-of-options", &format!("{name}^{{commit}}")]);
         let found = found.text().await.with_context(|| format!("commit {name} is not in this clone"))?;
         let commit = found.trim().to_owned();
         let earlier = Self { folder: paths.cache().join("earlier").join(&commit), commit };
-        if !earlier.folder.join("bin").exists() {
+        if !earlier.bin().exists() {
             println!("    compiling {name}");
-            let (source, archive) = (earlier.folder.join("source"), earlier.folder.join("source.tar"));
+            let (source, archive) = (earlier.source(), earlier.folder.join("source.tar"));
             std::fs::create_dir_all(&source)?;
             git().args(["archive", "-o"]).arg(&archive).arg(&earlier.commit).text().await?;
             Command::new("tar").arg("-xf").arg(&archive).dir(&source).text().await?;
@@ -53,23 +59,32 @@ impl Earlier {
             .env("CARGO_INCREMENTAL", "0")
             .dir(source)
             .deadline(BUILD_DEADLINE)
-            .logged(log)
+            .with_progress(log)
             .await?;
         std::fs::create_dir_all(&partial)?;
         for program in PROGRAMS {
             std::fs::copy(output.join(&target).join("quick").join(program), partial.join(program))?;
         }
-        std::fs::rename(partial, self.folder.join("bin"))?;
+        std::fs::rename(partial, self.bin())?;
         Ok(std::fs::remove_dir_all(output)?)
     }
 
-    pub(super) fn chart(&self) -> PathBuf {
+    pub fn source(&self) -> PathBuf {
+        self.folder.join("source")
+    }
+
+    /// The folder of the programs.
+    pub fn bin(&self) -> PathBuf {
+        self.folder.join("bin")
+    }
+
+    pub fn chart(&self) -> PathBuf {
         self.folder.join("source/charts/quartet")
     }
 
     /// Builds the images of the operator and the node, and loads them into the hosts.
-    pub(super) async fn images(&self, paths: &Paths) -> Result<[Image; 2]> {
-        let bin = self.folder.join("bin");
+    pub async fn images(&self, paths: &Paths) -> Result<[Image; 2]> {
+        let bin = self.bin();
         let images = REPOSITORIES.map(|repository| Image { repository, tag: self.commit.clone() });
         for (program, image) in PROGRAMS.iter().zip(&images) {
             let steps =

@@ -8,8 +8,9 @@ use crate::args::Up;
 use crate::cluster::images::{self, Image, Images};
 use crate::cluster::servers::{MARIADB_11_8, POSTGRES_17, POSTGRES_18};
 use crate::cluster::{self, install, kind, routes};
-use crate::machine::{self, lock::RunLock, rust, tools};
+use crate::machine::{self, lock::RunLock, tools};
 use crate::needs::{self, Work};
+use crate::objects;
 use crate::paths::Paths;
 use crate::progress::Progress;
 
@@ -19,27 +20,14 @@ pub struct TestCluster {
     pub client: Client,
     /// None with `--existing`: its images must not be changed.
     pub images: Option<Images>,
+    /// Whether the programs are expected to be as fast as the docs say.
+    pub is_optimized: bool,
 }
 
 pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()> {
     let _lock = RunLock::take(paths).await?;
     needs::check(paths, progress, Work::Cluster, options).await?;
-    let newer = if options.existing { &[][..] } else { &[POSTGRES_17, MARIADB_11_8, POSTGRES_18] };
-    let building = async {
-        // That of 18 may need the image of 15. Errors are shown below.
-        for server in newer.iter().filter(|server| **server != POSTGRES_18) {
-            server.build(paths, progress).await.ok();
-        }
-        Ok(())
-    };
-    let (TestCluster { client, .. }, ()) =
-        tokio::try_join!(Box::pin(start(paths, progress, options)), Box::pin(building))?;
-    for server in newer {
-        if let Err(error) = Box::pin(server.provide(paths, progress)).await {
-            progress
-                .note(&format!("no image for a {} of version {}: {error:#}", server.kind, server.version));
-        }
-    }
+    let TestCluster { client, .. } = Box::pin(start(paths, progress, options)).await?;
     // Only scenarios need them, but they are useful for trying things by hand.
     if !options.existing
         && machine::is_root()
@@ -61,7 +49,24 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()>
     kubectl, helm and kind are in {} if they were not installed already.",
         paths.bin().display()
     );
+    if !options.existing {
+        Box::pin(other_versions(paths, progress)).await;
+    }
     Ok(())
+}
+
+async fn other_versions(paths: &Paths, progress: &Progress) {
+    println!("==> images of other server versions; the samples do not need them, and Ctrl-C skips them");
+    let servers = [POSTGRES_17, MARIADB_11_8, POSTGRES_18];
+    // Only the builds run at the same time, because all loads use one archive. `provide` reports their errors.
+    futures::future::join_all(servers.map(|server| server.build(paths, progress))).await;
+    for server in servers {
+        if let Err(error) = server.provide(paths, progress).await {
+            progress
+                .note(&format!("no image for a {} of version {}: {error:#}", server.kind, server.version));
+        }
+    }
+    progress.finish("done");
 }
 
 /// Creates the cluster with the operator, and connects this machine to its pods. The caller holds the lock.
@@ -86,8 +91,9 @@ pub async fn prepare(paths: &Paths, progress: &Progress, options: &Up) -> Result
 }
 
 async fn start(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestCluster> {
+    let is_optimized = options.profile() != machine::rust::DEV;
     if options.existing {
-        return Ok(TestCluster { client: existing(paths, progress).await?, images: None });
+        return Ok(TestCluster { client: existing(paths, progress).await?, images: None, is_optimized });
     }
     // Compiling takes longest, so all else is done meanwhile.
     let (programs, databases) = tokio::try_join!(
@@ -106,18 +112,18 @@ async fn start(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestC
     let client = cluster::client(Some(cluster::CONTEXT)).await?;
     install::operator(paths, progress, &client, &images).await?;
     images::prune(&images.of_chart().map(|(_, image)| image)).await?;
-    Ok(TestCluster { client, images: Some(images) })
+    Ok(TestCluster { client, images: Some(images), is_optimized })
 }
 
-async fn programs(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 3]> {
-    let profile = if options.release { rust::RELEASE } else { rust::QUICK };
+async fn programs(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 2]> {
+    let profile = options.profile();
     let built =
         async { Ok((images::programs(paths, progress, profile).await?, "programs compiled".to_owned())) };
     progress.step("static binaries", built).await
 }
 
 /// Creates the cluster, and loads the images of the databases into it.
-async fn cluster_with_databases(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 4]> {
+async fn cluster_with_databases(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 3]> {
     let image = options.node_image.as_deref();
     let hosts = progress.step("kind cluster", async {
         kind::prepare(paths, progress, image).await?;
@@ -137,7 +143,7 @@ async fn existing(paths: &Paths, progress: &Progress) -> Result<Client> {
             let client = cluster::client(None).await.context("--existing uses the current context")?;
             tools::ensure(paths, progress, tools::Need::Only("kubectl")).await?;
             let crds = Api::<CustomResourceDefinition>::all(client.clone());
-            for (_, crd) in quartet_crds::all() {
+            for crd in objects::documents(&objects::read_folder(&paths.checkout().join("crds"))?)? {
                 let name = crd.name_any();
                 let found = crds.get_opt(&name).await.context("get the CRDs")?;
                 ensure!(found.is_some(), "CRD {name} not found; install the chart first");

@@ -1,0 +1,8 @@
+//! Entry point of `cargo e2e`.
+
+use clap::Parser;
+
+#[tokio::main]
+async fn main() -> std::process::ExitCode {
+    quartet_setup::stop::exit_code(Box::pin(quartet_setup::run(Parser::parse()))).await
+}

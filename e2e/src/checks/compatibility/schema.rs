@@ -1,0 +1,118 @@
+//! Finds changes of a JSON schema after which an accepted document may be refused, or mean something else.
+
+use serde_json::Value;
+
+/// A keyword that this function does not know must stay the same.
+pub(super) fn compare(path: &str, old: &Value, new: &Value, breaks: &mut Vec<String>) {
+    let (Some(before), Some(after)) = (old.as_object(), new.as_object()) else {
+        breaks.extend((old != new).then(|| format!("{path}: removed or replaced")));
+        return;
+    };
+    for key in before.keys().chain(after.keys().filter(|key| !before.contains_key(*key))) {
+        let (was, is) = (&old[key], &new[key]);
+        let is_compatible = match key.as_str() {
+            "description" | "title" => true,
+            "properties" | "definitions" | "$defs" => {
+                for (name, field) in was.as_object().into_iter().flatten() {
+                    compare(&format!("{path}.{name}"), field, &is[name], breaks);
+                }
+                true
+            }
+            "items" | "additionalProperties" => {
+                compare(&format!("{path}[]"), was, is, breaks);
+                true
+            }
+            "default" if !was.is_null() => {
+                compare_values(path, was, is, breaks);
+                true
+            }
+            "nullable" => is == true || was != true,
+            "required" => list(is).iter().all(|name| list(was).contains(name)),
+            "enum" => is.is_null() || (!was.is_null() && list(was).iter().all(|it| list(is).contains(it))),
+            "x-kubernetes-validations" => {
+                let fields = new_fields(old, new);
+                let rules = list(is).iter().filter_map(|it| it["rule"].as_str());
+                let added = rules.filter(|rule| !list(was).iter().any(|it| it["rule"] == *rule));
+                let general = added.filter(|rule| {
+                    !rule.split(|c: char| !c.is_alphanumeric()).any(|word| fields.contains(&word))
+                });
+                breaks.extend(general.map(|rule| format!("{path}: a new rule names no new field: {rule}")));
+                true
+            }
+            _ if key.starts_with("max") => is.is_null() || (!was.is_null() && is.as_f64() >= was.as_f64()),
+            _ if key.starts_with("min") => is.as_f64() <= was.as_f64(),
+            _ => was == is,
+        };
+        breaks.extend((!is_compatible).then(|| format!("{path}: {key} was {was}, and is {is}")));
+    }
+}
+
+/// Defaults may only get new fields.
+pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut Vec<String>) {
+    match old.as_object().filter(|_| new.is_object()) {
+        Some(fields) => {
+            for (name, value) in fields {
+                compare_values(&format!("{path}.{name}"), value, &new[name], breaks);
+            }
+        }
+        None => breaks.extend((old != new).then(|| format!("{path}: the default was {old}, and is {new}"))),
+    }
+}
+
+/// The names of the added fields, at any depth.
+fn new_fields<'a>(old: &Value, new: &'a Value) -> Vec<&'a str> {
+    let mut names = new.get("items").map(|items| new_fields(&old["items"], items)).unwrap_or_default();
+    for (name, field) in new["properties"].as_object().into_iter().flatten() {
+        names.extend(old["properties"].get(name).map_or(vec![name.as_str()], |was| new_fields(was, field)));
+    }
+    names
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn breaks(old: &Value, new: &Value) -> Vec<String> {
+        let nested = |field: &Value| json!({"properties": {"list": {"items": field}}});
+        let mut breaks = Vec::new();
+        compare("spec", &nested(old), &nested(new), &mut breaks);
+        breaks
+    }
+
+    #[test]
+    fn a_schema_may_accept_more_but_not_less() {
+        for (narrow, wide) in [
+            (json!({"properties": {}}), json!({"properties": {"a": {}}})),
+            (json!({"required": ["a"]}), json!({})),
+            (json!({"enum": [1]}), json!({"enum": [1, 2]})),
+            (json!({"enum": [1]}), json!({})),
+            (json!({"maxItems": 1}), json!({"maxItems": 2})),
+            (json!({"maxLength": 1}), json!({})),
+            (json!({"minimum": 1}), json!({})),
+            (json!({"default": {"a": 1}}), json!({"default": {"a": 1, "b": 2}})),
+            (json!({"x-kubernetes-validations": [{"rule": "self > 1"}]}), json!({})),
+        ] {
+            assert_eq!(breaks(&narrow, &wide), [""; 0]);
+            assert!(breaks(&wide, &narrow)[0].starts_with("spec.list[]"), "{narrow}");
+        }
+    }
+
+    #[test]
+    fn types_defaults_and_unknown_keywords_must_stay() {
+        for key in ["type", "default", "pattern", "oneOf"] {
+            assert_eq!(breaks(&json!({key: "a"}), &json!({key: "b"})).len(), 1, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_new_field_may_have_a_new_rule() {
+        let new = json!({"properties": {"a": {}}, "x-kubernetes-validations": [{"rule": "!has(self.a)"}]});
+        assert_eq!(breaks(&json!({}), &new), [""; 0]);
+    }
+}
