@@ -119,7 +119,9 @@ spec:
                         maxLength: 256
                         type: string
                       secretRef:
-                        description: 'A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.'
+                        description: |-
+                          A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.
+                          With `serviceAccountName`, the keys and the Secret itself are optional.
                         properties:
                           name:
                             maxLength: 253
@@ -130,7 +132,6 @@ spec:
                         type: object
                     required:
                     - bucket
-                    - secretRef
                     type: object
                   schedule:
                     default: 0 3 * * *
@@ -161,6 +162,86 @@ spec:
                 x-kubernetes-validations:
                 - message: 'Unsupported value: must be one of Retain, Delete'
                   rule: self.lowerAscii() in ['retain', 'delete']
+              env:
+                description: 'Environment of all pods, for backups: `HTTPS_PROXY`, `NO_PROXY`, and names that begin with `AWS_`.'
+                items:
+                  description: EnvVar represents an environment variable present in a Container.
+                  properties:
+                    name:
+                      description: Name of the environment variable. Must be a C_IDENTIFIER.
+                      type: string
+                    value:
+                      description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                      type: string
+                    valueFrom:
+                      description: Source for the environment variable's value. Cannot be used if value is not empty.
+                      properties:
+                        configMapKeyRef:
+                          description: Selects a key of a ConfigMap.
+                          properties:
+                            key:
+                              description: The key to select.
+                              type: string
+                            name:
+                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                              type: string
+                            optional:
+                              description: Specify whether the ConfigMap or its key must be defined
+                              type: boolean
+                          required:
+                          - key
+                          - name
+                          type: object
+                        fieldRef:
+                          description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, `metadata.labels[''<KEY>'']`, `metadata.annotations[''<KEY>'']`, spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                          properties:
+                            apiVersion:
+                              description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                              type: string
+                            fieldPath:
+                              description: Path of the field to select in the specified API version.
+                              type: string
+                          required:
+                          - fieldPath
+                          type: object
+                        resourceFieldRef:
+                          description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                          properties:
+                            containerName:
+                              description: 'Container name: required for volumes, optional for env vars'
+                              type: string
+                            divisor:
+                              description: Specifies the output format of the exposed resources, defaults to "1"
+                              nullable: true
+                              x-kubernetes-int-or-string: true
+                            resource:
+                              description: 'Required: resource to select'
+                              type: string
+                          required:
+                          - resource
+                          type: object
+                        secretKeyRef:
+                          description: Selects a key of a secret in the pod's namespace
+                          properties:
+                            key:
+                              description: The key of the secret to select from.  Must be a valid secret key.
+                              type: string
+                            name:
+                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                              type: string
+                            optional:
+                              description: Specify whether the Secret or its key must be defined
+                              type: boolean
+                          required:
+                          - key
+                          - name
+                          type: object
+                      type: object
+                  required:
+                  - name
+                  type: object
+                maxItems: 32
+                type: array
               hibernated:
                 default: false
                 description: If true, all pods are stopped, one at a time. The volumes are kept.
@@ -187,6 +268,23 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              inheritedMetadata:
+                description: Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    maxProperties: 32
+                    type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 32
+                    type: object
+                type: object
               metadata:
                 default:
                   embedded: {}
@@ -525,7 +623,9 @@ spec:
                         maxLength: 256
                         type: string
                       secretRef:
-                        description: 'A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.'
+                        description: |-
+                          A Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_SESSION_TOKEN`, `ca.crt`.
+                          With `serviceAccountName`, the keys and the Secret itself are optional.
                         properties:
                           name:
                             maxLength: 253
@@ -536,7 +636,6 @@ spec:
                         type: object
                     required:
                     - bucket
-                    - secretRef
                     type: object
                   time:
                     description: 'GaleraCluster and ShardedDatabase: restores the last point at or before this time (RFC 3339).'
@@ -1338,6 +1437,12 @@ spec:
                     - message: 'Unsupported value: must be one of ClusterIP, NodePort, LoadBalancer'
                       rule: self.lowerAscii() in ['clusterip', 'nodeport', 'loadbalancer']
                 type: object
+              serviceAccountName:
+                description: ServiceAccount of all pods. Without keys in a Secret, backups use its cloud role.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                type: string
               storage:
                 default:
                   size: 5Gi
@@ -1390,6 +1495,32 @@ spec:
                   rule: self.enabled || !self.required
                 - message: 'tls.secretName needs tls.enabled: true'
                   rule: self.enabled || !has(self.secretName)
+              updates:
+                description: Restarts that a new version of the operator causes.
+                nullable: true
+                properties:
+                  window:
+                    description: 'When such restarts may begin. Default: at any time.'
+                    nullable: true
+                    properties:
+                      duration:
+                        description: How long it stays open, at least `1m`.
+                        maxLength: 24
+                        pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                          rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
+                      schedule:
+                        description: 'When the window opens: five fields as in cron, in UTC.'
+                        maxLength: 128
+                        minLength: 1
+                        type: string
+                    required:
+                    - duration
+                    - schedule
+                    type: object
+                type: object
             type: object
             x-kubernetes-validations:
             - message: hibernated cannot change while paused is true; set paused to false first
@@ -1812,7 +1943,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true
