@@ -1,4 +1,4 @@
-//! Runs series of scenarios: shared ones three at a time, then exclusive ones one by one.
+//! Runs series of scenarios: shared ones up to three at a time, then exclusive ones one by one.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -55,7 +55,10 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
         outcomes
     };
     let shared = futures::stream::iter(&together).map(|series| follow(series, false));
-    outcomes.extend(shared.buffer_unordered(AT_ONCE).concat().await);
+    // With unoptimized programs, one scenario fills two slow cores.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let at_once = if test_cluster.is_optimized { AT_ONCE } else { (cores / 2).clamp(1, AT_ONCE) };
+    outcomes.extend(shared.buffer_unordered(at_once).concat().await);
     for series in &alone {
         outcomes.extend(follow(series, true).await);
     }

@@ -56,7 +56,7 @@ impl Client {
 
     async fn connected(&mut self) -> Result<&tokio_postgres::Client> {
         if self.connected.as_ref().is_none_or(tokio_postgres::Client::is_closed) {
-            let connecting = tokio::time::timeout(CONNECT, self.config.connect(NoTls));
+            let connecting = tokio::time::timeout(self.timeout, self.config.connect(NoTls));
             let (client, connection) = connecting.await.context("connecting timed out")??;
             tokio::spawn(connection);
             self.connected = Some(client);
