@@ -5,7 +5,7 @@ metadata:
   name: store
 spec:
   version: "17"
-  shards: 4 # cannot be changed
+  shards: 4 # a change needs moves.enabled
   replicasPerShard: 2
   replication: {mode: sync}
   storage:

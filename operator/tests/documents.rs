@@ -38,18 +38,54 @@ fn is_valid(page: &Path, link: &str) -> bool {
         return target.exists();
     }
     let text = std::fs::read_to_string(target).unwrap_or_default();
-    text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted)
+    text.contains(&format!("<a id=\"{wanted}\">"))
+        || text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted)
+}
+
+/// The Markdown files in a folder of the repository, and below it.
+#[cfg(test)]
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let files = entries.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
+    files.filter(|file| file.extension().is_some_and(|kind| kind == "md")).collect()
 }
 
 #[test]
 fn all_links_are_valid() {
-    let docs = std::fs::read_dir(checkout().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let others = ["README.md", "ARCHITECTURE.md", "e2e/README.md"].map(|page| checkout().join(page));
-    let pages = docs.chain(others).filter(|page| page.extension().is_some_and(|kind| kind == "md"));
-    for page in pages {
+    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "e2e/README.md"];
+    let folders = ["docs", "examples"].into_iter().flat_map(|folder| pages(&checkout().join(folder)));
+    let mut broken = Vec::new();
+    for page in folders.chain(others.map(|page| checkout().join(page))) {
         let text = std::fs::read_to_string(&page).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            assert!(link.starts_with("http") || is_valid(&page, link), "{}: {link}", page.display());
-        }
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let links = links.filter(|link| !link.starts_with("http") && !is_valid(&page, link));
+        broken.extend(links.map(|link| format!("{}: {link}", page.display())));
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// The site has only the pages that are listed there.
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let docs = checkout().join("docs");
+    let contents = std::fs::read_to_string(docs.join("SUMMARY.md")).unwrap();
+    for page in pages(&docs).iter().filter(|page| !page.ends_with("SUMMARY.md")) {
+        let link = format!("({})", page.strip_prefix(&docs).unwrap().display());
+        assert!(contents.contains(&link), "docs/SUMMARY.md lacks {link}");
+    }
+}
+
+/// These sections have moved to other pages. Messages and runbooks of version 0.2.0 still name the old places.
+#[test]
+fn released_links_are_valid() {
+    for link in [
+        "galera-cluster.md#a-full-volume",
+        "galera-cluster.md#members-with-different-rows",
+        "galera-cluster.md#tables-that-are-not-replicated",
+        "installation.md#upgrade-notes",
+        "sharded-database.md#a-full-volume",
+        "synccluster.md#sizing",
+    ] {
+        assert!(is_valid(&checkout().join("docs/README.md"), link), "{link}");
     }
 }
