@@ -11,10 +11,10 @@
 //! | `catalogs` | keeps what each database contains |
 //! | `guard` | makes shards reject rows and code that do not belong there |
 //! | `commit`, `pool`, `broadcast` | two-phase commit and the gate; the connections of sessions; messages between routers |
-//! | `metrics`, `deputy` | metrics; roles that work on users' tables in place of the superuser |
+//! | `metrics`, `unprivileged` | metrics; roles that work on users' tables in place of the superuser |
 //! | `shards` | the router's own connections |
 //! | `instance` | a connection to one PostgreSQL |
-//! | `topology`, `users`, `interrupts`, `door`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
+//! | `topology`, `users`, `interrupts`, `pause`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
 //!
 //! Not in this crate: the plan of a statement (`quartet_plan`), and the choice of a primary (`quartet_topology`).
 
@@ -24,8 +24,6 @@ mod catalogs;
 mod commit;
 mod copy;
 mod deadlock;
-mod deputy;
-mod door;
 mod frames;
 mod guard;
 pub mod inputs;
@@ -34,12 +32,14 @@ mod interrupts;
 mod metrics;
 mod moves;
 mod notifications;
+mod pause;
 mod pool;
 mod recovery;
 mod server;
 mod session;
 mod shards;
 mod topology;
+mod unprivileged;
 mod users;
 
 pub use backup::{BackupOptions, Coordinator};

@@ -316,15 +316,15 @@ impl Alignment<'_, '_> {
 
     /// One transaction for each table, so that a busy table does not hold up the others.
     async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<(), QueryError> {
-        let (mut by_admins, mut by_deputies) = (decision.statements(all), BTreeMap::new());
+        let (mut by_admins, mut by_unprivileged) = (decision.statements(all), BTreeMap::new());
         if !by_admins.is_empty() && !self.workers.is_closed {
             let ours = self.workers.tables_of_superusers().await?;
             by_admins.retain(|oid, _| all[0].relation(*oid).is_some_and(|it| ours.contains(&it.path)));
             // Their snapshots say what they own.
-            by_deputies = decision.statements(&snapshots(&mut self.workers.of(false).await?).await?);
+            by_unprivileged = decision.statements(&snapshots(&mut self.workers.of(false).await?).await?);
         }
         let mut result = Ok(());
-        for (is_ours, by_table) in [(true, by_admins), (false, by_deputies)] {
+        for (is_ours, by_table) in [(true, by_admins), (false, by_unprivileged)] {
             for (oid, statements) in by_table {
                 let is_copied =
                     decision.placements.get(&oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);

@@ -4,8 +4,8 @@ use quartet_plan::catalog::snapshot::Relation;
 
 use super::has_equal_copies;
 use crate::commit::Committer;
-use crate::deputy;
 use crate::instance::{Instance, QueryError};
+use crate::unprivileged;
 
 /// Waiting for a lock on a table blocks its other users.
 pub(super) const BEGIN: &str = "BEGIN; SET LOCAL lock_timeout = '1s'";
@@ -18,7 +18,7 @@ pub(super) struct Workers<'a, 'b> {
     /// No client has used the database yet, so it has only the code of initSql.
     pub(super) is_closed: bool,
     /// Empty until they are needed.
-    deputies: Vec<Instance>,
+    unprivileged: Vec<Instance>,
     committer: Committer<'a>,
     changed: &'a mut bool,
 }
@@ -30,7 +30,7 @@ impl<'a, 'b> Workers<'a, 'b> {
         committer: Committer<'a>,
         changed: &'a mut bool,
     ) -> Self {
-        Self { admins, is_closed: false, deputies: Vec::new(), committer, changed }
+        Self { admins, is_closed: false, unprivileged: Vec::new(), committer, changed }
     }
 
     /// The connections for statements about an object. Unless a superuser owns it, they may run a user's code.
@@ -38,16 +38,18 @@ impl<'a, 'b> Workers<'a, 'b> {
         if is_ours || self.is_closed {
             return Ok(self.admins.iter_mut().map(|it| &mut **it).collect());
         }
-        if self.deputies.is_empty() {
+        if self.unprivileged.is_empty() {
             let Committer { shards, database } = self.committer;
-            let each =
-                self.admins.iter().map(|it| deputy::connect(shards, "guard", database, it.target.shard));
-            self.deputies = futures::future::try_join_all(each).await?;
+            let each = self
+                .admins
+                .iter()
+                .map(|it| unprivileged::connect(shards, "guard", database, it.target.shard));
+            self.unprivileged = futures::future::try_join_all(each).await?;
         }
-        Ok(self.deputies.iter_mut().collect())
+        Ok(self.unprivileged.iter_mut().collect())
     }
 
-    /// The tables that no deputy can change, by their paths.
+    /// The tables that no unprivileged role can change, by their paths.
     pub(super) async fn tables_of_superusers(&mut self) -> Result<Vec<String>, QueryError> {
         let mut paths = self.admins[0].query(OF_SUPERUSERS).await?.concat();
         for other in &mut self.admins[1..] {
@@ -67,12 +69,15 @@ impl<'a, 'b> Workers<'a, 'b> {
         if statements.iter().all(Vec::is_empty) {
             return Ok(());
         }
-        let by_deputy = !is_ours && !self.is_closed;
+        let by_unprivileged = !is_ours && !self.is_closed;
         let mut instances = self.of(is_ours).await?;
         for (instance, statements) in instances.iter_mut().zip(statements) {
             let sql = statements.join(";\n");
             instance
-                .query(&format!("{BEGIN};\n{}", if by_deputy { deputy::with_privileges(&sql) } else { sql }))
+                .query(&format!(
+                    "{BEGIN};\n{}",
+                    if by_unprivileged { unprivileged::with_privileges(&sql) } else { sql }
+                ))
                 .await?;
         }
         if let Some(table) = copies

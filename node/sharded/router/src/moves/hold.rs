@@ -29,14 +29,14 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 impl Mover {
     /// Runs as long as the router.
     pub(super) async fn hold_sessions(self: Arc<Self>) {
-        let (mut seen, door) = (self.seen.subscribe(), self.router.shared().door.clone());
+        let (mut seen, pause) = (self.seen.subscribe(), self.router.shared().pause.clone());
         let (mut lock, mut last, mut failed_at) = (None, None, None);
         loop {
             let moves = self.moves();
             let mut closed = None;
             if moves.held && last.replace(moves.holds) != Some(moves.holds) {
                 let close = async {
-                    closed = Some(door.close().await);
+                    closed = Some(pause.begin().await);
                     self.lock_after(moves.holds, &mut lock).await;
                     std::future::pending::<()>().await;
                 };

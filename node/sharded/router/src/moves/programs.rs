@@ -8,9 +8,9 @@ use quartet_client::database::INTERNAL_USER;
 use quartet_pgwire::SqlState;
 
 use super::run::{Run, Stop, rows};
-use crate::deputy;
 use crate::instance::Instance;
 use crate::shards::OPTIONS;
+use crate::unprivileged;
 
 /// While a database is restored, its owners are members of this role. Only who may create in a schema can be given its objects.
 const CREATORS: &str = "\"quartet move schemas\"";
@@ -24,8 +24,8 @@ enum Turn {
     /// The superuser, before a user's code can run.
     First,
     Superuser,
-    Deputy,
-    /// The superuser, when the deputy needs no more privileges.
+    Unprivileged,
+    /// The superuser, when the unprivileged role needs no more privileges.
     Last,
 }
 
@@ -42,7 +42,7 @@ fn turn(line: &str, inert: &[String]) -> Turn {
         [.., INTERNAL_USER] => Turn::Superuser,
         ["0", _, "ACL", ..] => Turn::Last,
         [catalog, ..] if inert.iter().any(|it| it == catalog) => Turn::Superuser,
-        _ => Turn::Deputy,
+        _ => Turn::Unprivileged,
     }
 }
 
@@ -80,16 +80,16 @@ impl Run<'_> {
         let grants: Vec<_> =
             schemas.chain(owners.iter().map(|it| format!("GRANT {CREATORS} TO {it}"))).collect();
         admin.query(&format!("CREATE ROLE {CREATORS}; {}", grants.join(";"))).await?;
-        let deputy = deputy::appoint(admin, "move restorer", "", owners).await?;
+        let unprivileged = unprivileged::create_role(admin, "move restorer", "", owners).await?;
         let (address, application) = (admin.target.address.clone(), self.application_name());
         for part in others.chunk_by(|one, next| one.0 == next.0) {
-            let user = if part[0].0 == Turn::Deputy { &deputy } else { INTERNAL_USER };
+            let user = if part[0].0 == Turn::Unprivileged { &unprivileged } else { INTERNAL_USER };
             let connection = super::streams::connection(admin, [&address, user, name, &application]).await?;
             self.restore_entries(server, &format!("--dbname={}", quoted(&connection)), part).await?;
         }
         // A dump names no owner for some parts of types.
         if let Some(owner) = owners.first() {
-            admin.query(&format!("REASSIGN OWNED BY \"{deputy}\" TO {owner}")).await?;
+            admin.query(&format!("REASSIGN OWNED BY \"{unprivileged}\" TO {owner}")).await?;
         }
         admin.query(&format!("DROP OWNED BY {CREATORS}; DROP ROLE {CREATORS}")).await?;
         Ok(())
@@ -172,7 +172,7 @@ mod tests {
             "7; 0 0 TABLE ATTACH COMMENT quartet ",
             "7; 9999 16390 UNKNOWN - t app",
         ] {
-            assert_eq!(turn(line, &["2605".into()]), Turn::Deputy, "{line}");
+            assert_eq!(turn(line, &["2605".into()]), Turn::Unprivileged, "{line}");
         }
     }
 }

@@ -13,10 +13,10 @@ use quartet_topology::moves::{Claim, DRIVER_LEASE_MS, MoveCommand, Moves, Step};
 use tokio::time::sleep;
 
 use super::{Generation, Mover};
-use crate::deputy::{self, NAMES};
 use crate::inputs::Inputs;
 use crate::instance::{Instance, QueryError};
 use crate::shards::RETRY_INTERVAL;
+use crate::unprivileged::{self, NAMES};
 
 const LEASE: Duration = Duration::from_millis(DRIVER_LEASE_MS);
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
@@ -209,7 +209,7 @@ impl<'a> Run<'a> {
         database: &str,
     ) -> Result<Vec<Instance>, QueryError> {
         let each = (0..side.shards.count())
-            .map(|shard| deputy::connect(&side.shards, "move reader", database, shard));
+            .map(|shard| unprivileged::connect(&side.shards, "move reader", database, shard));
         let mut readers = try_join_all(each).await?;
         on_all(&mut readers, &format!("SET application_name = '{}'; {SETTINGS}", self.application_name()))
             .await?;

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::database::{Database, names};
 use super::run::{Run, Stop, on_all, rows};
-use crate::deputy;
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
+use crate::unprivileged;
 
 const FREEZE: &str = include_str!("freeze.sql");
 const PAUSE: Duration = Duration::from_millis(500);
@@ -99,7 +99,7 @@ impl Run<'_> {
         for name in names(&mut source).await? {
             let mut old = self.connect(&self.old, &name, 0).await?;
             let dump = self.program(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
-            let owners = deputy::owners(&mut old).await?;
+            let owners = unprivileged::owners(&mut old).await?;
             try_join_all(servers.iter_mut().map(|server| self.restore(server, &name, &dump, &owners)))
                 .await?;
             self.guard(&name, &mut old).await?;

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 use super::Generation;
 use super::database::Database;
 use super::run::{Run, Stop, number, on_all, rows, until_none};
-use crate::deputy;
 use crate::instance::{Instance, QueryError};
+use crate::unprivileged;
 
 /// The indexes that can identify a row.
 pub(super) const KEYS: &str = "SELECT * FROM pg_index WHERE indisunique AND indimmediate AND indisvalid AND indpred IS NULL \
@@ -44,7 +44,7 @@ impl Run<'_> {
             self.say("Creating the subscriptions. That waits for open transactions.".into());
             let mut sources = Vec::new();
             for old in old {
-                let sender = appoint(old, "move sender", "REPLICATION", &[]).await?;
+                let sender = create_role(old, "move sender", "REPLICATION", &[]).await?;
                 sources.push([old.target.address.clone(), sender]);
             }
             try_join_all(new.iter_mut().map(|new| subscribe(new, at, name, &sources))).await?;
@@ -256,15 +256,15 @@ async fn identities(instance: &mut Instance) -> Result<Vec<[String; 4]>, QueryEr
     rows(instance, &sql).await
 }
 
-/// A deputy for one end of a stream. Its settings override what is meant for applications and for replicas.
-async fn appoint(
+/// An unprivileged role for one end of a stream. Its settings override what is meant for applications and for replicas.
+async fn create_role(
     instance: &mut Instance,
     job: &str,
     attribute: &str,
     more: &[String],
 ) -> Result<String, QueryError> {
-    let roles = [&deputy::owners(instance).await?[..], &["pg_read_all_data".into()], more].concat();
-    let name = deputy::appoint(instance, job, &format!("BYPASSRLS {attribute}"), &roles).await?;
+    let roles = [&unprivileged::owners(instance).await?[..], &["pg_read_all_data".into()], more].concat();
+    let name = unprivileged::create_role(instance, job, &format!("BYPASSRLS {attribute}"), &roles).await?;
     let settings = "role=none statement_timeout=0 lock_timeout=0 idle_in_transaction_session_timeout=0 idle_session_timeout=0 \
         default_transaction_read_only=off xmloption=content array_nulls=on wal_sender_timeout=60000 tcp_user_timeout=0";
     let newer = (version(instance).await? >= 17).then_some("transaction_timeout=0");
@@ -297,7 +297,8 @@ async fn subscribe(
     sources: &[[String; 2]],
 ) -> Result<(), QueryError> {
     // Workers need no password.
-    let owner = appoint(new, "move receiver", "VALID UNTIL 'epoch'", &["pg_write_all_data".into()]).await?;
+    let owner =
+        create_role(new, "move receiver", "VALID UNTIL 'epoch'", &["pg_write_all_data".into()]).await?;
     let (role, shard) = (escape_identifier(&owner), new.target.shard);
     let newer =
         if version(new).await? >= 16 { ", run_as_owner = true, password_required = false" } else { "" };

@@ -10,10 +10,10 @@ use tokio::sync::{Semaphore, SetOnce};
 
 use crate::broadcast::Message;
 use crate::catalogs::Catalogs;
-use crate::door::Door;
 use crate::interrupts::{CancelKey, Sessions};
 use crate::metrics::Metrics;
 use crate::notifications::Notifications;
+use crate::pause::Pause;
 use crate::pool::Pool;
 use crate::shards::Shards;
 
@@ -26,14 +26,14 @@ const LOGINS: usize = 2;
 const CURRVAL_HOLD: Duration = Duration::from_millis(100);
 
 pub(crate) struct Shared {
-    /// Of the router. Random.
+    /// The router's ID. Random.
     pub(crate) id: u64,
     pub(crate) shards: Arc<Shards>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) catalogs: Catalogs,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) door: Arc<Door>,
+    pub(crate) pause: Arc<Pause>,
     /// Set when other shards serve.
     pub(super) successor: SetOnce<Arc<Self>>,
     /// Not all shards have been restored yet.
@@ -56,7 +56,7 @@ impl Shared {
             catalogs: Catalogs::new(shards.clone(), id),
             sessions: Arc::default(),
             metrics: Arc::default(),
-            door: Arc::default(),
+            pause: Arc::default(),
             successor: SetOnce::new(),
             restoring: AtomicBool::default(),
             notifications: Notifications::new(shards.clone()),
@@ -76,7 +76,7 @@ impl Shared {
             pool: self.pool.clone(),
             sessions: self.sessions.clone(),
             metrics: self.metrics.clone(),
-            door: self.door.clone(),
+            pause: self.pause.clone(),
             ..Self::new(shards)
         });
         self.successor.set(next.clone()).ok();
@@ -95,7 +95,7 @@ impl Shared {
         };
         tokio::select! {
             () = by_others => {}
-            () = self.door.closing_for(kept_until.map_or(Duration::ZERO, |_| CURRVAL_HOLD)) => {}
+            () = self.pause.requested_for(kept_until.map_or(Duration::ZERO, |_| CURRVAL_HOLD)) => {}
         }
     }
 

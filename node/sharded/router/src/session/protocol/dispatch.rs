@@ -24,7 +24,7 @@ impl Session {
         let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
         if let Some(statement) = &prepared.statement {
             self.transaction.connections.note_statement(statement);
-            self.knows_types |= super::moving::reads_types(statement);
+            self.knows_types |= super::new_shards::reads_types(statement);
         }
         let tag = self.execute(prepared, bind, describe).await;
         self.context

@@ -2,8 +2,8 @@
 
 mod dispatch;
 mod extended;
-mod moving;
 mod named;
+mod new_shards;
 mod startup;
 
 use std::collections::{BTreeSet, HashMap};
@@ -49,8 +49,8 @@ struct Session {
     /// After an error, messages are skipped until Sync.
     skipping: bool,
     /// Until it has returned its connections, or is known to need them.
-    pass: Option<crate::door::Pass>,
-    /// See [`moving::reads_types`].
+    pass: Option<crate::pause::Pass>,
+    /// See [`new_shards::reads_types`].
     knows_types: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Roles that work on users' tables in place of the superuser.
 //!
-//! PostgreSQL runs an owner's code even to plan a query or to parse a definition. That code could undo `SET ROLE`, so a deputy
+//! PostgreSQL runs an owner's code even to plan a query or to parse a definition. That code could undo `SET ROLE`, so an unprivileged role
 //! logs in by itself. It has the superuser's password, and the rights of those who own something in its database.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -8,7 +8,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use crate::instance::{Instance, QueryError};
 use crate::shards::Shards;
 
-/// Matches the names of deputies. The spec allows no space in the name of a user.
+/// Matches the names of unprivileged roles. The spec allows no space in the name of a user.
 pub(crate) const NAMES: &str = "'^quartet '";
 /// The two keys of an advisory lock.
 const LOCK: &str = "1903518066, -1";
@@ -27,8 +27,8 @@ pub(crate) async fn owners(admin: &mut Instance) -> Result<Vec<String>, QueryErr
     Ok(admin.query(OWNERS).await?.concat())
 }
 
-/// Creates or renews the deputy for a job in the connection's database. Returns its name, which needs quotes.
-pub(crate) async fn appoint(
+/// Creates or renews the unprivileged role for a job in the connection's database. Returns its name, which needs quotes.
+pub(crate) async fn create_role(
     admin: &mut Instance,
     job: &str,
     attributes: &str,
@@ -64,14 +64,14 @@ pub(crate) async fn connect(
     let admin = &mut shards.admin(database, shard).await?.detach();
     admin.query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK})")).await?;
     let roles = [owners(admin).await?, vec!["pg_read_all_data".into()]].concat();
-    let name = appoint(admin, job, "BYPASSRLS", &roles).await?;
-    let deputy = shards.log_in(&name, database, &admin.target).await;
-    // Code that runs as the deputy can change its password.
+    let name = create_role(admin, job, "BYPASSRLS", &roles).await?;
+    let unprivileged = shards.log_in(&name, database, &admin.target).await;
+    // Code that runs as the unprivileged role can change its password.
     admin.query(&format!("ALTER ROLE {} NOLOGIN", escape_identifier(&name))).await?;
-    deputy
+    unprivileged
 }
 
-/// Statements for one transaction of a deputy, with the privileges that owners have revoked from themselves.
+/// Statements for one transaction of an unprivileged role, with the privileges that owners have revoked from themselves.
 pub(crate) fn with_privileges(statements: &str) -> String {
     format!(
         "DO $$ DECLARE what text; BEGIN FOR what IN SELECT 'TRIGGER ON ' || oid::regclass FROM pg_class \

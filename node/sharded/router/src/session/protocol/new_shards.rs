@@ -22,7 +22,7 @@ impl Session {
     /// Before the session uses a shard. Waits while a move holds the sessions.
     pub(super) async fn enter(&mut self) -> Result<(), SqlError> {
         if self.pass.is_none() {
-            self.pass = Some(self.context.router.door.pass().await);
+            self.pass = Some(self.context.router.pause.pass().await);
         }
         self.context.handle.activity().working_since.get_or_insert_with(std::time::Instant::now);
         if self.context.router.successor.initialized() && !self.transaction.is_open() {
