@@ -127,7 +127,7 @@ pub async fn are_all(cluster: &Folder, kept: &[Manifest]) -> Result<bool, Error>
     Ok(names(cluster).await?.iter().eq(kept.iter().map(|it| &it.summary.name)))
 }
 
-/// Of complete and incomplete backups, newest first.
+/// The names of complete and incomplete backups, newest first.
 pub async fn names(cluster: &Folder) -> Result<Vec<String>, Error> {
     let own = cluster.path().rsplit('/').next();
     let mut names = cluster.folders().await?;

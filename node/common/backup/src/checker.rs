@@ -26,7 +26,7 @@ const DAMAGES_REPORTED_MAX: usize = 20;
 /// Shared by the checker and the routes.
 #[derive(Default)]
 pub(crate) struct Board {
-    /// By the operator.
+    /// Whether the operator has chosen this member to check the backups.
     pub(crate) is_chosen: bool,
     /// Increased to ask for a round with verification and retention.
     pub(crate) asked: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Checker {
 
 #[derive(Default)]
 struct Progress {
-    /// Of the folders in the bucket, newest first.
+    /// The names of the folders in the bucket, newest first.
     names: Vec<String>,
     /// The newest of them, if it has no manifest yet.
     incomplete: Option<String>,

@@ -40,7 +40,7 @@ pub struct Folder {
 pub struct Object {
     pub name: String,
     pub bytes: u64,
-    /// By the bucket's clock.
+    /// When the object was last written, by the bucket's clock.
     pub modified: Timestamp,
 }
 
@@ -75,7 +75,7 @@ impl Folder {
         Ok(Self { store, connection, bucket, path: Path::default(), answers, pace: None }.child(&s3.prefix))
     }
 
-    /// For tests.
+    /// A folder in memory, for tests.
     pub fn in_memory() -> Self {
         let store = Arc::new(object_store::memory::InMemory::new());
         Self {

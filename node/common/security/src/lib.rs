@@ -36,7 +36,7 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Security(watch::Receiver<Arc<State>>);
 
-/// Whom a port is for.
+/// The kind of peer that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     Clients,

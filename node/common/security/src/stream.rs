@@ -78,7 +78,7 @@ impl Security {
         Ok(Stream { io: Either::Right(Box::new(tls.into())), peer })
     }
 
-    /// For a connection to another member.
+    /// Secures a connection to another member.
     pub async fn connect(&self, tcp: TcpStream) -> io::Result<Stream> {
         match self.now().to_members() {
             Some(config) => to_member(tcp, config).await,

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
@@ -10,6 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use quartet_client::about::{self, About};
 use quartet_client::security::Applied;
 use quartet_security::{Peer, Port, Security};
 
@@ -18,6 +19,9 @@ use crate::{Refusal, token};
 
 /// Kubelets and Prometheus have neither the CA nor a token of each resource.
 pub const OPEN: [&str; 4] = ["/healthz", "/readyz", "/health", "/metrics"];
+
+/// What the operator's port reports about this process. The program sets it before it starts a role.
+pub static ABOUT: OnceLock<About> = OnceLock::new();
 
 const PLAIN: &str = "this cluster requires TLS; use https://";
 
@@ -113,7 +117,9 @@ impl OperatorPort {
         let Self { listener, token_file, security } = self;
         let applied = Arc::new(applied);
         let answer = move || std::future::ready(Json(Applied { revision: applied() }));
-        let own = token::required(Router::new().route("/v1/security", get(answer)), token_file);
+        let describe = || std::future::ready(Json(ABOUT.get().cloned().unwrap_or_default()));
+        let own = Router::new().route("/v1/security", get(answer)).route(about::PATH, get(describe));
+        let own = token::required(own, token_file);
         let all = guard(router.merge(own), &security, Audience::Members);
         Server::start(listener.with_tls(&security, Port::Members), all)
     }

@@ -19,7 +19,7 @@ use crate::Refusal;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    /// From the start of a connection, or the end of a request, to the headers of the next request.
+    /// The time from the start of a connection, or the end of a request, to the headers of the next request.
     pub(crate) head: Duration,
     /// Total time that the server waits for data of a body. Received data adds time, at [`BYTES_PER_SECOND`]: steady transfers
     /// never time out, very slow ones do.

@@ -21,14 +21,14 @@ use crate::Shell;
 
 const JOIN_POLL: Duration = Duration::from_millis(100);
 
-/// Of a pack in a backup: far above what a member writes.
+/// The largest size of a pack in a backup: far above what a member writes.
 const PACK_BYTES_MAX: u64 = 64 << 20;
 
 /// A backup that has a part for each group, and another for its packs, each after its length (8 bytes).
 #[derive(Clone)]
 pub struct Snapshots {
     pub(crate) shell: Shell,
-    /// Of a new cluster.
+    /// The number of Raft groups of a new cluster.
     pub(crate) groups: u16,
     /// The role's name for a group.
     pub(crate) word: &'static str,

@@ -54,7 +54,7 @@ impl Draining {
     }
 }
 
-/// To wait until draining starts.
+/// Lets a task wait until draining starts.
 pub struct DrainStart(watch::Receiver<Drain>);
 
 impl DrainStart {

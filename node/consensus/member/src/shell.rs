@@ -102,7 +102,7 @@ impl Shell {
         self.0.draining.is_on()
     }
 
-    /// To wait until it drains. Long polls should end then.
+    /// Returns a handle that waits until the member drains. Long polls should end then.
     pub fn draining(&self) -> DrainStart {
         self.0.draining.subscribe()
     }

@@ -45,7 +45,7 @@ impl EarlyEnds {
         self.due.insert((until, request));
     }
 
-    /// In order of expiry.
+    /// The entries, in order of expiry.
     pub fn iter(&self) -> impl Iterator<Item = &(LogTime, Vec<u8>)> {
         self.due.iter()
     }

@@ -57,7 +57,7 @@ pub(crate) fn meta() -> impl Strategy<Value = SnapshotMeta> {
     })
 }
 
-/// With consecutive indexes.
+/// Entries with consecutive indexes.
 pub(crate) fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let payload = prop_oneof![
         2 => Just(Payload::Empty),

@@ -21,7 +21,7 @@ use crate::storage::Storage;
 /// Part of the format.
 pub(super) const PIECE_BYTES: u64 = 4 << 20;
 const PIECE_CHUNKS: u64 = PIECE_BYTES / CHUNK_BYTES as u64;
-/// Of one block.
+/// How many pieces of one block are transferred at once.
 const PIECES_AT_ONCE: usize = 4;
 
 /// Stands for the name and size of an object, in less memory.
@@ -80,7 +80,7 @@ impl Pool {
         Self { folder: folder(cluster), memory }
     }
 
-    /// Of all objects, sorted.
+    /// The marks of all objects, sorted.
     pub(super) async fn marks(&self) -> Result<Vec<Mark>, Error> {
         let listed = self.folder.list().map_ok(|(name, bytes)| mark(&name, bytes));
         let mut marks: Vec<Mark> = listed.try_collect().boxed().await?;
@@ -133,7 +133,7 @@ impl Pool {
         incoming.finish().await.map(drop).map_err(unwritten)
     }
 
-    /// Of the block that consists of these objects.
+    /// The digest of the block that consists of these objects.
     pub(super) async fn digest(&self, pieces: &BTreeMap<u64, Object>) -> Result<u128, Error> {
         let mut digests = Digests::default();
         for piece in pieces.values() {

@@ -228,7 +228,7 @@ fn word(value: impl Serialize) -> Value {
     serde_json::to_value(value).ok().and_then(|word| word.as_str().map(str::to_owned)).into()
 }
 
-/// In UTC.
+/// The time as a value for MySQL, in UTC.
 fn time(time: Option<Timestamp>) -> Value {
     time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S%.3f").to_string()).into()
 }

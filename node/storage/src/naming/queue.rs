@@ -63,7 +63,7 @@ impl Row {
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// By member, then by file.
+    /// The open rows, by member, then by file.
     open: BTreeMap<u16, BTreeMap<Uuid, Row>>,
     /// Number of open rows that are listed as failed.
     failed: usize,

@@ -13,7 +13,7 @@ use super::queue::Row;
 use super::state::Naming;
 use super::view::KnownNode;
 
-/// By level.
+/// The snapshot version of each level.
 const VERSIONS: [u32; 3] = [1, 2, 3];
 /// Records in one piece of a snapshot.
 const PIECE_RECORDS: usize = 1024;

@@ -26,7 +26,7 @@ pub(super) trait Record: Message + Default {
 
 #[derive(Debug, Default)]
 pub(super) struct Table<R> {
-    /// By a key that is above all earlier pages and not above the page's first record.
+    /// The pages, by a key that is above all earlier pages and not above the page's first record.
     pages: BTreeMap<Box<[u8]>, Bytes>,
     len: usize,
     bytes: usize,

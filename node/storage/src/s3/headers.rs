@@ -79,7 +79,7 @@ pub(super) fn stored(object: &Object) -> HeaderMap {
     headers
 }
 
-/// From `If-Match` and `If-None-Match`, whose names begin with `start`.
+/// Reads the condition from `If-Match` and `If-None-Match`, whose names begin with `start`.
 pub(super) fn condition(headers: &HeaderMap, start: &str) -> Option<Condition> {
     let tags = |name: &str| -> Vec<String> {
         let values = headers.get_all(format!("{start}{name}")).iter().map(|it| it.to_str().unwrap_or("?"));

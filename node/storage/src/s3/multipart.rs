@@ -18,7 +18,7 @@ use crate::naming::message::{
 use crate::upload::Hasher;
 
 const PARTS_MAX: u16 = 10_000;
-/// Of all parts but the last.
+/// The smallest size of all parts but the last.
 const PART_BYTES_MIN: u64 = 5 << 20;
 
 /// [`Multipart::id`]. An invalid upload gets the same error as an unknown one.

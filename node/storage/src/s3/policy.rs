@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::naming::message::{Pattern, Policy};
 
-/// As in S3.
+/// The largest size of a policy, as in S3.
 const BYTES_MAX: usize = 20 << 10;
 
 #[derive(Deserialize)]
@@ -80,7 +80,7 @@ pub(super) fn parse(bucket: &str, json: &str) -> Result<Policy, String> {
     if outline.version.is_some_and(|it| it != "2012-10-17" && it != "2008-10-17") {
         return Err("Version must be 2012-10-17".into());
     }
-    // From the text again, because a `Value` drops repeated fields.
+    // The text is parsed again, because a `Value` drops repeated fields.
     let statements = if outline.statement.is_array() {
         serde_json::from_str(json).map(|it: Document<Vec<Statement>>| it.statement)
     } else {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::common::{Cluster, content};
 
-/// As the operator does.
+/// Sets the number of members, as the operator does.
 async fn arrange(cluster: &Cluster, members: u16) {
     until_true("the layout is accepted", async || {
         let (leader, report) = cluster.leader("the cluster is upgraded", |it| it.upgraded).await;

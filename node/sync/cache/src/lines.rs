@@ -31,10 +31,10 @@ pub(crate) struct Lines {
     held: Lru<Line>,
     reads: UnreportedReads,
     homes: BTreeMap<u32, Leader>,
-    /// By partition: everything that was granted before this term is invalid.
+    /// A term for each partition. Everything that was granted before this term is invalid.
     cleared: BTreeMap<u32, u64>,
     shared_leases: BTreeMap<u32, Lease>,
-    /// By the ID of the latest attempt.
+    /// The open requests, by the ID of the latest attempt.
     pending: BTreeMap<u64, Pending>,
     /// The hash of the key, and the ID.
     by_key: BTreeSet<(u64, u64)>,

@@ -21,25 +21,25 @@ impl From<Kind> for Message {
 
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Kind {
-    /// From a member to a home.
+    /// Sent from a member to a home.
     #[prost(message, tag = "1")]
     Ask(Ask),
     /// Answers an [`Ask`].
     #[prost(message, tag = "2")]
     Reply(Reply),
-    /// From a home to the holder of a line.
+    /// Sent from a home to the holder of a line.
     #[prost(message, tag = "3")]
     Recall(Recall),
     /// Answers a [`Recall`].
     #[prost(message, tag = "4")]
     Recalled(Recalled),
-    /// From a new home to all members.
+    /// Sent from a new home to all members.
     #[prost(message, tag = "5")]
     Clear(Clear),
     /// Answers a [`Clear`] with the same content.
     #[prost(message, tag = "6")]
     Cleared(Clear),
-    /// From a new home to the members that may have been the home before.
+    /// Sent from a new home to the members that may have been the home before.
     #[prost(message, tag = "7")]
     Fetch(Fetch),
     /// Answers a [`Fetch`].
@@ -258,7 +258,7 @@ pub struct Fetch {
     /// How many values the new home has received.
     #[prost(uint64, tag = "4")]
     pub offset: u64,
-    /// By the clock of the new home. TTLs count from then, so that a slow answer does not extend them.
+    /// The time of sending, by the new home's clock. TTLs count from then, so that a slow answer does not extend them.
     #[prost(uint64, tag = "5")]
     pub sent_at_us: u64,
 }

@@ -12,7 +12,7 @@ const REPORT_BYTES: usize = 256 << 10;
 
 #[derive(Default)]
 pub(crate) struct UnreportedReads {
-    /// By partition, in the format of [`crate::message::Ask::what`].
+    /// The report for each partition, in the format of [`crate::message::Ask::what`].
     reports: BTreeMap<u32, String>,
     /// Increases with each report that is sent.
     round: u64,

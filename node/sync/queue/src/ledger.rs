@@ -12,7 +12,7 @@ pub(crate) type Name = Arc<str>;
 /// At equal times, messages become ready before waits end: a consumer whose timeout coincides gets the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
-    /// Of the oldest message of a declared queue.
+    /// The retention of the oldest message of a declared queue ends.
     Retention {
         id: u64,
     },
@@ -27,7 +27,7 @@ pub(crate) enum Due {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) now: LogTime,
-    /// By the ID of their message. Each ends with the attributes.
+    /// The bodies, by the ID of their message. Each ends with the attributes.
     pub(crate) bodies: Blobs,
     /// Number of messages ever published, which is the latest message ID.
     pub(crate) published: u64,

@@ -15,7 +15,7 @@ const PAGE_IDS: u64 = if cfg!(test) { 2 } else { 256 };
 /// Enough for the newest messages, the next ones to deliver, and those in flight.
 const OPEN_PAGES_MAX: usize = 4;
 
-/// In order of their IDs.
+/// Messages, in order of their IDs.
 type Open = VecDeque<(u64, Stored)>;
 
 #[derive(Debug, Default)]

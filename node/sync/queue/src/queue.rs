@@ -35,7 +35,7 @@ pub(crate) struct Queue {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
-    /// With the attributes.
+    /// The size of the body, including the attributes.
     pub(crate) body_bytes: usize,
     pub(crate) attribute_bytes: u32,
     /// Replicated time at which it was added to a declared queue; otherwise 0.

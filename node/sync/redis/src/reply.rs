@@ -64,7 +64,7 @@ impl Reply {
         Self::Status("OK".into())
     }
 
-    /// With the code `ERR`.
+    /// An error with the code `ERR`.
     pub fn error(message: impl Display) -> Self {
         Self::Error(format!("ERR {message}"))
     }

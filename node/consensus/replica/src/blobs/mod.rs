@@ -23,7 +23,7 @@ const OVERHEAD_BYTES: u64 = 96;
 #[derive(Debug, Default)]
 pub struct Blobs {
     memory: BTreeMap<u64, Bytes>,
-    /// With their overhead.
+    /// The size of the blobs in memory, with their overhead.
     memory_bytes: u64,
     disk: BTreeMap<u64, Place>,
     /// Without their heads.

@@ -48,7 +48,7 @@ pub(crate) fn read_applied(answer: &[u8]) -> Option<Index> {
 #[derive(Clone, Debug)]
 pub struct SavedGroup {
     head: Head,
-    /// From [`StateMachine::snapshot`].
+    /// The state, from [`StateMachine::snapshot`].
     pub state: Pieces,
     /// The blobs of the state, for [`super::MemberCommand::LoadPack`]. Not part of the encoding.
     pub packs: Vec<Content>,

@@ -152,7 +152,7 @@ impl<S: StateMachine> Engine<S> {
         &self.identity
     }
 
-    /// For tests and the simulator.
+    /// A group's state machine, for tests and the simulator.
     pub fn machine(&self, group: GroupId) -> Option<&S> {
         self.groups.get(&group).map(|group| &group.machine)
     }
@@ -162,7 +162,7 @@ impl<S: StateMachine> Engine<S> {
         self.groups.get(&group).map(|group| group.encode_state().joined())
     }
 
-    /// For tests and the simulator.
+    /// A group's Raft state, for tests and the simulator.
     pub fn raft(&self, group: GroupId) -> Option<&quartet_raft::Raft> {
         self.groups.get(&group).map(|group| &group.raft)
     }

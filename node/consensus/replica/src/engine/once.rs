@@ -30,7 +30,7 @@ pub(super) enum Begin {
     Known(Outcome),
     /// Already applied, but not settled yet.
     Pending,
-    /// From an earlier run, from an earlier request of the slot, or from a member that was removed. No client waits for
+    /// The command is from an earlier run, from an earlier request of the slot, or from a member that was removed. No client waits for
     /// it.
     Stale,
 }

@@ -285,7 +285,7 @@ mod tests {
         }
     }
 
-    /// On a disk of 100 segments.
+    /// A writer on a disk of 100 segments.
     fn writer(reserve_bytes: u64) -> (MemoryDisk, Arc<Queue>, watch::Receiver<Synced>, JoinHandle<()>) {
         let disk = MemoryDisk::new(100 * SEGMENT);
         let settings = StoreSettings { segment_bytes: SEGMENT, segments_kept: 2, reserve_bytes };

@@ -49,7 +49,7 @@ pub struct Recovery {
     pub term: Term,
     /// See [`crate::StateMachine::recover`].
     pub time_us: u64,
-    /// Of this member.
+    /// This member's address.
     pub address: String,
 }
 
@@ -115,7 +115,7 @@ pub enum Record {
 /// The packs that are written with an own snapshot, and before it.
 #[derive(Clone, Debug, Default)]
 pub struct NewPacks {
-    /// With their numbers.
+    /// The contents of the packs, with their numbers.
     pub(crate) data: Vec<(u64, Pieces)>,
     /// Size of the packs that only the previous snapshot needs.
     pub(crate) replaced_bytes: u64,

@@ -35,7 +35,7 @@ pub struct Object {
     pub size_bytes: u64,
     #[prost(uint64, tag = "3")]
     pub modified_ms: u64,
-    /// Of the content, or of the MD5s of the parts.
+    /// The MD5 of the content, or of the MD5s of the parts.
     #[prost(bytes = "vec", tag = "4")]
     pub md5: Vec<u8>,
     /// 0 unless it was a multipart upload.
@@ -162,7 +162,7 @@ pub struct ObjectCommand {
     /// The block of `Put` or `PutPart`. It is registered only if the change succeeds.
     #[prost(message, optional, tag = "14")]
     pub block: Option<Register>,
-    /// For `Put` and `Complete`.
+    /// The precondition of a `Put` or `Complete`.
     #[prost(message, optional, tag = "15")]
     pub condition: Option<Condition>,
     /// [`Multipart::id`] for `PutPart`, `Complete` and `Abort`.
@@ -244,7 +244,7 @@ pub enum ObjectRead {
     /// Without their settings.
     #[prost(message, tag = "1")]
     Buckets(()),
-    /// Of its settings, only the CORS configuration and what the policy allows.
+    /// Reads a bucket. The answer has only two of its settings: the CORS configuration and what the policy allows.
     #[prost(string, tag = "2")]
     Bucket(String),
     /// The object with this name if it exists, and the record of its first block.
@@ -317,7 +317,7 @@ pub struct Objects {
     /// The policy of the bucket allows this read of an object or a listing.
     #[prost(bool, tag = "8")]
     pub is_public: bool,
-    /// Of the object that was read or written.
+    /// The expiry of the object that was read or written.
     #[prost(message, optional, tag = "9")]
     pub expiry: Option<Expiry>,
 }

@@ -68,7 +68,7 @@ pub struct LifecycleRule {
     pub days: Option<u32>,
     #[prost(uint64, optional, tag = "7")]
     pub date_ms: Option<u64>,
-    /// For multipart uploads with the prefix.
+    /// Days after which multipart uploads with the prefix are aborted.
     #[prost(uint32, optional, tag = "8")]
     pub abort_days: Option<u32>,
 }

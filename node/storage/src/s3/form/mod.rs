@@ -32,14 +32,14 @@ use super::{Api, Host, Operation, answer, headers, name};
 use crate::naming::message::Object;
 use crate::naming::{bucket_of, key_of};
 
-/// Of all names and values. S3 allows 20 KB.
+/// The largest total size of all names and values. S3 allows 20 KB.
 const FIELDS_BYTES_MAX: usize = 64 << 10;
 const FIELDS_MAX: usize = 256;
 /// The parser collects what it cannot pass on yet, such as a header without an end.
 const UNPARSED_BYTES_MAX: usize = 512 << 10;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// By their names in lower case.
+/// The fields of a form, by their names in lower case.
 #[derive(Default)]
 struct Fields(BTreeMap<String, String>);
 

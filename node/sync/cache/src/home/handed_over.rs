@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 256 << 10;
 
 pub(super) struct HandedOverValues {
     values: Vec<(String, Stored)>,
-    /// By the offset of each page so far: the index of its first value. Offsets also count the details of pages.
+    /// The index of the first value of each page so far, by the page's offset. Offsets also count the details of pages.
     page_starts: BTreeMap<u64, usize>,
     /// See [`PageDetails::locks`].
     locks: BTreeMap<String, String>,

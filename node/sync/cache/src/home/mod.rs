@@ -29,7 +29,7 @@ pub(crate) struct Home {
     lease: Duration,
     values: Values,
     leaderships: BTreeMap<u32, Leadership>,
-    /// By partition and term.
+    /// The values for the next homes, by partition and term.
     handed_over: BTreeMap<(u32, u64), HandedOverValues>,
     /// The limit of the whole cache.
     bytes_max: usize,

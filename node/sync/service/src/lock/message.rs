@@ -324,7 +324,7 @@ pub struct WaitingPlace {
     pub owner: String,
     #[prost(enumeration = "Mode", tag = "2")]
     pub mode: i32,
-    /// Of the wait that determines the mode. Never reused.
+    /// The ticket of the wait that determines the mode. Never reused.
     #[prost(uint64, tag = "3")]
     pub ticket: u64,
     /// IDs of all waits in this place, oldest first: see [`CancelWait`].

@@ -12,7 +12,7 @@ use quartet_replica::store::{Store, StoreSettings};
 use super::member::Member;
 
 const VISIBILITY_MS: u64 = 2000;
-/// With packs of 2 KiB.
+/// This size gives packs of 2 KiB.
 const SNAPSHOT_AFTER_BYTES: u64 = 8 << 10;
 
 struct Run {

@@ -36,7 +36,7 @@ struct Fill {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Until the member refuses.
+    /// Writes until the member refuses.
     Fill(Fill),
     /// Consumes and acknowledges this many batches.
     Consume {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::disk::Random;
 
-/// Of a cluster with two lines and a request that waits.
+/// A backup of a cluster with two lines and a request that waits.
 fn backup() -> Vec<SavedGroup> {
     let mut net = Net::founded(&[0]);
     for line in ["a", "b"] {

@@ -53,7 +53,7 @@ pub(crate) struct Leadership {
     unconfirmed: Vec<(Job, Done)>,
     timers: BTreeSet<(Duration, String)>,
     idempotency_keys: IdempotencyKeys,
-    /// By transaction.
+    /// The locks of each transaction.
     locks: BTreeMap<String, Locks>,
 }
 

@@ -20,7 +20,7 @@ pub(super) enum Command<'a> {
     },
     CountSubscribers(&'a [Bytes]),
     CountPatterns,
-    /// With a pattern.
+    /// Lists the channels that match a pattern.
     ListChannels(&'a [u8]),
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::message::{Kind, Message};
 use super::{Channels, HUB_GROUP, SILENCE_MAX, commands, lock, random_start};
 
-/// By term and member. One that is removed and listens again gets other numbers, which shows it the gap.
+/// The listeners, by term and member. One that is removed and listens again gets other numbers, which shows it the gap.
 pub(super) type Listeners = BTreeMap<(u64, MemberId), Listener>;
 
 pub(super) struct Listener {

@@ -10,7 +10,7 @@ pub(super) struct Message {
     /// Connects an answer with its request.
     #[prost(uint64, tag = "2")]
     pub(super) id: u64,
-    /// In which the hub leads.
+    /// The term in which the hub leads.
     #[prost(uint64, tag = "3")]
     pub(super) term: u64,
     /// Counts the deliveries to one listener, from a random start.
@@ -32,6 +32,6 @@ pub(super) enum Kind {
     Submit = 1,
     /// Commands, from the hub to a listener.
     Deliver = 2,
-    /// From a member with subscribers. The hub answers with a delivery without commands.
+    /// Sent from a member with subscribers. The hub answers with a delivery without commands.
     Listen = 3,
 }

@@ -176,7 +176,7 @@ impl Channels {
         self.send(hub, Message { kind: Kind::Listen.into(), term, ..Message::default() });
     }
 
-    /// With its term.
+    /// The hub's term and member.
     fn hub(&self) -> Option<(u64, MemberId)> {
         self.shell.standings().borrow().get(&HUB_GROUP).and_then(|it| Some((it.term.0, it.leader?)))
     }

@@ -32,7 +32,7 @@ const REQUEST_COPIES: usize = 4;
 const OWN_BYTES: usize = 16 << 10;
 /// The limit for requests of a client that does not read its replies yet.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
-/// To log in, to continue a request, and to read replies.
+/// How long a client may take to log in, to continue a request, and to read replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// While the member drains, connections end after this time, so that clients connect to other members.
 const DRAIN: Duration = Duration::from_secs(1);

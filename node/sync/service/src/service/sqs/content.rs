@@ -25,7 +25,7 @@ pub(super) struct Envelope {
     /// System attributes that the queue does not know, or that a move to another queue would change.
     #[prost(btree_map = "string, string", tag = "2")]
     pub(super) system: BTreeMap<String, String>,
-    /// Of a dead letter: the queue that it came from, and its ID there.
+    /// A dead letter's original queue, and its ID there.
     #[prost(string, optional, tag = "3")]
     pub(super) source: Option<String>,
     #[prost(string, optional, tag = "4")]

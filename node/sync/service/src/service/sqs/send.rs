@@ -32,7 +32,7 @@ pub(super) struct Given {
 
 struct Checked {
     message: NewMessage,
-    /// As SQS counts them.
+    /// The size of the message, as SQS counts it.
     bytes: usize,
     digests: Value,
 }
@@ -84,7 +84,7 @@ impl Call<'_> {
     }
 }
 
-/// Of the same length, so that they can also be compared as text.
+/// All sequence numbers have the same length, so that they can also be compared as text.
 pub(super) fn sequence_number(id: u64) -> String {
     format!("1{id:019}")
 }

@@ -27,7 +27,7 @@ type ServiceRoute = MethodRouter<Arc<Service>>;
 /// How often a body is in memory on its way to the log, and on its way to a client.
 const REQUEST_COPIES: usize = 8;
 pub(in crate::service) const ANSWER_COPIES: usize = 4;
-/// Of a lock or a queue in a list.
+/// The estimated size of a lock or a queue in a list.
 const LISTED_BYTES: usize = 256;
 const PIECE_BYTES: usize = 128 << 10;
 

@@ -45,7 +45,7 @@ pub(super) struct Share {
     permits: [Option<OwnedSemaphorePermit>; 2],
     overdraft: Option<OwnedSemaphorePermit>,
     bytes: usize,
-    /// Of the client.
+    /// How far the client lags behind.
     lag: Duration,
 }
 
