@@ -18,8 +18,8 @@ macro_rules! words {
                 match self { $(Self::$word => stringify!($word),)+ }
             }
 
-            #[cfg(test)]
-            fn documentation(self) -> (&'static str, &'static str) {
+            /// The meaning, and what to do or an empty text. Both are Markdown, with links to the pages in docs/.
+            pub fn documentation(self) -> (&'static str, &'static str) {
                 match self { $(Self::$word => ($meaning, concat!($($action)?)),)+ }
             }
         }
@@ -45,6 +45,7 @@ words! {
         Recovering: "GaleraCluster: there is no Primary component, and the operator is restoring one.",
         SchemaApplied: "GaleraCluster: databases and users match the spec.",
         Stalled: "The resource will not become Ready until somebody acts. Absent otherwise, as Flux expects.",
+        Importing: "GaleraCluster and ShardedDatabase with `import`: the data is being imported, and clients can only read.",
     }
 }
 
@@ -69,6 +70,8 @@ words! {
             => "Correct the field that the message names.",
         ImageInvalid: "`image` is not a valid image reference."
             => "Correct it.",
+        ImageTooOld: "Members run a version of Quartet that ignores a field of the spec."
+            => "Use a newer `image`, or remove the field. If the update of the pods is waiting, set the annotation `quartet.dev/restart`.",
         NameInvalid: "The resource's name cannot be used in the names of its objects."
             => "Create the resource under another name.",
         ReservedKey: "`podTemplate` or `inheritedMetadata` sets a label or annotation that belongs to the operator or to Kubernetes."
@@ -149,17 +152,17 @@ words! {
         MembersUnready: "Members do not answer, are not ready, or lag behind."
             => "See [A member is down](operations.md#a-member-is-down).",
         VolumeNearlyFull: "GaleraCluster: a volume has less than 5 % or 64 MiB left. A full volume stops all writes. \
-            ShardedDatabase: a shard [refuses more data](sharded-database.md#a-full-volume). \
-            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](storage-cluster.md#sizing); Ready stays True."
+            ShardedDatabase: a shard [refuses more data](sizing.md#a-full-shard). \
+            StorageCluster: a member has used 90 % of its [space, inodes or memory for names](sizing.md#storagecluster); Ready stays True."
             => "Increase `storage.size` if the StorageClass allows expansion, or delete data. For names, increase the memory.",
         ReplicationHeldUp: "GaleraCluster: a member cannot keep up, and all writes wait for it. Ready stays True."
             => "End sessions that lock tables on that member (`SHOW FULL PROCESSLIST`), and check its disk and CPU. \
                 Deleting its pod lets the other members continue.",
         TablesNotReplicated: "GaleraCluster: there are tables with another engine than InnoDB. Their rows exist only on the member that \
                               wrote them. Ready stays True."
-            => "[Copy them into InnoDB tables](galera-cluster.md#tables-that-are-not-replicated).",
+            => "[Copy them into InnoDB tables](galera-operations.md#tables-that-are-not-replicated).",
         RowsDiffer: "GaleraCluster: members have different rows in a table, usually after DDL that computes values. Ready stays True."
-            => "[Make the rows equal](galera-cluster.md#members-with-different-rows).",
+            => "[Make the rows equal](galera-operations.md#members-with-different-rows).",
         AllCopiesStored: "StorageCluster: every file has all its copies.",
         CopiesMissing: "StorageCluster: files have too few copies. The members are making them."
             => "If this lasts, see [Copies are missing](operations.md#copies-are-missing).",
@@ -207,6 +210,15 @@ words! {
         LifecycleRulesDisabled: "StorageCluster: the lifecycle rules of a bucket were restored from a backup, or are ambiguous. \
                                  They delete nothing. Ready stays True."
             => "[Check the rules, and put them again or delete them](s3.md#lifecycle-rules).",
+        ShardUnreachable: "ShardedDatabase: every shard has a primary, but a router cannot serve clients."
+            => "The message has the router's error. Check that no NetworkPolicy blocks [the members' ports](security.md#ports).",
+        Importing: "The data is being imported from another server. Clients can only read."
+            => "In the phase `Following`, stop the source's writers and set `import.finish`.",
+        ImportBlocked: "The import cannot start, or has failed. The source's data is unchanged."
+            => "Do what the message says.",
+        Imported: "The import is done, and clients can write.",
+        MovePreview: "ShardedDatabase: `moves.preview` is true, so the changed spec starts no move. The old shards serve."
+            => "Read `status.move.preview`. Then set `moves.preview` to false, or revert the spec.",
     }
 }
 

@@ -66,7 +66,7 @@ pub struct SyncClusterSpec {
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self in [1, 3, 5, 7]").message("replicas must be 1, 3, 5 or 7"))]
     pub replicas: i32,
-    /// Number of Raft groups that names are distributed over, 1 to 64. Immutable.
+    /// Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable.
     #[serde(default = "default_partitions")]
     #[schemars(range(min = 1, max = 64))]
     #[x_kube(
@@ -82,6 +82,7 @@ pub struct SyncClusterSpec {
     /// Settings of the cache.
     #[serde(default)]
     pub cache: CacheSpec,
+    /// Settings of all locks.
     #[serde(default)]
     pub lock: LockSpec,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -155,7 +156,8 @@ pub struct QueueSpec {
     #[x_kube(validation = Rule::new("self >= 1 && self <= 1000")
         .message("queue.maxDeliveries must be between 1 and 1000"))]
     pub max_deliveries: i32,
-    /// Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429.
+    /// Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429. The volume and the memory
+    /// also limit all partitions together.
     #[serde(default = "default_queue_bytes")]
     #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('1Mi')) >= 0")
         .message("queue.maxBytes must be at least 1Mi"))]
@@ -187,7 +189,7 @@ impl Default for QueueSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheSpec {
-    /// Maximum size of each member's cache, at least 1Mi.
+    /// Maximum size of each member's cache, at least 1Mi. At most half of the memory limit has an effect.
     #[serde(default = "default_cache_bytes")]
     #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('1Mi')) >= 0")
         .message("cache.maxBytes must be at least 1Mi"))]

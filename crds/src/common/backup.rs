@@ -15,11 +15,11 @@ pub(crate) fn restore_only_at_creation() -> Rule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
     pub s3: BackupBucket,
-    /// Five fields as in cron, in UTC.
+    /// Five fields as in cron, in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`.
     #[serde(default = "default_schedule")]
     #[schemars(length(min = 1, max = 256))]
     pub schedule: String,
-    /// Number of backups to keep, 1 to 200.
+    /// Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
     #[serde(default = "default_keep")]
     #[schemars(range(min = 1, max = 200))]
     pub keep: i32,
@@ -54,10 +54,10 @@ fn default_backup() -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupBucket {
-    /// The bucket must exist.
+    /// The bucket must exist. A StorageCluster can provide it.
     #[schemars(length(min = 3, max = 63))]
     pub bucket: String,
-    /// A folder in the bucket. Several resources can share it.
+    /// A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 256))]
     pub prefix: String,

@@ -1,6 +1,8 @@
 //! Fields and rules of all kinds.
 
+mod access;
 mod backup;
+mod import;
 mod network;
 mod security;
 
@@ -12,10 +14,13 @@ use kube::{KubeSchema, core::Rule};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+pub use access::Access;
 pub(crate) use backup::restore_only_at_creation;
 pub use backup::{
     Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Restore, RestoreStatus, StoredBackup,
 };
+pub(crate) use import::import_only_at_creation;
+pub use import::{Import, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 
@@ -39,7 +44,9 @@ pub(crate) fn size_never_shrinks() -> Rule {
     Rule::new(
         "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
          (has(oldSelf.status) && has(oldSelf.status.conditions) && \
-         oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))",
+         oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || \
+         (has(oldSelf.status) && has(oldSelf.status.conditions) && \
+         oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))",
     )
     .message("storage.size may not shrink: only the current value or a larger one is allowed")
 }
@@ -68,10 +75,11 @@ pub struct CommonSpec {
     /// Whether the volumes are kept or deleted together with the resource.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub deletion_policy: DeletionPolicy,
-    /// If true, the operator updates only the status.
+    /// If true, the operator updates only the status. Lost members are not replaced.
     #[serde(default)]
     pub paused: bool,
-    /// If true, all pods are stopped, one at a time. The volumes are kept.
+    /// If true, all pods are stopped, one at a time. Volumes and Services are kept, and the TTLs of locks stand still.
+    /// Cannot change while `paused` is true.
     #[serde(default)]
     pub hibernated: bool,
     #[serde(
@@ -88,7 +96,8 @@ pub struct CommonSpec {
     pub scheduling: Scheduling,
     #[serde(default)]
     pub pod_template: PodTemplate,
-    /// Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+    /// Labels and annotations for all objects of the resource, also Secrets and claims. A claim gets them just after it is
+    /// created. `podTemplate` and `service` have precedence. A change restarts the pods, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_metadata: Option<PodMetadata>,
     /// ServiceAccount of all pods. Without keys in a Secret, backups use its cloud role.
@@ -123,7 +132,7 @@ pub struct Updates {
 /// When such restarts may begin. Default: at any time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpdateWindow {
-    /// When the window opens: five fields as in cron, in UTC.
+    /// When the window opens: five fields as in cron, in UTC, such as `0 2 * * 6`.
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
     /// How long it stays open, at least `1m`.
@@ -174,6 +183,14 @@ impl Default for StorageSpec {
     }
 }
 
+/// The value for `volumeUsedPercent`. It stays at `before` after a small change, so that an idle resource writes no status.
+/// None if the volume was not measured.
+pub fn volume_used_percent(free_bytes: u64, total_bytes: u64, before: Option<i32>) -> Option<i32> {
+    let percent = total_bytes.saturating_sub(free_bytes).saturating_mul(100).checked_div(total_bytes)?;
+    let percent = i32::try_from(percent).ok()?;
+    Some(before.filter(|before| before.abs_diff(percent) < 3).unwrap_or(percent))
+}
+
 /// What happens to the volumes when the resource is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
@@ -202,12 +219,14 @@ impl PullPolicy {
     }
 }
 
-/// Requests and limits of each member.
+/// Requests and limits of each member. All containers of a pod get them, so that pods can meet quotas and be `Guaranteed`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
+    /// Default: enough for the default sizes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<ResourceAmounts>,
+    /// Default: no limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<ResourceAmounts>,
 }
@@ -248,12 +267,14 @@ fn memory_schema(generator: &mut SchemaGenerator) -> Schema {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Scheduling {
+    /// Labels that a node must have, as in a pod.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "short_values")]
     pub node_selector: BTreeMap<String, String>,
     /// Without a podAntiAffinity, members prefer different nodes and zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
+    /// Tolerations, as in a pod.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,

@@ -48,8 +48,8 @@ impl ServiceType {
         .message("networkPolicy.clients.from has no effect while networkPolicy.enabled is false; remove one of them"),
 )]
 pub struct NetworkPolicy {
-    /// If false, there are no NetworkPolicies: every pod can reach the ports between members, unless your own policies
-    /// prevent it.
+    /// If false, the operator creates no NetworkPolicies and deletes those that it has created. Every pod can then reach
+    /// the ports between members, unless your own policies prevent it.
     #[serde(default = "yes")]
     pub enabled: bool,
     #[serde(default)]

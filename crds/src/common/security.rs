@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
     validation = Rule::new("self.enabled || !has(self.secretName)").message("tls.secretName needs tls.enabled: true"),
 )]
 pub struct Tls {
-    /// If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
+    /// If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
     #[serde(default)]
     pub enabled: bool,
-    /// If true, clients without TLS are refused.
+    /// If true, clients without TLS are refused. Open connections to a database stay.
     #[serde(default)]
     pub required: bool,
     /// A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.

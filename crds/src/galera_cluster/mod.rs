@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::common::SecretKeyRef;
 use crate::{
-    common::{self, CommonSpec, OuterService, Resources, StorageSpec},
+    common::{self, Access, CommonSpec, OuterService, Resources, StorageSpec},
     duration::Duration,
     quantity::Bytes,
 };
@@ -50,6 +50,7 @@ pub use status::{
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = common::import_only_at_creation(),
     validation = Rule::new("!self.tls.enabled || self.sst.lowerAscii() != 'rsync'")
         .message("sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed"),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
@@ -105,7 +106,9 @@ pub struct GaleraClusterSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub users: Vec<User>,
-    /// How a new member receives a full copy of the data (SST).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<common::Import>,
+    /// How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and is refused with `tls`.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub sst: Sst,
     /// If true, members compare their rows in the background, and the condition `Degraded` names tables that differ.
@@ -113,7 +116,7 @@ pub struct GaleraClusterSpec {
     pub compare_rows: bool,
     #[serde(default)]
     pub recovery: RecoverySpec,
-    /// Image of MariaDB. Default: the operator's setting.
+    /// Image of MariaDB, such as `mariadb:11.8`. Default: the operator's setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
@@ -149,6 +152,7 @@ impl Default for GaleraClusterSpec {
             writer_service: OuterService::default(),
             databases: Vec::new(),
             users: Vec::new(),
+            import: None,
             sst: Sst::default(),
             compare_rows: default_compare_rows(),
             recovery: RecoverySpec::default(),
@@ -266,7 +270,7 @@ pub struct SecretRef {
 #[cfg_attr(test, x_kube(cel))]
 pub struct ServerSpec {
     /// Size of the recent transactions that each member keeps on its volume, at least 16Mi. A member that was away while more
-    /// was written needs a full copy (SST).
+    /// was written needs a full copy (SST). `storage.size` must be at least 256Mi larger.
     #[serde(default = "default_cache")]
     #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('16Mi')) >= 0")
         .message("server.gcacheSize must be at least 16Mi"))]
@@ -320,7 +324,7 @@ pub struct Database {
     pub init_sql: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
 pub struct User {
@@ -333,11 +337,21 @@ pub struct User {
             .message("users: name must not be root, mysql, mariadb, quartet or public"),
     )]
     pub name: String,
-    /// Database on which the user has all privileges. It has none on others.
+    /// Database of the user, who has no privileges on others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub database: Option<String>,
-    /// Secret with the password. Default: a generated password in the Secret `RESOURCE-user-USER`.
+    #[serde(
+        default,
+        skip_serializing_if = "Access::is_owner",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
+    pub access: Access,
+    /// If true, the user may follow the binary log, **which has the changes of all databases and accounts**. The first
+    /// such user restarts the members one at a time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replication: bool,
+    /// Secret with the password. Default: a generated one. The Secret `RESOURCE-user-USER` has all that a client needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<SecretKeyRef>,
 }

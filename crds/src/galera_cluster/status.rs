@@ -80,6 +80,8 @@ pub struct GaleraClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<common::ImportStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<common::TlsStatus>,
     #[serde(flatten)]
     pub backup: common::BackupStatus,
@@ -139,6 +141,9 @@ pub struct MemberStatus {
     /// Fraction of the last minute, 0 to 1, in which flow control paused replication for a slow member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow_control_paused: Option<f64>,
+    /// How full its volume is. Changes of less than 3 points are not written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_used_percent: Option<i32>,
     /// Time of its last answer. Not updated if nothing else changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Time>,

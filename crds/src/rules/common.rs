@@ -123,3 +123,10 @@ fn clients_cannot_be_restricted_without_policies() {
         kind.refuses(&both, "networkPolicy.clients.from has no effect");
     }
 }
+
+#[test]
+fn the_use_of_a_volume_ignores_small_changes() {
+    let used = |free, total| crate::common::volume_used_percent(free, total, Some(50));
+    assert_eq!([520, 480, 470, 0].map(|free| used(free, 1000)), [50, 50, 53, 100].map(Some));
+    assert_eq!(used(0, 0), None);
+}

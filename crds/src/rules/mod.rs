@@ -71,7 +71,7 @@ fn judge<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Option<Strin
 }
 
 struct Schemas {
-    /// With the lists of enum values.
+    /// The schema as it is derived, with the lists of enum values.
     derived: Value,
     generated: cel::CompiledSchema,
 }

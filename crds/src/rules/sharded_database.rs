@@ -99,3 +99,15 @@ fn moves_allow_other_shards_rules_and_versions() {
         KIND.accepts_update(&before, &after);
     }
 }
+
+#[test]
+fn a_preview_allows_other_shards() {
+    KIND.accepts_update(&json!({"shards": 3, "moves": {"preview": true}}), &json!({}));
+}
+
+#[test]
+fn an_import_is_set_only_at_creation() {
+    let import = |finish| json!({"import": {"uriSecretRef": {"name": "old"}, "finish": finish}});
+    KIND.accepts_update(&import(true), &import(false));
+    KIND.refuses_update(&import(false), &json!({}), "import can be set only when");
+}

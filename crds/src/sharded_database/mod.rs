@@ -11,11 +11,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{self, CommonSpec, OuterService, Resources, SecretKeyRef, StorageSpec},
+    common::{self, Access, CommonSpec, OuterService, Resources, SecretKeyRef, StorageSpec},
     duration::Duration,
     quantity::Bytes,
 };
-pub use moves::{MoveStatus, MovesSpec, MovesStatus, RetiredShards, ShardSet};
+pub use moves::{
+    MovePreview, MoveStatus, MovesSpec, MovesStatus, PreviewStatement, PreviewTable, RetiredShards, ShardSet,
+};
 pub use sharding::{Hash, List, Range, Sharding, Value};
 pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedDatabaseStatus};
 
@@ -48,6 +50,7 @@ pub use status::{CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedD
 #[x_kube(
     validation = common::sleep_waits_for_pause(),
     validation = common::restore_only_at_creation(),
+    validation = common::import_only_at_creation(),
     validation = Rule::new("quantity(self.storage.size).compareTo(quantity('512Mi')) >= 0")
         .message("storage.size must be at least 512Mi: PostgreSQL needs some of it for its own files"),
     validation = Rule::new(
@@ -87,9 +90,11 @@ pub struct ShardedDatabaseSpec {
     pub replicas_per_shard: i32,
     #[serde(default)]
     pub replication: ReplicationSpec,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverSpec>,
     #[serde(default)]
     pub router: RouterSpec,
-    /// Volume of each instance.
+    /// Volume of each instance. Without this field, its size is `2Gi`.
     #[serde(default = "default_storage")]
     pub storage: StorageSpec,
     /// Databases to create. Removing an entry does not drop the database.
@@ -111,7 +116,9 @@ pub struct ShardedDatabaseSpec {
     pub reads: ReadsSpec,
     #[serde(default)]
     pub moves: MovesSpec,
-    /// Users to create.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<common::Import>,
+    /// Users to create. A user that is removed cannot log in; its role and its Secret stay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
@@ -166,6 +173,7 @@ impl Default for ShardedDatabaseSpec {
             shards: default_shards(),
             replicas_per_shard: default_replicas_per_shard(),
             replication: ReplicationSpec::default(),
+            failover: None,
             router: RouterSpec::default(),
             storage: default_storage(),
             databases: Vec::new(),
@@ -173,6 +181,7 @@ impl Default for ShardedDatabaseSpec {
             reference_tables: Vec::new(),
             reads: ReadsSpec::default(),
             moves: MovesSpec::default(),
+            import: None,
             users: Vec::new(),
             parameters: BTreeMap::new(),
             image: None,
@@ -199,6 +208,8 @@ impl AsMut<CommonSpec> for ShardedDatabaseSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationSpec {
+    /// `async`: a failover can lose the last writes. `sync`: a write is confirmed when a replica has it on disk, too,
+    /// which needs at least one replica per shard.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub mode: ReplicationMode,
     /// How much later replicas show a write, up to 1h. They receive it at once.
@@ -226,6 +237,21 @@ pub enum ReplicationMode {
     Async,
     /// A write is confirmed when a replica has it on disk, too.
     Sync,
+}
+
+/// When a replica replaces a primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FailoverSpec {
+    /// How long a primary may be silent, 2s to 2m. Longer: fewer false failovers, and slower real ones.
+    #[serde(default = "default_lease")]
+    #[x_kube(validation = Rule::new("duration(self) >= duration('2s') && duration(self) <= duration('2m')")
+        .message("failover.leaseDuration must be between 2s and 2m"))]
+    pub lease_duration: Duration,
+}
+
+fn default_lease() -> Duration {
+    Duration::new("2200ms")
 }
 
 /// The routers, which applications connect to.
@@ -276,6 +302,7 @@ impl Default for RouterSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReadsSpec {
+    /// With `replica`, reads outside of transactions go to replicas.
     #[serde(default, deserialize_with = "quartet_input::choice::any_case")]
     pub from: ReadsFrom,
     /// Replicas with a higher lag are not read from, 1s to 1h.
@@ -323,7 +350,7 @@ pub struct Database {
             .message("databases: name must not be postgres, template0, template1 or quartet"),
     )]
     pub name: String,
-    /// SQL that runs once, after the database was created. Its rows go to their shards.
+    /// SQL that runs once, after the database was created and before clients can connect. Its rows go to their shards.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -331,11 +358,13 @@ pub struct Database {
     )]
     #[schemars(length(max = 32768))]
     pub init_sql: Option<String>,
-    /// Extensions to create, such as `pg_trgm`. Removing an entry does not drop the extension.
+    /// Extensions to create on every shard, in the schema `public` and before `initSql`, such as `pg_trgm`. The image has those of
+    /// PostgreSQL's `contrib`, and from 17 on `vector` (pgvector), which users can also create themselves.
+    /// Removing an entry does not drop the extension.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 63)))]
     pub extensions: Vec<String>,
-    /// The order of text, such as `en-US` or `de_DE.UTF-8`. Default: by bytes. Immutable.
+    /// The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub locale: Option<String>,
@@ -354,9 +383,18 @@ pub struct User {
             .message("users: name must not be postgres, quartet, public, admin or passwords, and not begin with pg_"),
     )]
     pub name: String,
-    /// Database of the user, who owns it.
+    /// Database of the user.
     #[schemars(length(min = 1, max = 63))]
     pub database: String,
+    #[serde(
+        default,
+        skip_serializing_if = "Access::is_owner",
+        deserialize_with = "quartet_input::choice::any_case"
+    )]
+    pub access: Access,
+    /// If true, the user may follow the changes of the database with logical replication.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replication: bool,
     /// Secret with the password. Default: a generated password in the Secret `RESOURCE-USER`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<SecretKeyRef>,

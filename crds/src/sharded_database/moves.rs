@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Sharding;
+use crate::duration::Duration;
 
 /// Moves of the data to new shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,11 +15,27 @@ pub struct MovesSpec {
     /// If true, a change of `shards`, `version` or a filled table's rule moves the data to new pods and volumes.
     #[serde(default)]
     pub enabled: bool,
+    /// If true, such a change starts no move. The old shards serve, and `status.move.preview` shows what it would do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preview: bool,
+    /// The longest that clients wait for a switch, 1s to 5m. It must be longer than their transactions. Default: `5s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_pause: Option<Duration>,
+    /// A move fails if clients' transactions or writes hold up one of its steps for this long, 1s to 168h. Default: `30m`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub give_up_after: Option<Duration>,
+    /// If true, the data moves even though the new shards refuse some functions, procedures or triggers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_refused_code: bool,
 }
 
 /// A change may also turn moves off, so that the manifest from before a move cancels it.
 pub(super) fn unless_enabled(rule: &str, what: &str) -> Rule {
-    let enabled = |spec| format!("(has({spec}.moves) && {spec}.moves.enabled)");
+    let enabled = |spec| {
+        format!(
+            "(has({spec}.moves) && ({spec}.moves.enabled || has({spec}.moves.preview) && {spec}.moves.preview))"
+        )
+    };
     let message = format!("{what} unless moves.enabled is true, which moves the data to new shards");
     Rule::new(format!("{} || {} || {rule}", enabled("self"), enabled("oldSelf"))).message(message.as_str())
 }
@@ -61,7 +78,7 @@ pub struct MoveStatus {
     /// The spec no longer asks for it.
     #[serde(default)]
     pub canceled: bool,
-    /// Checking, Creating, Preparing, Copying, Comparing, Switching, Switched or Finishing. Or Blocked, or Failed.
+    /// Checking, Creating, Preparing, Copying, Comparing, Switching, Switched or Finishing. Or Preview, Blocked or Failed.
     #[serde(default)]
     pub phase: String,
     #[serde(default)]
@@ -75,6 +92,49 @@ pub struct MoveStatus {
     /// The phase, the bytes and the lag.
     #[serde(default)]
     pub summary: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<MovePreview>,
+}
+
+/// What the move would do. Each list has at most 64 entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MovePreview {
+    /// When the databases were last checked. Until the first check, `obstacles`, `refusedCode` and `tables` are not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked_at: Option<Time>,
+    /// What would block the move, and what to do about it.
+    pub obstacles: Vec<String>,
+    /// Functions, procedures and triggers that the new shards would refuse.
+    pub refused_code: Vec<String>,
+    /// The sharded tables, largest first.
+    pub tables: Vec<PreviewTable>,
+    /// Statements of clients that would be refused, or would need all shards.
+    pub statements: Vec<PreviewStatement>,
+    /// How many executed statements the routers have planned under the new rules since they started.
+    pub planned_statements: i64,
+    /// How many they have not planned, because of their limits on memory and time.
+    pub skipped_statements: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviewTable {
+    pub database: String,
+    pub table: String,
+    /// The rows on each new shard. Large tables are sampled.
+    pub rows: Vec<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviewStatement {
+    pub database: String,
+    /// The statement without its values and comments.
+    pub text: String,
+    /// Why it would be refused. Missing if it would run, but on all shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// How often it ran.
+    pub count: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -15,15 +15,17 @@ use serde::{Deserialize, Serialize};
         .message("sharding: exactly one of range, list and hash must be given for each table"),
 )]
 pub struct Sharding {
+    /// Name of the table, with or without its schema.
     #[schemars(length(min = 1, max = 127))]
     pub table: String,
+    /// The column whose value, the shard key, decides the shard of a row.
     #[schemars(length(min = 1, max = 63))]
     pub column: String,
-    /// By ranges of whole numbers.
+    /// Distributes the rows by ranges of whole numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub range: Option<Vec<Range>>,
-    /// By values.
+    /// Distributes the rows by lists of values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub list: Option<Vec<List>>,
@@ -32,7 +34,7 @@ pub struct Sharding {
     pub hash: Option<Hash>,
 }
 
-/// From `from` up to, but not including, `to`. A missing end is open.
+/// The keys from `from` up to, but not including, `to`. A missing end is open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, x_kube(cel))]
@@ -41,10 +43,13 @@ pub struct Sharding {
         .message("sharding: range: from must be less than to, which is exclusive"),
 )]
 pub struct Range {
+    /// Number of the shard, from 0.
     #[schemars(range(min = 0, max = 15))]
     pub shard: i32,
+    /// The lowest key of the range. Default: no lower end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<i64>,
+    /// The first key above the range. Default: no upper end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<i64>,
 }
@@ -52,8 +57,10 @@ pub struct Range {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct List {
+    /// Number of the shard, from 0.
     #[schemars(range(min = 0, max = 15))]
     pub shard: i32,
+    /// The keys on this shard: whole numbers or text.
     #[schemars(length(min = 1, max = 256))]
     pub values: Vec<Value>,
 }

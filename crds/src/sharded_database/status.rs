@@ -64,6 +64,8 @@ pub struct ShardedDatabaseStatus {
     pub operation: Option<Operation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<crate::common::TlsStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<crate::common::ImportStatus>,
     #[serde(flatten)]
     pub backup: crate::common::BackupStatus,
     #[serde(flatten)]
@@ -98,6 +100,9 @@ pub struct InstanceStatus {
     /// Replication lag in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<i64>,
+    /// How full its volume is. Changes of less than 3 points are not written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_used_percent: Option<i32>,
     /// Node that the pod runs on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,

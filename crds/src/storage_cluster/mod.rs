@@ -79,6 +79,7 @@ pub struct StorageClusterSpec {
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self >= 1 && self <= 7").message("copies must be between 1 and 7"))]
     pub copies: Option<i32>,
+    /// The volume of each member. Without this field, its size is `5Gi`.
     #[serde(default = "default_storage")]
     pub storage: StorageSpec,
     #[serde(default)]

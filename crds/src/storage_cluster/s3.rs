@@ -16,7 +16,7 @@ pub struct S3Spec {
     #[x_kube(validation = Rule::new(format!("self.all(name, name.matches('{DOMAIN}'))"))
         .message("s3.domains: each must be a host name such as s3.example.com, without 'https://' or '*.', and not an IP address"))]
     pub domains: Vec<String>,
-    /// Buckets to create. Clients can create more. Removing an entry deletes nothing.
+    /// Buckets to create. Clients can create more, but cannot delete these. Removing an entry deletes nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
@@ -59,7 +59,7 @@ pub struct Key {
     #[x_kube(validation = Rule::new("self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
         .message("s3.keys: name must be lower-case letters, digits and '-', beginning and ending with a letter or digit"))]
     pub name: String,
-    /// The buckets that the key may use. Without this field: all.
+    /// The buckets that the key may use, create and see. Without this field: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)))]
     #[x_kube(

@@ -115,6 +115,7 @@ pub(crate) fn cluster() -> Cluster {
             name: "app".to_owned(),
             database: Some("beauty".to_owned()),
             password_secret_ref: None,
+            ..User::default()
         }],
         ..GaleraClusterSpec::default()
     };

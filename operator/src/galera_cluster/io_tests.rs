@@ -171,7 +171,7 @@ async fn every_member_with_an_address_is_polled_with_the_token() {
 async fn only_owned_children_and_referenced_secrets_are_observed() {
     let cluster = fixture::cluster().settled().with_spec(|spec| {
         let named = SecretKeyRef { name: "mine".into(), key: "password".into() };
-        spec.users.push(User { name: "other".into(), database: None, password_secret_ref: Some(named) });
+        spec.users.push(User { name: "other".into(), password_secret_ref: Some(named), ..User::default() });
     });
     let mut objects = objects(&cluster, 2);
     let referenced = json!({"metadata": {"name": "mine"}, "data": {"password": "eA=="}});

@@ -29,7 +29,7 @@ pub(super) fn added(valid: &Valid, storage_databases: &BTreeMap<String, String>)
         let name = names::storage_user(storage);
         // The names of Secrets have `-` for `_`.
         if !users.iter().any(|listed| listed.name.replace('_', "-") == name) {
-            users.push(User { name, database: Some(database.clone()), password_secret_ref: None });
+            users.push(User { name, database: Some(database.clone()), ..User::default() });
         }
     }
     valid

@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn users_whose_secrets_would_have_the_same_name_are_rejected() {
         let users = |names: [&str; 2]| {
-            let user = |name: &str| User { name: name.into(), database: None, password_secret_ref: None };
+            let user = |name: &str| User { name: name.into(), ..User::default() };
             with(|spec| spec.users = names.map(user).into())
         };
         assert_eq!(users(["my-app", "my-other"]), []);

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_client::database::{InstanceReport, InstanceState, Lsn};
 use quartet_crds::{
+    common::volume_used_percent,
     conditions::{self, Observation, Reason, Type},
     sharded_database::{
         CONDITIONS, InstanceRole, InstanceStatus, ShardStatus, ShardedDatabase, ShardedDatabaseStatus,
@@ -100,8 +101,14 @@ fn of_shard(name: String, seen: &Shard, before: &ShardedDatabaseStatus) -> Shard
             .iter()
             .map(|(ordinal, pod)| {
                 let report = seen.report(*ordinal);
+                let name = names::member(&name, *ordinal);
+                let written = last
+                    .and_then(|last| last.instances.iter().find(|it| it.name == name)?.volume_used_percent);
                 InstanceStatus {
-                    name: names::member(&name, *ordinal),
+                    name,
+                    volume_used_percent: report.and_then(|it| {
+                        volume_used_percent(it.volume.free_bytes, it.volume.size_bytes, written)
+                    }),
                     role: role(report),
                     received_lsn: report.map(|report| report.received.to_string()),
                     replayed_lsn: report.map(|report| report.replayed.to_string()),

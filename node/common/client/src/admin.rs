@@ -76,7 +76,7 @@ pub enum MemberState {
 pub struct GroupReport {
     pub group: u16,
     pub role: GroupRole,
-    /// Of the last entry, which for a leader is the current term. Version 0.1 always reports the current term.
+    /// The term of the last entry; for a leader, the current term. Version 0.1 always reports the current term.
     pub term: u64,
     pub leader: Option<Peer>,
     pub last_index: u64,

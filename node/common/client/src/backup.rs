@@ -51,7 +51,7 @@ pub struct Target {
     #[serde(default)]
     pub revision: String,
     pub s3: Bucket,
-    /// For example `synccluster`.
+    /// The kind of the resource, for example `synccluster`.
     pub kind: String,
     /// The folder below the prefix. No other cluster ever has the same.
     pub cluster: String,
@@ -98,7 +98,7 @@ pub struct Start {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Report {
-    /// Of the member's [`Target`]. None if it has none.
+    /// The revision of the member's [`Target`]. None if it has none.
     pub revision: Option<String>,
     /// The name of the backup that this member is taking.
     pub running: Option<String>,
@@ -174,7 +174,7 @@ pub struct Archive {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoreReport {
-    /// Of the member's [`Restore`].
+    /// The revision of the member's [`Restore`].
     pub revision: String,
     /// What the member would choose.
     pub found: Option<Chosen>,

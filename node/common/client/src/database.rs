@@ -23,6 +23,10 @@ pub const NEW_DATABASE: &str = "quartet.new";
 pub const NEW_DATABASE_READY: &str = "ready";
 /// Setting of a database on shard 0: what the routers want the resource's status to say about its tables.
 pub const PROBLEM: &str = "quartet.problem";
+/// The entry of [`Settings::parameters`] with `failover.leaseDuration`. Older managers would refuse a new field.
+pub const LEASE_PARAMETER: &str = "quartet.lease_ms";
+/// On the authenticated port of a router: GET returns [`Reachability`].
+pub const REACHABILITY_PATH: &str = "/v1/reachability";
 
 /// Major versions of PostgreSQL. The first is the default.
 pub const VERSIONS: [&str; 3] = ["15", "17", "18"];
@@ -249,6 +253,20 @@ pub enum Role {
 pub async fn topology(http: &reqwest::Client, base: &str) -> Result<Topology, reqwest::Error> {
     let answer = http.get(format!("{base}/topology")).timeout(Duration::from_secs(2)).send().await?;
     answer.error_for_status()?.json().await
+}
+
+/// The result of a router's last attempt to query the primary of each shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reachability {
+    /// Why the router cannot serve clients.
+    pub problem: Option<String>,
+}
+
+impl MemberClient {
+    /// Asks a router whether it can serve clients. Older routers answer 404.
+    pub async fn reachability(&self) -> Result<Reachability, AdminError> {
+        self.ask(REACHABILITY_PATH).await
+    }
 }
 
 /// Client for one instance.

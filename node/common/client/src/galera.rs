@@ -7,7 +7,7 @@
 //! | `POST /v1/drain` [`Drain`] | 8199, token | moves clients to other members. Expires unless repeated |
 //! | `GET /peer` | 8200 | [`PeerReport`] |
 //! | `POST /checksums` | 8200, token | checksums of some rows of a table, for the next member |
-//! | `GET /copy`, `/events`, `/sequences`, `/votes` | 8200, token | for other members: the ID of the last full copy, and state that Galera does not replicate |
+//! | `GET /copy`, `/events`, `/sequences`, `/votes`, `/gap` | 8200, token | for other members: the ID of the last full copy, and state that Galera does not replicate |
 //! | `POST /proxy/leaves` | 8200 | the requesting proxy is shutting down: closes its connections when they are idle |
 
 use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
@@ -247,7 +247,7 @@ pub struct PeerReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_name: Option<String>,
     pub ordinal: u16,
-    /// As in [`MemberReport`].
+    /// The ID of this run, as in [`MemberReport`].
     pub run: Uuid,
     pub state: MemberState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -373,6 +373,35 @@ pub struct Consistency {
 
 impl Consistency {
     pub const FILE: &str = "consistency.json";
+}
+
+/// The privileges that [`User`] cannot express. A user who is no owner has no database there, so that a manager of an
+/// earlier release grants nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Privileges {
+    /// [`Settings::schema`] of the same revision.
+    pub schema: String,
+    pub users: Vec<UserPrivileges>,
+}
+
+impl Privileges {
+    /// The key in the Secret with the passwords. It is missing if there are no such users.
+    pub const FILE: &str = "privileges.json";
+    /// The line of the server's settings with which a member writes a binary log for users with `replication`.
+    pub const REPLICATION_CONFIG: &str = "\nwsrep_gtid_mode = ON\n";
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UserPrivileges {
+    pub name: String,
+    /// The database whose rows the user may read.
+    pub database: Option<String>,
+    /// The user may also change these rows.
+    pub writes: bool,
+    /// The user may follow the binary log.
+    pub replication: bool,
 }
 
 /// Tells members to replace their data with a full copy of the source. Each then gets a new incarnation.

@@ -3,6 +3,7 @@
 //! Used by the operator, the CLI, the console and the e2e tests. The servers use the same types. Contains no servers and nothing about
 //! Kubernetes.
 
+pub mod about;
 pub mod admin;
 pub mod backup;
 pub mod cache;
@@ -10,14 +11,17 @@ pub mod database;
 mod error;
 pub mod galera;
 mod guard;
+pub mod import;
 pub mod lock;
 pub mod manager;
 pub mod moves;
 pub mod parameters;
 mod placement;
+pub mod preview;
 pub mod queue;
 pub mod recovery;
 mod request;
+pub mod rights;
 pub mod security;
 pub mod sharding;
 pub mod signature;

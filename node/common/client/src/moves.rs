@@ -49,25 +49,25 @@ pub struct Layout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Generations {
-    /// The one that the other settings describe. No earlier one serves.
+    /// The generation that the other settings describe. No earlier one serves.
     pub generation: u32,
     pub version: Option<String>,
-    /// It stays until the routers report [`Phase::Done`] or [`Phase::Canceled`].
+    /// The move that the operator asks for. It stays until the routers report [`Phase::Done`] or [`Phase::Canceled`].
     pub next: Option<Layout>,
-    /// Has no effect after the switch.
+    /// Cancels the move. This has no effect after the switch.
     pub canceled: bool,
-    /// Of each new instance, if it is known.
+    /// The volume size of each new instance, if it is known.
     pub volume_bytes: Option<u64>,
 }
 
-/// In the order of a move.
+/// The phases of a move, in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
     /// The old shards are as they were before.
     Canceled,
-    /// It does not start again by itself.
+    /// The move does not start again by itself.
     Failed,
-    /// It starts when the obstacles are removed.
+    /// The move starts when the obstacles are removed.
     Blocked,
     #[default]
     Checking,
@@ -93,7 +93,7 @@ pub struct Progress {
     /// What it is waiting for, or what has failed.
     pub message: String,
     pub copied_bytes: u64,
-    /// An estimate.
+    /// The estimated size of all data to copy.
     pub total_bytes: u64,
     /// The new shards have all writes that are older. None until all tables are copied.
     pub lag_ms: Option<u64>,
@@ -115,7 +115,7 @@ pub struct Report {
 #[serde(rename_all = "camelCase", default)]
 pub struct Tables {
     pub distributed: BTreeSet<String>,
-    /// They are listed, but cannot be distributed where they are.
+    /// Tables that are listed, but cannot be distributed where they are.
     pub unplaced: BTreeSet<String>,
 }
 
@@ -162,7 +162,7 @@ impl Layout {
         sharding::Settings { shards, tables: sharding, reference_tables, ..others.clone() }
     }
 
-    /// And whether it is a reference table.
+    /// The rule of a table, and whether it is a reference table.
     fn rule(&self, name: &str) -> (Option<&Table>, bool) {
         let rule = self.sharding.iter().find(|rule| bare(&rule.table) == name);
         (rule, self.reference_tables.iter().any(|table| bare(table) == name))
@@ -186,7 +186,7 @@ impl MemberClient {
         self.ask(CONTENTS_PATH).await
     }
 
-    /// Of a router that is a member of the topology.
+    /// Asks a router for the state of the move. The router must be a member of the topology.
     pub async fn moves(&self) -> Result<Report, AdminError> {
         self.ask(PATH).await
     }

@@ -24,7 +24,7 @@ const DAY_MS: u64 = 86_400_000;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Recover {
     pub operation: Uuid,
-    /// From [`successor`].
+    /// The new cluster ID, from [`successor`].
     pub cluster: Uuid,
     /// This member. It becomes the only voter.
     pub member: Address,
@@ -42,7 +42,7 @@ impl MemberClient {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation {
     pub number: u64,
-    /// Since 1970.
+    /// Milliseconds since 1970.
     pub time_ms: u64,
 }
 

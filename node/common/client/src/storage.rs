@@ -56,7 +56,7 @@ pub struct Replication {
 /// `GET /files`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileList {
-    /// By name, then by key.
+    /// The files, sorted by name, then by key.
     pub files: Vec<FileEntry>,
     /// `after` of the next page; none on the last one.
     pub next: Option<String>,

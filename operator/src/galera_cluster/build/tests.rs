@@ -177,6 +177,7 @@ fn generated_passwords_differ_and_do_not_change() {
             name: "other_app".into(),
             database: None,
             password_secret_ref: None,
+            ..galera_cluster::User::default()
         });
     };
     let valid = valid(two);

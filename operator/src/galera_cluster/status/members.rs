@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quartet_client::galera::{self, MemberReport, Position};
+use quartet_crds::common::volume_used_percent;
 use quartet_crds::galera_cluster::{GaleraClusterStatus, MemberState, MemberStatus};
 
 use super::super::plan::ClusterView;
@@ -73,7 +74,10 @@ fn member_status(view: &ClusterView<'_>, before: &GaleraClusterStatus, ordinal: 
             };
             let is_before = report.position.is_some_and(before);
             let claim = now.or_else(|| last?.claim.clone().filter(|_| !is_before));
-            MemberStatus { host, claim, ..from_report(view, report) }
+            let written = last.and_then(|last| last.volume_used_percent);
+            let volume_used_percent =
+                volume_used_percent(report.disk_free_bytes, report.disk_total_bytes, written);
+            MemberStatus { host, claim, volume_used_percent, ..from_report(view, report) }
         }
         // It may still have the data that it reported last.
         (None, Some(last)) => MemberStatus {
@@ -99,6 +103,7 @@ fn member_status(view: &ClusterView<'_>, before: &GaleraClusterStatus, ordinal: 
             wsrep_ready: false,
             cluster_size: None,
             flow_control_paused: None,
+            volume_used_percent: None,
             last_seen: None,
             host,
             version: None,
@@ -123,6 +128,7 @@ fn from_report(view: &ClusterView<'_>, report: &MemberReport) -> MemberStatus {
         cluster_size: server.and_then(|server| i32::try_from(server.cluster_size).ok()),
         // Rounded to hundredths.
         flow_control_paused: server.map(|server| (server.flow_control.paused * 100.0).round() / 100.0),
+        volume_used_percent: None,
         last_seen: Some(Time(view.inputs.now)),
         host: None,
         version: server.map(|server| server.version.clone()),

@@ -25,7 +25,7 @@ pub struct StorageReport {
     pub upgraded: bool,
     /// Increases with each change of the members that hold copies.
     pub layout: u64,
-    /// As last arranged.
+    /// The number of members in the last arrangement.
     pub members: Option<u16>,
     pub zones: BTreeMap<u16, String>,
     /// Members that may hold copies, with the number of their copies. A member may be removed only if it is not listed

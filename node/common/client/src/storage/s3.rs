@@ -26,7 +26,7 @@ pub const HOSTS_FILE: &str = "s3-hosts.json";
 pub struct S3Hosts {
     /// `BUCKET.DOMAIN` names a bucket. Each is a [`host_name`].
     pub domains: Vec<String>,
-    /// Of the cluster's Services. None: `default`.
+    /// The namespace of the cluster's Services. None: `default`.
     pub namespace: Option<String>,
 }
 
