@@ -1,4 +1,4 @@
-# Pushes the images to this repository's packages, and attaches the chart, install.yaml and the programs to a release.
+# Pushes the images to this repository's packages, and attaches the chart, install.yaml, the programs and the plugin to a release.
 name: release
 on:
   push: {tags: ["v*"]}
@@ -25,8 +25,24 @@ jobs:
       - run: release/images "ghcr.io/${GITHUB_REPOSITORY,,}"
         env:
           QUARTET_ARCH: ${{ matrix.arch }}
+  plugin:
+    strategy:
+      matrix:
+        include:
+          - {platform: linux-amd64, runner: ubuntu-22.04}
+          - {platform: linux-arm64, runner: ubuntu-22.04-arm}
+          - {platform: darwin-arm64, runner: macos-15}
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --locked --release -p quartet-plugin
+      - run: mv target/release/kubectl-quartet kubectl-quartet-${{ matrix.platform }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.platform }}
+          path: kubectl-quartet-*
   publish:
-    needs: images
+    needs: [images, plugin]
     runs-on: ubuntu-24.04
     permissions: {contents: write, packages: write}
     steps:
@@ -41,6 +57,8 @@ jobs:
           QUARTET_JOIN: amd64 arm64
       - run: release/chart "ghcr.io/${GITHUB_REPOSITORY,,}"
       - run: release/binaries "ghcr.io/${GITHUB_REPOSITORY,,}"
+      - uses: actions/download-artifact@v4
+        with: {path: target/dist, merge-multiple: true}
       - run: gh release create "$GITHUB_REF_NAME" --notes-file CHANGELOG.md target/dist/*
         env:
           GH_TOKEN: ${{ github.token }}

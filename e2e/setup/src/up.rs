@@ -8,7 +8,7 @@ use crate::args::Up;
 use crate::cluster::images::{self, Image, Images};
 use crate::cluster::servers::{MARIADB_11_8, POSTGRES_17, POSTGRES_18};
 use crate::cluster::{self, install, kind, routes};
-use crate::machine::{self, lock::RunLock, tools};
+use crate::machine::{self, lock::RunLock, plugin, tools};
 use crate::needs::{self, Work};
 use crate::objects;
 use crate::paths::Paths;
@@ -40,13 +40,14 @@ pub async fn run(paths: &Paths, progress: &Progress, options: &Up) -> Result<()>
     let context = if options.existing { String::new() } else { format!(" --context {}", cluster::CONTEXT) };
     let (kubectl, operator) = (format!("kubectl{context}"), cluster::OPERATOR_NAMESPACE);
     println!(
-        "      {kubectl} get quartet
+        "      export PATH=\"$PATH:{}\"    # the plugin; kubectl, helm and kind if they were missing
+      {kubectl} get quartet
+      kubectl quartet status sharded/store{context}
       {kubectl} get pods -o wide
       {kubectl} -n {operator} logs deploy/quartet-operator
     The web console, and its token:
       {kubectl} -n {operator} port-forward svc/quartet-console 8080
-      {kubectl} -n {operator} get secret quartet-console -o jsonpath='{{.data.token}}' | base64 -d
-    kubectl, helm and kind are in {} if they were not installed already.",
+      {kubectl} -n {operator} get secret quartet-console -o jsonpath='{{.data.token}}' | base64 -d",
         paths.bin().display()
     );
     if !options.existing {
@@ -117,8 +118,11 @@ async fn start(paths: &Paths, progress: &Progress, options: &Up) -> Result<TestC
 
 async fn programs(paths: &Paths, progress: &Progress, options: &Up) -> Result<[Image; 2]> {
     let profile = options.profile();
-    let built =
-        async { Ok((images::programs(paths, progress, profile).await?, "programs compiled".to_owned())) };
+    let built = async {
+        let images = images::programs(paths, progress, profile).await?;
+        plugin::install(paths).await?;
+        Ok((images, "programs compiled".to_owned()))
+    };
     progress.step("static binaries", built).await
 }
 
@@ -142,6 +146,7 @@ async fn existing(paths: &Paths, progress: &Progress) -> Result<Client> {
         .step("cluster of the current context", async {
             let client = cluster::client(None).await.context("--existing uses the current context")?;
             tools::ensure(paths, progress, tools::Need::Only("kubectl")).await?;
+            plugin::install(paths).await?;
             let crds = Api::<CustomResourceDefinition>::all(client.clone());
             for crd in objects::documents(&objects::read_folder(&paths.checkout().join("crds"))?)? {
                 let name = crd.name_any();

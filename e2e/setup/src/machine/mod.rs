@@ -3,6 +3,7 @@
 pub mod engine;
 pub mod lock;
 pub mod packages;
+pub(crate) mod plugin;
 pub mod priority;
 mod relink;
 pub mod rust;

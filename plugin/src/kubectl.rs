@@ -1,0 +1,123 @@
+//! Runs kubectl, and reads its JSON.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::Value;
+use tokio::process::Command;
+
+const TIMEOUT: std::time::Duration = std::time::Duration::from_mins(2);
+
+#[derive(Clone, clap::Args)]
+pub(crate) struct Kubectl {
+    /// Default: that of the context.
+    #[arg(long, short, env = "QUARTET_NAMESPACE", global = true)]
+    namespace: Option<String>,
+    /// Default: the current one.
+    #[arg(long, env = "QUARTET_CONTEXT", global = true)]
+    context: Option<String>,
+    /// Default: as for kubectl.
+    #[arg(long, env = "QUARTET_KUBECONFIG", global = true)]
+    kubeconfig: Option<String>,
+}
+
+impl Kubectl {
+    /// Keeps the current context and namespace, even if the user changes them in another terminal meanwhile.
+    pub(crate) async fn pinned(mut self) -> Result<Self> {
+        let config = self.json(&["config", "view"]).await?;
+        let current = Some(text(&config["current-context"])).filter(|name| !name.is_empty());
+        self.context = self.context.or(current.map(str::to_owned));
+        if let Some(entry) =
+            list(&config["contexts"]).iter().find(|it| it["name"].as_str() == self.context.as_deref())
+        {
+            self.namespace
+                .get_or_insert(entry["context"]["namespace"].as_str().unwrap_or("default").to_owned());
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.to_owned()), ..self.clone() }
+    }
+
+    pub(crate) fn command(&self) -> Command {
+        let options =
+            [("namespace", &self.namespace), ("context", &self.context), ("kubeconfig", &self.kubeconfig)];
+        let mut command = Command::new("kubectl");
+        command
+            .args(options.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))));
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+
+    pub(crate) async fn run(&self, arguments: &[&str]) -> Result<String> {
+        let output = tokio::time::timeout(TIMEOUT, self.command().args(arguments).output()).await;
+        let output = output.context("kubectl timed out")?.context("cannot run kubectl")?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}", error.trim().trim_start_matches("error: "));
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Null if kubectl prints nothing, as with `--ignore-not-found`.
+    pub(crate) async fn json(&self, arguments: &[&str]) -> Result<Value> {
+        let output = self.run(&[arguments, &["--output=json"]].concat()).await?;
+        if output.trim().is_empty() { Ok(Value::Null) } else { Ok(serde_json::from_str(&output)?) }
+    }
+
+    /// Null if the object does not exist.
+    pub(crate) async fn find(&self, kind: &str, name: &str) -> Result<Value> {
+        self.json(&["get", &format!("{kind}/{name}"), "--ignore-not-found"]).await
+    }
+
+    pub(crate) async fn patch(&self, object: &str, patch: &Value) -> Result<()> {
+        self.run(&["patch", object, "--type=merge", "--patch", &patch.to_string()]).await.map(drop)
+    }
+
+    pub(crate) async fn secret(&self, name: &str) -> Result<BTreeMap<String, String>> {
+        decode(&self.json(&["get", &format!("secret/{name}")]).await?)
+    }
+
+    pub(crate) async fn secret_value(&self, name: &str, key: &str) -> Result<String> {
+        let value = self.secret(name).await?.remove(key);
+        let value = value.with_context(|| format!("Secret {name} has no key {key}"))?;
+        Ok(quartet_input::text::line(&value).to_owned())
+    }
+}
+
+/// The data of a Secret.
+pub(crate) fn decode(secret: &Value) -> Result<BTreeMap<String, String>> {
+    let entry = |(key, value): (&String, &Value)| {
+        Ok((key.clone(), String::from_utf8_lossy(&BASE64_STANDARD.decode(text(value))?).into_owned()))
+    };
+    secret["data"].as_object().into_iter().flatten().map(entry).collect()
+}
+
+/// Kubernetes omits empty strings.
+pub(crate) fn text(field: &Value) -> &str {
+    field.as_str().unwrap_or_default()
+}
+
+/// Kubernetes omits empty lists.
+pub(crate) fn list(field: &Value) -> &[Value] {
+    field.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(crate) fn name(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+pub(crate) fn uid(object: &Value) -> &str {
+    text(&object["metadata"]["uid"])
+}
+
+/// Null if the object has no such condition.
+pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
+    list(&object["status"]["conditions"]).iter().find(|it| it["type"] == kind).unwrap_or(&Value::Null)
+}
+
+/// For a pod or a resource.
+pub(crate) fn is_ready(object: &Value) -> bool {
+    condition(object, "Ready")["status"] == "True" && object["metadata"]["deletionTimestamp"].is_null()
+}

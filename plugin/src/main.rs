@@ -1,0 +1,45 @@
+//! `kubectl quartet`: a thin client of the resources' fields and annotations. It reaches the cluster only through kubectl, so
+//! it has the user's configuration and permissions. It reads objects as JSON, so it works with other versions of the operator.
+
+mod args;
+mod connect;
+mod dialog;
+mod forward;
+mod kubectl;
+mod promote;
+mod redact;
+mod report;
+mod requests;
+mod resource;
+mod status;
+mod volume;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use args::{Args, Command};
+use resource::Resource;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    run(quartet_input::flags::parse()).await.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+async fn run(Args { kubectl, dialog, command }: Args) -> Result<ExitCode> {
+    let kubectl = kubectl.pinned().await?;
+    let find = async |name: &args::Name| Resource::find(&kubectl, &name.resource.join("/")).await;
+    match command {
+        Command::Status(name) => status::print(&find(&name).await?).await?,
+        Command::Connect(options) => return connect::run(&find(&options.name).await?, &options).await,
+        Command::Backup(name) => requests::backup(&find(&name).await?, &dialog).await?,
+        Command::Restart(name) => requests::restart(&find(&name).await?, &dialog).await?,
+        Command::Promote { pod, accept_loss } => promote::run(&kubectl, &dialog, &pod, accept_loss).await?,
+        Command::ReplaceVolume { pod } => volume::replace(&kubectl, &dialog, &pod).await?,
+        Command::Report(options) => report::write(&find(&options.name).await?, &options).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
