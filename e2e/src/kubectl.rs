@@ -1,6 +1,7 @@
 //! Runs kubectl with a separate kubeconfig, whose default namespace is the scenario's.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -14,6 +15,7 @@ use crate::stage::Stage;
 pub struct Kubectl {
     program: PathBuf,
     config: PathBuf,
+    tools: PathBuf,
 }
 
 impl Kubectl {
@@ -27,7 +29,7 @@ impl Kubectl {
         let config = paths.output().join("kubeconfigs").join(&stage.namespace);
         std::fs::create_dir_all(config.parent().context("the file is in a folder")?)?;
         write_private(&config, &text).with_context(|| format!("write {}", config.display()))?;
-        let kubectl = Self { program, config };
+        let kubectl = Self { program, config, tools: paths.bin() };
         let namespace = ["config", "set-context", "--current", "--namespace", &stage.namespace];
         kubectl.run().args(namespace).text().await?;
         Ok(kubectl)
@@ -35,6 +37,15 @@ impl Kubectl {
 
     pub fn run(&self) -> Command {
         Command::new(&self.program).env("KUBECONFIG", &self.config)
+    }
+
+    /// Runs commands as a person with kubectl and the plugin would, and returns their output.
+    pub async fn shell(&self, commands: &str) -> Result<String> {
+        let script = format!("trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
+        let path = format!("{}:{}", self.tools.display(), std::env::var("PATH")?);
+        let bash = Command::new("bash").args(["-euo", "pipefail", "-c", &script]).env("PATH", path);
+        let ended = bash.env("KUBECONFIG", &self.config).deadline(Duration::from_mins(10)).text().await;
+        ended.with_context(|| commands.to_owned())
     }
 
     pub fn config(&self) -> &Path {

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::Scenario;
 use super::backup::{Bucket, steps};
-use crate::command::Command;
 use crate::faults::{hosts, process};
 use crate::kubectl::Kubectl;
 use crate::paths::Paths;
@@ -62,17 +61,12 @@ impl Admin {
     }
 
     async fn run(&self, commands: &str) -> Result<()> {
-        let script = format!("trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
-        let path = format!("{}:{}", self.paths.bin().display(), std::env::var("PATH")?);
-        let bash = Command::new("bash").args(["-euo", "pipefail", "-c", &script]).env("PATH", path);
-        let ended = bash.env("KUBECONFIG", self.kubectl.config()).deadline(DEADLINE).text().await;
-        ended.map(drop).with_context(|| commands.to_owned())
+        self.kubectl.shell(&format!("export QUARTET_YES=1 QUARTET_NO_WAIT=1\n{commands}")).await.map(drop)
     }
 
     async fn follow(&self, heading: &str, variables: &str) -> Result<()> {
         println!("    {heading}: {variables}");
         let commands = self.read(OPERATIONS, &format!("# {heading}\n"), "```")?;
-        let commands = commands.replace("/default/", &format!("/{}/", self.stage.namespace));
         self.run(&format!("{variables}\n{commands}")).await
     }
 
@@ -160,8 +154,8 @@ async fn routers(stage: Stage) -> Result<()> {
         Ok(())
     });
     asked.await?;
-    let choose = admin.read("docs/sharded-database.md", "choose another primary", "```")?;
-    admin.run(&choose.replace("\"ordinal\": 1", &format!("\"ordinal\": {replica}"))).await?;
+    let choose = admin.read("docs/sharded-operations.md", "choose another primary", "```")?;
+    admin.run(&choose.replace("shard-0-1", &format!("shard-0-{replica}"))).await?;
     cluster.ready(DEADLINE).await?;
     let rows = until("the rows", DEADLINE, async || client.rows("SELECT id FROM data").await).await?;
     ensure!(

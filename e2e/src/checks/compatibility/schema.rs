@@ -32,7 +32,9 @@ pub(super) fn compare(path: &str, old: &Value, new: &Value, breaks: &mut Vec<Str
             "x-kubernetes-validations" => {
                 let fields = new_fields(old, new);
                 let rules = list(is).iter().filter_map(|it| it["rule"].as_str());
-                let added = rules.filter(|rule| !list(was).iter().any(|it| it["rule"] == *rule));
+                let added = rules.filter(|rule| {
+                    !list(was).iter().any(|it| it["rule"].as_str().is_some_and(|old| implies(old, rule)))
+                });
                 let general = added.filter(|rule| {
                     !rule.split(|c: char| !c.is_alphanumeric()).any(|word| fields.contains(&word))
                 });
@@ -45,6 +47,12 @@ pub(super) fn compare(path: &str, old: &Value, new: &Value, breaks: &mut Vec<Str
         };
         breaks.extend((!is_compatible).then(|| format!("{path}: {key} was {was}, and is {is}")));
     }
+}
+
+/// Whether the new rule is the old one, perhaps with more alternatives. Only `?:` binds less than `||`.
+fn implies(old: &str, new: &str) -> bool {
+    new.strip_prefix(old)
+        .is_some_and(|more| more.is_empty() || (more.starts_with(" || ") && !more.contains('?')))
 }
 
 /// Defaults may only get new fields.
@@ -95,6 +103,10 @@ mod tests {
             (json!({"maxItems": 1}), json!({"maxItems": 2})),
             (json!({"maxLength": 1}), json!({})),
             (json!({"minimum": 1}), json!({})),
+            (
+                json!({"x-kubernetes-validations": [{"rule": "a"}]}),
+                json!({"x-kubernetes-validations": [{"rule": "a || b"}]}),
+            ),
             (json!({"default": {"a": 1}}), json!({"default": {"a": 1, "b": 2}})),
             (json!({"x-kubernetes-validations": [{"rule": "self > 1"}]}), json!({})),
         ] {

@@ -1,6 +1,7 @@
 //! What clusters of other people need: their user IDs, Services and zones, and upgrades.
 
 mod all_kinds;
+mod plugin;
 mod recreated;
 mod settings;
 mod tables;
@@ -23,6 +24,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "all kinds adopt their objects after a deletion with --cascade=orphan, and keep data and passwords";
     "managed-volumes" = recreated::elsewhere, on_kind, within_mins(25):
         "all kinds serve their data from bare claims in another namespace; too few shards are refused";
+    "managed-plugin" = plugin::all_commands, within_mins(25):
+        "every command of kubectl quartet, with TLS and under writes; nothing acknowledged is lost";
     "managed-zones" = zones::spread, on_kind, exclusive:
         "members are spread over hosts without zones, and over zones of different sizes";
     "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):

@@ -7,9 +7,7 @@ use quartet_client::queue::Publish;
 use serde_json::json;
 use tokio::try_join;
 
-use crate::command::Command;
 use crate::kubectl::Kubectl;
-use crate::machine::tools;
 use crate::paths::Paths;
 use crate::stage::Stage;
 use crate::storage_cluster::{self, Uploaded};
@@ -75,17 +73,8 @@ async fn lose_two_and_continue<K: Kind>(cluster: &Subject<K>, kubectl: &Kubectl)
 
     let (_, section) = PAGE.split_once("### Continue from one member").context("the section is missing")?;
     let commands = section.split("```").nth(1).and_then(|block| block.strip_prefix("shell"));
-    let script =
-        format!(r#"kubectl() {{ command "$KUBECTL" "$@"; }}{}"#, commands.context("it has no commands")?);
-    Command::new("sh")
-        .args(["-c", &script])
-        .env("KUBECTL", tools::path(&Paths::find()?, "kubectl"))
-        .env("KUBECONFIG", kubectl.config())
-        .env("KIND", K::title().to_lowercase())
-        .env("NAME", &cluster.name)
-        .env("MEMBER", &survivor)
-        .text()
-        .await?;
+    let commands = commands.context("it has no commands")?;
+    kubectl.shell(&format!("export QUARTET_YES=1 POD={survivor}{commands}")).await?;
 
     let after = json!(cluster.ready(DEADLINE).await?);
     let id = &after["clusterId"];
