@@ -276,7 +276,8 @@ class Promises(unittest.TestCase):
         ends += [f"{it}<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>" for it in ["<Days>1</Days>", "<Date>2020-01-01T00:00:00Z</Date>"]]
         for wrong in [f'<Filter Prefix="none/"/>{past}'] + [f"<Filter>{it}</Filter>{past}" for it in filters] + [f"<Expiration>{it}</Expiration>" for it in ends]:
             xml = f"<LifecycleConfiguration><Rule><Status>Enabled</Status>{wrong}</Rule></LifecycleConfiguration>"
-            self.assertEqual(signed("PUT", "/aging?lifecycle", xml.encode()).status, 400, wrong)
+            answer = signed("PUT", "/aging?lifecycle", xml.encode())
+            self.assertEqual((answer.status, b"</Message>" in answer.data), (400, True), wrong)
         rules = [
             {"Filter": {"Prefix": "days/"}, "Expiration": {"Days": 1}},
             {"Filter": {"Prefix": "off/"}, "Status": "Disabled"},

@@ -56,6 +56,19 @@ pub(super) fn custom(code: &'static str, status: StatusCode, message: String) ->
     error
 }
 
+/// `s3s` gives no message for XML that it cannot read.
+pub(super) fn explain_malformed_xml(response: &mut HttpResponse) {
+    let xml = response.body().bytes().filter(|_| response.status() == StatusCode::BAD_REQUEST);
+    let xml = String::from_utf8_lossy(xml.as_deref().unwrap_or_default());
+    if xml.contains("<Code>MalformedXML</Code>") && !xml.contains("</Message>") {
+        explain(
+            response,
+            "an element is unknown, misplaced, repeated or missing, or has an invalid value; names are \
+             case-sensitive, and a date has the form 2030-01-31T00:00:00Z",
+        );
+    }
+}
+
 /// Adds to the message of an error that `s3s` has already written as XML. Leaves other answers as they are.
 pub(super) fn explain(response: &mut HttpResponse, hint: &str) {
     let is_refusal = response.status().is_client_error() || response.status() == StatusCode::NOT_IMPLEMENTED;

@@ -93,7 +93,11 @@ fn check_signed(headers: &HeaderMap, parameters: &BTreeMap<String, String>) -> S
 
 fn signed_headers(authorization: &str) -> S3Result<&str> {
     if !authorization.starts_with("AWS4-HMAC-SHA256 ") {
-        return Err(s3_error!(InvalidRequest, "the header authorization must use AWS4-HMAC-SHA256"));
+        // This text is part of the protocol: clients compare it, and sign again.
+        return Err(s3_error!(
+            InvalidRequest,
+            "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256."
+        ));
     }
     // s3cmd begins with "US", and learns the region from this error.
     let credential = authorization.split(',').next().unwrap_or_default();

@@ -100,6 +100,7 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
         Err(error) => Err(error),
     };
     let mut response = answer.unwrap_or_else(error_response);
+    errors::explain_malformed_xml(&mut response);
     if let Some(hint) = hint.filter(|_| operation.0.get().is_none()) {
         errors::explain(&mut response, hint);
     }
