@@ -69,6 +69,7 @@ pub struct Test {
     pub all: bool,
     /// Only the Kth of N parts of `--all`, which take about the same time.
     #[arg(long, value_name = "K/N", env = "QUARTET_PART", requires = "all", value_parser = part)]
+    #[arg(conflicts_with = "filter", allow_hyphen_values = true)]
     pub part: Option<Part>,
     /// List the chosen checks and scenarios with their expected duration, and run nothing.
     #[arg(long, env = "QUARTET_LIST", value_parser = FalseyValueParser::new())]

@@ -230,13 +230,13 @@ async fn a_second_signal_ends_the_member_at_once() {
             pause().await;
         }
     });
-    let began = Instant::now();
     cluster.members[0].signal(Signal::TERM);
     let client = cluster.sync(0);
     until_true("it is not ready", async || !client.is_ready().await.unwrap()).await;
     cluster.members[0].signal(Signal::TERM);
     assert!(cluster.members[0].ended().await.success());
-    assert!(began.elapsed() < Duration::from_secs(20), "it was not at once");
+    let log = cluster.members[0].output();
+    assert!(log.contains("INFO draining") && !log.contains("INFO stopped"), "{log}");
     traffic.abort();
 }
 
