@@ -188,6 +188,42 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: the volume has no room for more data"
+      - alert: QuartetShardConnectionsHigh
+        expr: sum by (namespace, resource, pod) (postgres_connections) / max by (namespace, resource, pod) (postgres_connections_max) > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the connections are in use"
+      - alert: QuartetShardLockWait
+        expr: postgres_longest_lock_wait_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a session has waited {{ $value | humanizeDuration }} for a lock"
+      - alert: QuartetShardLongTransaction
+        expr: postgres_oldest_transaction_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a transaction has been open for {{ $value | humanizeDuration }}"
+      - alert: QuartetShardWraparound
+        expr: postgres_transaction_id_age > 1e9 or postgres_multixact_id_age > 1e9
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: half of the transaction IDs are used up"
+      - alert: QuartetChangeStreamBehind
+        expr: postgres_slots_retained_bytes / postgres_slots_limit_bytes > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a change stream uses {{ $value | humanizePercentage }} of the WAL that is kept for it"
+      - alert: QuartetChangeStreamLost
+        expr: postgres_slots_lost > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a change stream has lost its WAL"
       - alert: QuartetReplicaLag
         expr: max by (namespace, resource, shard) (database_instance_lag_seconds) > 60
         for: 10m

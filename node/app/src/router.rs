@@ -91,14 +91,17 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
     let coordinator = Coordinator::new(proxy.clone(), backups.clone())?.following(inputs.clone());
     tokio::spawn(coordinator.clone().run(votes));
+    let reachability = reachability_routes(proxy.clone());
     let (member, probes) = if votes {
-        let (token_file, admin) =
-            (router.topology_token_file, backups.backups.routes(coordinator).merge(move_routes(mover)));
+        let (token_file, admin) = (
+            router.topology_token_file,
+            backups.backups.routes(coordinator).merge(reachability).merge(move_routes(mover)),
+        );
         (Some(quartet_topology::start_with_routes(member, token_file, metrics, admin).await?), Vec::new())
     } else {
         let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
         if let Some(admin) = &member.admin {
-            ports.push(admin.bind(&member.security).await?.serve_alone());
+            ports.push(quartet_topology::serve_admin(admin.bind(&member.security).await?, reachability));
         }
         (None, ports)
     };
@@ -146,6 +149,12 @@ fn move_routes(mover: Arc<Mover>) -> axum::Router {
     let report =
         async move || mover.report().await.map(axum::Json).ok_or(axum::http::StatusCode::SERVICE_UNAVAILABLE);
     axum::Router::new().route(quartet_client::moves::PATH, axum::routing::get(report))
+}
+
+fn reachability_routes(router: Arc<quartet_router::Router>) -> axum::Router {
+    let latest = router.watch_reachability();
+    let answer = move || std::future::ready(axum::Json(latest.borrow().clone()));
+    axum::Router::new().route(quartet_client::database::REACHABILITY_PATH, axum::routing::get(answer))
 }
 
 /// The ports for direct access.

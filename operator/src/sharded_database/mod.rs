@@ -14,6 +14,7 @@ pub mod settings;
 pub mod status;
 pub mod survey;
 pub mod switchover;
+mod users;
 pub mod validate;
 
 use quartet_client::moves::{shard_id, shard_name};

@@ -36,8 +36,10 @@ pub struct Observed {
     pub moves: Moves,
     /// Secrets that the operator has created.
     pub own_secrets: BTreeMap<String, Secret>,
-    /// Secrets of the user that the spec refers to.
+    /// Secrets that the spec refers to, and those that have the name of such a user's connection Secret.
     pub user_secrets: BTreeMap<String, Secret>,
+    /// Why routers cannot serve clients, by their ordinals.
+    pub router_problems: BTreeMap<u16, String>,
 }
 
 impl Observed {
@@ -78,7 +80,7 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     let count = if moves.survey.is_some() { 0 } else { serving.shards };
     let secrets = future::try_join(
         observe::secrets(ctx, &parent.namespace, own_secrets(spec, &parent.name), Some(&parent)),
-        observe::secrets(ctx, &parent.namespace, user_secrets(spec), None),
+        observe::secrets(ctx, &parent.namespace, user_secrets(spec, &parent.name), None),
     );
     // Boxed, because several concurrent requests are a large future.
     let all = Box::pin(future::try_join3(routers, shards_of(serving.generation, count), secrets));
@@ -100,7 +102,20 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
         let reports = observe::ask_all(ctx, &routers.members, |router| async move { router.moves().await });
         moves.reports = Box::pin(reports).await.into_values().collect();
     }
-    Ok(Observed { routers, shards, moves, own_secrets, user_secrets })
+    let router_problems = Box::pin(router_problems(ctx, &routers)).await;
+    Ok(Observed { routers, shards, moves, own_secrets, user_secrets, router_problems })
+}
+
+/// Other conditions report the routers that do not answer. Older routers cannot tell.
+async fn router_problems(ctx: &Context, routers: &raft::Observed) -> BTreeMap<u16, String> {
+    let problem = |router: MemberClient| async move {
+        match router.reachability().await {
+            Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+            answer => answer.map(|it| it.problem),
+        }
+    };
+    let answers = observe::ask_all(ctx, &routers.members, problem).await;
+    answers.into_iter().filter_map(|(ordinal, problem)| Some((ordinal, problem?))).collect()
 }
 
 /// Reads the record of the shards from the status, or else from the claims, or else from the volumes.
@@ -160,11 +175,16 @@ async fn shards(
 
 /// The names of the Secrets that the operator creates for this spec.
 fn own_secrets(spec: &ShardedDatabaseSpec, name: &str) -> BTreeSet<String> {
-    let users = spec.users.iter().filter(|user| user.password_secret_ref.is_none());
-    let users = users.map(|user| names::database_user(name, &user.name));
+    let users = spec.users.iter().map(|user| names::database_user(name, &user.name));
     users.chain([names::passwords(name)]).collect()
 }
 
-fn user_secrets(spec: &ShardedDatabaseSpec) -> BTreeSet<String> {
-    spec.users.iter().filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.clone())).collect()
+fn user_secrets(spec: &ShardedDatabaseSpec, name: &str) -> BTreeSet<String> {
+    spec.users
+        .iter()
+        .filter_map(|user| {
+            Some([user.password_secret_ref.as_ref()?.name.clone(), names::database_user(name, &user.name)])
+        })
+        .flatten()
+        .collect()
 }

@@ -26,7 +26,7 @@ use crate::{
         volumes,
     },
     names,
-    plan::{Child, Deletion, Grounds, IDLE, Object, ObjectKind, list},
+    plan::{Child, IDLE, Object, WAITING, list},
     raft::{self, ClusterView, Desired},
     reconcile::Inputs,
 };
@@ -136,7 +136,7 @@ fn step(
                     .or(unsettled),
             }
         })
-        .unwrap_or(routers)
+        .unwrap_or_else(|| if seen.router_problems.is_empty() { routers } else { routers.after(WAITING) })
 }
 
 /// For a new template or new parameters: restarts one instance at a time in the whole resource, and the primary of a
@@ -254,7 +254,7 @@ fn pods_wanted(valid: &Valid, shard: &Shard) -> u16 {
     }
 }
 
-/// Adds all children, and the deletion of those that the spec no longer needs.
+/// Adds all children.
 fn children(
     valid: &Valid,
     next: Option<&Valid>,
@@ -293,7 +293,6 @@ fn children(
         plan.apply
             .extend(refresh_mounts_with(&set, members, &mounted, |ordinal| switchover::done(shard, ordinal)));
     }
-    plan.delete.extend(left_over(valid, seen));
 }
 
 fn annotate_claims(plan: &mut Plan, seen: &Observed, record: &str) {
@@ -309,12 +308,4 @@ fn annotate_claims(plan: &mut Plan, seen: &Observed, record: &str) {
                 .insert(moves::ANNOTATION.into(), record.into());
         }
     }
-}
-
-/// Generated Secrets of users whose passwords now come from other Secrets.
-fn left_over(valid: &Valid, seen: &Observed) -> impl Iterator<Item = Deletion> {
-    let named = valid.spec.users.iter().filter(|user| user.password_secret_ref.is_some());
-    let secrets =
-        named.filter_map(|user| seen.own_secrets.get(&names::database_user(&valid.parent.name, &user.name)));
-    secrets.filter_map(|secret| Deletion::new(ObjectKind::Secret, &secret.metadata, Grounds::Obsolete))
 }

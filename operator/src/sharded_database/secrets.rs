@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::database::INTERNAL_USER;
+use quartet_client::{database::INTERNAL_USER, rights};
 use quartet_crds::sharded_database::User;
 
 use super::{Observed, POSTGRES_PORT, validate::Valid};
@@ -23,38 +23,52 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
     let live = seen.own_secrets.get(&name);
     let internal = live.and_then(|live| kept(live, INTERNAL_USER));
     let internal = internal.unwrap_or_else(|| text(&generated(fresh, INTERNAL_USER)));
-    let users = valid.spec.users.iter().filter_map(|user| {
-        let password = match &user.password_secret_ref {
-            Some(named) => {
-                value(&seen.user_secrets, &named.name, &named.key).ok().or_else(|| kept(live?, &user.name))?
-            }
-            None => of_user(valid, seen, user, fresh),
-        };
-        Some((user.name.clone(), password))
-    });
+    let users = valid
+        .spec
+        .users
+        .iter()
+        .filter_map(|user| Some((user.name.clone(), of_user(valid, seen, user, fresh)?)));
+    let special = Some(super::users::rights(&valid.spec)).filter(|all| !all.is_empty());
+    let special = special.map(|all| (rights::FILE.to_owned(), text(&serde_json::json!(all).to_string())));
     let console = valid.console.as_ref().map(|user| (USER.to_owned(), text(&user.password)));
-    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console);
+    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(special);
     let data: BTreeMap<String, ByteString> = users.chain(own).collect();
     secret(&valid.parent, name, data, live)
 }
 
 /// A live password is kept. If somebody has made it invalid, the password that is in use replaces it.
-fn of_user(valid: &Valid, seen: &Observed, user: &User, fresh: &str) -> ByteString {
+fn of_user(valid: &Valid, seen: &Observed, user: &User, fresh: &str) -> Option<ByteString> {
     let name = &valid.parent.name;
     let own = seen.own_secrets.get(&names::database_user(name, &user.name));
     let in_use = || kept(seen.own_secrets.get(&names::passwords(name))?, &user.name);
-    own.and_then(|own| kept(own, PASSWORD).or_else(in_use))
-        .unwrap_or_else(|| text(&generated(fresh, &user.name)))
+    match &user.password_secret_ref {
+        Some(named) => value(&seen.user_secrets, &named.name, &named.key).ok().or_else(in_use),
+        None => own
+            .and_then(|own| kept(own, PASSWORD).or_else(in_use))
+            .or_else(|| Some(text(&generated(fresh, &user.name)))),
+    }
 }
 
-/// The Secrets for applications, one for each user with a generated password.
+/// Whether the name is free for the connection Secret of a user with `passwordSecretRef`.
+fn is_free(valid: &Valid, seen: &Observed, name: &str) -> bool {
+    let mut sources = valid.spec.users.iter().filter_map(|user| user.password_secret_ref.as_ref());
+    let reserved = [names::ca(&valid.parent.name), names::ca_key(&valid.parent.name)];
+    (seen.own_secrets.contains_key(name) || !seen.user_secrets.contains_key(name))
+        && sources.all(|source| source.name != name)
+        && reserved.iter().all(|other| other != name)
+}
+
+/// The Secrets for applications, one for each user.
 pub fn of_users(valid: &Valid, seen: &Observed, fresh: &str) -> Vec<Secret> {
     let parent = &valid.parent;
-    let users = valid.spec.users.iter().filter(|user| user.password_secret_ref.is_none());
+    let users = valid.spec.users.iter().map(|user| (user, names::database_user(&parent.name, &user.name)));
     users
-        .map(|user| {
-            let name = names::database_user(&parent.name, &user.name);
-            let password = of_user(valid, seen, user, fresh);
+        .filter(|(user, name)| user.password_secret_ref.is_none() || is_free(valid, seen, name))
+        .filter_map(|(user, name)| {
+            let mut password = of_user(valid, seen, user, fresh)?;
+            if user.password_secret_ref.is_some() {
+                password = text(quartet_input::text::line(&String::from_utf8_lossy(&password.0)));
+            }
             let host = format!("{}.{}.svc", parent.name, parent.namespace);
             let uri = uri(user, &password, &host);
             let data = [
@@ -66,7 +80,7 @@ pub fn of_users(valid: &Valid, seen: &Observed, fresh: &str) -> Vec<Secret> {
                 ("uri", text(&uri)),
             ];
             let data = data.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-            secret(parent, name.clone(), data, seen.own_secrets.get(&name))
+            Some(secret(parent, name.clone(), data, seen.own_secrets.get(&name)))
         })
         .collect()
 }

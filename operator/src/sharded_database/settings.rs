@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use quartet_client::{
-    database::{Database, Mode, Settings, User},
+    database::{Database, LEASE_PARAMETER, Mode, Settings, User},
     moves::Generations,
     sharding,
 };
@@ -14,6 +14,7 @@ use quartet_crds::{
 use super::{
     TOPOLOGY_PORT,
     instances::memory_parameters,
+    users::owners,
     validate::{Valid, milliseconds},
 };
 use crate::{console::access::USER, names};
@@ -56,7 +57,11 @@ pub fn config_map(valid: &Valid, next: Option<&MoveStatus>) -> ConfigMap {
 fn instances(valid: &Valid) -> Settings {
     let spec = &valid.spec;
     let databases = spec.databases.iter();
-    let users = spec.users.iter();
+    let users = owners(spec);
+    let lease = spec
+        .failover
+        .as_ref()
+        .map(|it| (LEASE_PARAMETER.to_owned(), milliseconds(&it.lease_duration).to_string()));
     Settings {
         name: valid.parent.name.clone(),
         instances: u32::from(valid.instances),
@@ -82,15 +87,19 @@ fn instances(valid: &Valid) -> Settings {
             })
             .chain(console(valid))
             .collect(),
-        parameters: memory_parameters(&spec.resources).into_iter().chain(valid.parameters.clone()).collect(),
+        parameters: memory_parameters(&spec.resources)
+            .into_iter()
+            .chain(valid.parameters.clone())
+            .chain(lease)
+            .collect(),
     }
 }
 
-/// The console reads and writes rows of the first database. Its rows belong to the database's first user.
+/// The console reads and writes rows of the first database. Its rows belong to the database's first owner.
 fn console(valid: &Valid) -> Option<User> {
     let own = valid.console.as_ref()?;
     let database = valid.spec.databases.first().map(|database| database.name.clone());
-    let has_owner = valid.spec.users.iter().any(|user| Some(&user.database) == database.as_ref());
+    let has_owner = owners(&valid.spec).any(|user| Some(&user.database) == database.as_ref());
     Some(User { name: USER.to_owned(), database, reads_only: !(own.write && has_owner) })
 }
 

@@ -171,7 +171,10 @@ fn observations(
         if degraded.status == conditions::Status::True || hibernated || view.recorded.cluster.is_none() {
             return degraded;
         }
-        volumes_full(valid, seen).or_else(|| instances_degraded(valid, seen)).unwrap_or(degraded)
+        volumes_full(valid, seen)
+            .or_else(|| instances_degraded(valid, seen))
+            .or_else(|| router_problem(valid, seen).filter(|_| shared.reason == Reason::Settled))
+            .unwrap_or(degraded)
     });
     let accepted = shared.accepted();
     let settled = format!(
@@ -213,6 +216,13 @@ fn volumes_full(valid: &Valid, seen: &Observed) -> Option<Observation> {
         );
         Observation::new(Type::Degraded, true, Reason::VolumeNearlyFull, message)
     })
+}
+
+fn router_problem(valid: &Valid, seen: &Observed) -> Option<Observation> {
+    let (ordinal, problem) = seen.router_problems.first_key_value()?;
+    let message =
+        format!("{} cannot serve all clients: {problem}.", names::member(&valid.routers.set.name, *ordinal));
+    Some(Observation::new(Type::Degraded, true, Reason::ShardUnreachable, message))
 }
 
 fn instances_degraded(valid: &Valid, seen: &Observed) -> Option<Observation> {

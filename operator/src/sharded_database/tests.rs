@@ -3,6 +3,7 @@
 mod changes;
 mod moves;
 mod rebuild;
+mod users;
 
 use std::collections::BTreeMap;
 
@@ -69,6 +70,7 @@ fn nothing(shards: usize) -> Observed {
         moves: super::moves::Moves::default(),
         own_secrets: BTreeMap::new(),
         user_secrets: BTreeMap::new(),
+        router_problems: BTreeMap::new(),
     }
 }
 

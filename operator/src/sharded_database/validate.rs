@@ -172,7 +172,7 @@ fn sharding(spec: &ShardedDatabaseSpec) -> sharding::Settings {
     let tables = serde_json::to_value(&spec.sharding).and_then(serde_json::from_value).unwrap_or_default();
     sharding::Settings {
         shards: u16::try_from(spec.shards).unwrap_or(0),
-        users: spec.users.iter().map(|user| user.name.clone()).collect(),
+        users: super::users::owners(spec).map(|user| user.name.clone()).collect(),
         topology: Vec::new(),
         routers: u16::try_from(spec.router.replicas).unwrap_or(0),
         tables,

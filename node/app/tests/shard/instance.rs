@@ -18,6 +18,7 @@ pub(crate) struct Instance {
     /// The port that it tells the others. A test can put a relay there.
     pub(crate) advertised: u16,
     admin: u16,
+    http: u16,
     /// The manager.
     pub(crate) process: Process,
 }
@@ -47,7 +48,7 @@ impl Instance {
             .env("QUARTET_PASSWORDS", folder.join("passwords"))
             .env("QUARTET_ADMIN_TOKEN_FILE", folder.join("token"))
             .env("QUARTET_BACKUPS", folder);
-        Self { data, port, advertised: port, admin, process: Process::logged(command, log) }
+        Self { data, port, advertised: port, admin, http, process: Process::logged(command, log) }
     }
 
     pub(crate) fn data(&self) -> PathBuf {
@@ -100,6 +101,14 @@ impl Instance {
     pub(crate) async fn contents(&self) -> Option<quartet_client::moves::Contents> {
         let client = AdminClient::new(Duration::from_secs(5)).unwrap();
         client.member(loopback(self.admin), "token").contents().await.ok()
+    }
+
+    /// The value of the metric with this name and these labels.
+    pub(crate) async fn metric(&self, name: &str) -> Option<f64> {
+        let request =
+            quartet_client::http().build().unwrap().get(format!("http://{}/metrics", loopback(self.http)));
+        let text = request.send().await.ok()?.text().await.ok()?;
+        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// Whether PostgreSQL has these certificates.

@@ -11,13 +11,16 @@ mod faults;
 mod instance;
 mod moves;
 mod operation;
+mod overload;
 #[cfg(feature = "long")]
 mod parameters;
 mod rebuild;
 mod router;
 mod sequences;
 mod space;
+mod streams;
 mod tls;
+mod users;
 mod volumes;
 mod writer;
 

@@ -40,10 +40,10 @@ impl Fence {
         Ok(Self(shared))
     }
 
-    /// Extends the lease until this time of the monotonic clock.
+    /// Sets the end of the lease, as a time of the monotonic clock. It may be earlier than that of a released lease.
     pub(crate) fn extend(&self, until: Instant) {
         let mut state = self.0.lock();
-        if let Some(until) = until.checked_sub(MARGIN).filter(|until| *until > state.until) {
+        if let Some(until) = until.checked_sub(MARGIN) {
             state.until = until;
             self.0.changed.notify_all();
         }

@@ -5,9 +5,11 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use quartet_client::database::{INTERNAL_USER, Settings};
+use quartet_client::database::{INTERNAL_USER, LEASE_PARAMETER, Settings};
+use quartet_client::rights::{self, Level, UserRights};
 use quartet_supervise::files::{self, FileError};
 use quartet_topology::client::Access;
+use quartet_topology::{LEASE_MS, lease};
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Inputs {
@@ -16,6 +18,7 @@ pub struct Inputs {
     pub passwords: BTreeMap<String, String>,
     /// Token of the topology.
     pub token: String,
+    pub rights: UserRights,
 }
 
 /// Omits the passwords.
@@ -28,6 +31,12 @@ impl fmt::Debug for Inputs {
 impl Inputs {
     pub(crate) fn access(&self) -> Access {
         Access { members: self.settings.topology.clone(), token: self.token.clone() }
+    }
+
+    /// `failover.leaseDuration`.
+    pub(crate) fn lease_ms(&self) -> u64 {
+        let given = self.settings.parameters.get(LEASE_PARAMETER).and_then(|it| it.parse().ok());
+        given.unwrap_or(LEASE_MS).clamp(lease::MIN_MS, lease::MAX_MS)
     }
 
     pub(crate) fn internal_password(&self) -> &str {
@@ -46,10 +55,18 @@ pub struct Sources {
 
 impl Sources {
     pub fn read(&self) -> Result<Inputs, FileError> {
-        let settings: Settings = files::json(&self.settings)?;
+        let mut settings: Settings = files::json(&self.settings)?;
+        let rights: UserRights = match files::json(&self.passwords.join(rights::FILE)) {
+            Err(FileError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                UserRights::new()
+            }
+            read => read?,
+        };
+        // The two files do not change at the same moment.
+        settings.users.retain(|user| rights.get(&user.name).is_none_or(|it| it.access == Level::Owner));
         let mut passwords = BTreeMap::new();
         let users = settings.users.iter().map(|user| user.name.as_str());
-        for user in users.chain([INTERNAL_USER]) {
+        for user in users.chain(rights.keys().map(String::as_str)).chain([INTERNAL_USER]) {
             // Never read files outside of the directory. The operator rejects such names.
             if user.contains('/') || user.starts_with('.') {
                 continue;
@@ -68,7 +85,7 @@ impl Sources {
             return Err(FileError::Wrong(why));
         }
         let token = files::text(&self.token)?.trim().to_owned();
-        Ok(Inputs { settings, passwords, token })
+        Ok(Inputs { settings, passwords, token, rights })
     }
 }
 

@@ -8,16 +8,16 @@
 //! | [`decide`] | decides the next step; pure |
 //! | [`config`] | PostgreSQL's configuration files; pure |
 //! | `fence` | kills PostgreSQL when the lease expires |
-//! | `reporter`, `memory` | reports to the topology; what is saved of its answers |
+//! | `reporter`, `prober`, `memory` | reports to the topology; the state of PostgreSQL for them; what is saved of the answers |
 //! | `manager` | the task that runs the steps |
 //! | `volume` | data, identity and unfinished operations on the volume |
 //! | [`space`], `reserve` | when the volume is full; what can be freed then |
 //! | `slots` | WAL for instances that are away |
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
-//! | `schema`, `passwords` | databases and users |
+//! | `schema`, `passwords`, `rights` | databases, users, and what these may do |
 //! | `collations` | indexes after a change of ICU or the C library |
-//! | `service` | HTTP for probes, metrics and the operator |
+//! | `service`, `statistics` | HTTP for probes, metrics and the operator; PostgreSQL's own metrics |
 
 mod archive;
 mod collations;
@@ -31,8 +31,10 @@ mod manager;
 mod memory;
 mod moves;
 mod passwords;
+mod prober;
 mod reporter;
 mod reserve;
+mod rights;
 mod run;
 mod schema;
 mod server;
@@ -40,6 +42,7 @@ mod service;
 mod slots;
 pub mod space;
 mod sql;
+mod statistics;
 mod tls;
 mod tools;
 mod volume;

@@ -31,6 +31,11 @@ impl MemoryFile {
         self.saved
     }
 
+    /// Allows leases of this length, once a later [`Self::accept`] has saved it.
+    pub(crate) fn allow_lease(&mut self, length_ms: u64) {
+        self.known.longest_lease_ms = self.known.longest_lease_ms.max(length_ms);
+    }
+
     /// Succeeds if the instance may act on the assignment. `system`: that of its data.
     pub(crate) async fn accept(&mut self, assignment: &Assignment, system: u64) -> Result<(), String> {
         self.known = self.known.after(assignment, system).ok_or("The routers have an outdated topology")?;
@@ -41,6 +46,10 @@ impl MemoryFile {
             }
             let Ok(Some(Ok(written))) = tokio::time::timeout(WRITE_WAIT, self.writing.join_next()).await
             else {
+                if self.saved == (Memory { longest_lease_ms: self.saved.longest_lease_ms, ..self.known }) {
+                    // The topology grants only the length that is saved.
+                    return Ok(());
+                }
                 return Err("Waiting for the volume to save the shard's term".into());
             };
             self.saved = written.map_err(|error| error.to_string())?;

@@ -1,19 +1,22 @@
-//! Reports to the topology and receives assignments, in a separate task so that nothing delays the renewal of a lease.
+//! Reports to the topology and receives assignments, on a thread of its own so that nothing delays the renewal of a lease.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::database::Mode;
+use quartet_topology::LEASE_MS;
 use quartet_topology::client::TopologyClient;
+use quartet_topology::lease::LeaseLength;
 use quartet_topology::machine::ERROR_BYTES_MAX;
 use quartet_topology::message::{Assignment, Id, Report, Role};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::fence::Fence;
 use crate::inputs::Inputs;
 use crate::memory::MemoryFile;
+use crate::prober::Prober;
 use crate::run::Options;
-use crate::sql::{Local, Probe, Session};
+use crate::sql::{Local, Probe};
 
 /// What the manager adds to the state of PostgreSQL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,36 +72,55 @@ const STANDBY_INTERVAL: Duration = Duration::from_millis(800);
 /// Without a primary, because the instance may become the next one.
 const WAITING_INTERVAL: Duration = Duration::from_millis(150);
 const IMMEDIATELY: Duration = Duration::from_millis(10);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// For this time, a server that does not respond keeps its last known state, because the machine may be busy.
+/// For this time and for two leases, a server that does not respond keeps its last known state.
 const PROBE_GRACE: Duration = Duration::from_secs(5);
+/// How often the routers are asked whether they support other lengths of leases: until they all do, and after that.
+const SUPPORT_INTERVALS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
-/// The last successful probe.
-struct LastProbe {
-    probe: Probe,
-    /// The term that was known before the probe.
-    term: u64,
-    at: Instant,
-    session: Option<(u64, Session)>,
-    silent: Vec<Id>,
-}
-
-impl LastProbe {
-    fn stopped(term: u64) -> Self {
-        Self { probe: Probe::default(), term, at: Instant::now(), session: None, silent: Vec::new() }
-    }
+fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 impl Reporter {
-    /// Runs until the task is aborted.
-    pub(crate) async fn run(mut self) {
-        let mut known = LastProbe::stopped(0);
-        let mut sequence = 0;
+    /// Reports until the returned value is dropped.
+    pub(crate) fn spawn(self) -> std::io::Result<oneshot::Sender<()>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (running, dropped) = oneshot::channel();
+        let (client, inputs, support) = (self.client.clone(), self.inputs.clone(), watch::Sender::new(None));
+        runtime.spawn(self.run(support.subscribe()));
+        // It never ends, because a router can be replaced with an older one.
+        runtime.spawn(async move {
+            loop {
+                let access = inputs.borrow().access();
+                if let Some(all) = client.supports_lease_lengths(&access).await {
+                    support.send_replace(Some(all));
+                }
+                let is_supported = *support.borrow() == Some(true);
+                tokio::time::sleep(SUPPORT_INTERVALS[usize::from(is_supported)]).await;
+            }
+        });
+        std::thread::Builder::new().name("reports".into()).spawn(move || runtime.block_on(dropped))?;
+        Ok(running)
+    }
+
+    /// `support`: whether all routers support other lengths of leases than the default, once that is known.
+    async fn run(mut self, support: watch::Receiver<Option<bool>>) {
+        let (mut known, mut length) = (Prober::new(self.local.clone()), LeaseLength::default());
+        let (started, mut sequence) = (Instant::now(), 0);
+        // When the report after the last answered one should have been sent.
+        let mut due: Option<Instant> = None;
         loop {
             let facts = self.facts.borrow_and_update().clone();
-            self.probe(&facts, &mut known).await;
+            let (configured, term) = (self.inputs.borrow().lease_ms(), self.status.borrow().assignment.term);
+            let wanted = length.ms(configured);
+            known.update(facts.server, term, PROBE_GRACE.max(Duration::from_millis(2 * wanted))).await;
             sequence += 1;
-            let report = self.report(&facts, &known, sequence);
+            let mut report = self.report(&facts, &known, sequence);
+            if support.borrow().unwrap_or(self.memory.saved().longest_lease_ms > 0) {
+                // The next length is saved in advance, because the volume may be slow when it is needed.
+                self.memory.allow_lease(length.next_ms(configured));
+                report.lease_ms = wanted;
+            }
             let sent = Instant::now();
             let access = self.inputs.borrow().access();
             let answer = match self.client.report(&access, &report).await {
@@ -113,6 +135,7 @@ impl Reporter {
                     Err(format!("Cannot reach the routers: {error}"))
                 }
             };
+            let is_answered = answer.is_ok();
             let again = self.handle_response(answer, sent, &facts, &known);
             let pace = match known.probe.role {
                 _ if again => IMMEDIATELY,
@@ -120,6 +143,18 @@ impl Reporter {
                 Role::Standby if known.probe.receiving => STANDBY_INTERVAL,
                 Role::Standby | Role::Stopped => WAITING_INTERVAL,
             };
+            if is_answered {
+                let delay_ms = millis(due.replace(sent + pace).map_or(sent, |due| due.min(sent)).elapsed());
+                length.record(millis(started.elapsed()), delay_ms, configured);
+                if length.ms(configured) != wanted {
+                    tracing::info!(
+                        lease_ms = length.ms(configured),
+                        delay_ms,
+                        "changing the length of the lease"
+                    );
+                    continue;
+                }
+            }
             let _ = tokio::time::timeout(pace, self.facts.changed()).await;
         }
     }
@@ -130,7 +165,7 @@ impl Reporter {
         answer: Result<Assignment, String>,
         sent: Instant,
         facts: &Facts,
-        known: &LastProbe,
+        known: &Prober,
     ) -> bool {
         let mut status = self.status.borrow().clone();
         (status.probe, status.server) = (known.probe.clone(), facts.server);
@@ -139,7 +174,9 @@ impl Reporter {
                 if assignment.lease_ms > 0
                     && facts.released.is_none_or(|released| released.term != assignment.term)
                 {
-                    self.fence.extend(sent + Duration::from_millis(assignment.lease_ms));
+                    // Under the load that needs a longer lease, stopping PostgreSQL takes longer, too.
+                    let margin = assignment.lease_ms.saturating_sub(LEASE_MS) / 10;
+                    self.fence.extend(sent + Duration::from_millis(assignment.lease_ms - margin));
                 }
                 (status.assignment, status.at, status.error) = (assignment, Some(sent), None);
             }
@@ -150,36 +187,7 @@ impl Reporter {
         again
     }
 
-    async fn probe(&self, facts: &Facts, known: &mut LastProbe) {
-        let term = self.status.borrow().assignment.term;
-        let Some(server) = facts.server else {
-            *known = LastProbe::stopped(term);
-            return;
-        };
-        let session = known.session.take().filter(|(of, _)| *of == server).map(|(_, session)| session);
-        let asked = async {
-            let session = self.local.reuse(session, "postgres").await?;
-            let probe = session.probe().await?;
-            Ok::<_, crate::sql::SqlError>((session, probe))
-        };
-        match tokio::time::timeout(PROBE_TIMEOUT, asked).await {
-            Ok(Ok((session, probe))) => {
-                *known = LastProbe {
-                    silent: probe.silent_since(&known.probe),
-                    probe,
-                    term,
-                    at: Instant::now(),
-                    session: Some((server, session)),
-                };
-            }
-            // It is starting, stopping or overloaded.
-            Ok(Err(_)) | Err(_)
-                if self.status.borrow().server == facts.server && known.at.elapsed() < PROBE_GRACE => {}
-            Ok(Err(_)) | Err(_) => (known.probe, known.term) = (Probe::default(), term),
-        }
-    }
-
-    fn report(&self, facts: &Facts, known: &LastProbe, sequence: u64) -> Report {
+    fn report(&self, facts: &Facts, known: &Prober, sequence: u64) -> Report {
         let settings = &self.inputs.borrow().settings;
         let probe = &known.probe;
         let released =
@@ -213,6 +221,7 @@ impl Reporter {
             restore_error: error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned(),
             memory: Some(self.memory.saved()),
             nonce: 0,
+            lease_ms: 0,
         }
     }
 }

@@ -158,7 +158,7 @@ pub async fn run(
         fence: fence.clone(),
         local: local.clone(),
     };
-    let state = ServiceState { instance: report, drain: Arc::new(drain) };
+    let state = ServiceState::new(report, drain, status.clone(), local.clone());
     let mut serving = vec![Server::start(http, service::router(state.clone()))];
     let (applied, revision) = watch::channel(String::new());
     serving.extend(admin.map(|port| {
@@ -185,12 +185,12 @@ pub async fn run(
     });
     // Aborted when this function returns or is dropped.
     let mut reporting = JoinSet::new();
-    reporting.spawn(reporter.run());
+    let reporter = reporter.spawn().map_err(RunError::Thread)?;
     reporting.spawn(slots);
     reporting.spawn(plain);
     reporting.spawn(archiver.run());
     manager.run().await;
-    drop(reporting);
+    drop((reporter, reporting));
     futures::future::join_all(serving.into_iter().map(|server| server.stop(LAST_RESPONSES))).await;
     Ok(())
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_client::database::{Database, INTERNAL_USER, NEW_DATABASE, NEW_DATABASE_READY, PROBLEM, User};
+use quartet_client::database::{Database, INTERNAL_USER, NEW_DATABASE, NEW_DATABASE_READY, PROBLEM};
+use quartet_client::rights::Level;
 use tokio::sync::watch;
 
 use crate::inputs::Inputs;
 use crate::passwords::ensure_user;
+use crate::rights;
 use crate::sql::{Local, Session, SqlError};
 
 /// Parameter of a database that marks `initSql` as done. Set in the same transaction.
@@ -30,13 +32,10 @@ fn failed<E: Into<SqlError>>(what: &str) -> impl Fn(E) -> SchemaError {
 pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaError> {
     let session = local.connect("postgres").await.map_err(failed("cannot connect"))?;
     let users = &inputs.settings.users;
-    let internal = User { name: INTERNAL_USER.into(), database: None, reads_only: false };
-    for user in users.iter().chain([&internal]) {
-        if let Some(password) = inputs.passwords.get(&user.name) {
-            let what = format!("user {}", user.name);
-            ensure_user(&session, &user.name, password).await.map_err(failed(&what))?;
-        }
+    for (name, password) in &inputs.passwords {
+        ensure_user(&session, name, password).await.map_err(failed(&format!("user {name}")))?;
     }
+    rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
     for database in &inputs.settings.databases {
         let (readers, members): (Vec<_>, Vec<_>) = users
             .iter()
@@ -45,10 +44,23 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             })
             .partition(|user| user.reads_only);
         let mut members = members.into_iter();
-        let owner = members.next().map_or(INTERNAL_USER, |user| user.name.as_str());
-        let what = format!("database {}", database.name);
+        let (what, role) = (format!("database {}", database.name), Level::Owner.role(&database.name));
+        let has_restricted = !rights::restricted(inputs, &database.name).is_empty();
+        let owner = match members.next() {
+            Some(user) => user.name.as_str(),
+            None if has_restricted => {
+                rights::ensure_role(&session, &role).await.map_err(failed(&what))?;
+                &role
+            }
+            None => INTERNAL_USER,
+        };
         let locale = icu_locale(&session, database).await.map_err(failed(&what))?;
-        ensure_database(&session, &database.name, owner, locale.as_deref()).await.map_err(failed(&what))?;
+        let is_owned = ensure_database(&session, &database.name, owner, locale.as_deref())
+            .await
+            .map_err(failed(&what))?;
+        if !is_owned || has_restricted {
+            rights::transfer(local, inputs, &database.name, owner).await.map_err(failed(&what))?;
+        }
         for member in members {
             // Objects created by one of the users belong to all of them.
             let (owner, member) = (escape_identifier(owner), escape_identifier(&member.name));
@@ -64,10 +76,11 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             // The user may have had write access before.
             let read = format!(
                 "REVOKE {owner} FROM {reader}; ALTER ROLE {reader} IN DATABASE {name} RESET role; \
-                 GRANT pg_read_all_data TO {reader}"
+                 GRANT pg_read_all_data, pg_read_all_stats TO {reader}"
             );
             session.batch_execute(&read).await.map_err(failed(&what))?;
         }
+        rights::grant(local, inputs, &database.name).await.map_err(failed(&what))?;
         for extension in &database.extensions {
             let what = format!("extension {extension} of database {}", database.name);
             ensure_extension(local, &database.name, extension, owner).await.map_err(failed(&what))?;
@@ -111,40 +124,30 @@ async fn icu_locale(session: &Session, database: &Database) -> Result<Option<Str
     Ok(Some(row.try_get(0)?))
 }
 
+/// Returns false if the database exists with another owner.
 async fn ensure_database(
     session: &Session,
     name: &str,
     owner: &str,
     locale: Option<&str>,
-) -> Result<(), SqlError> {
+) -> Result<bool, SqlError> {
     let found = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = $1";
     let known = session.query_opt(found, &[&name]).await?;
-    let (name, quoted) = (escape_identifier(name), escape_identifier(owner));
-    match known.map(|row| row.try_get::<_, String>(0)).transpose()? {
-        None => {
-            // A database cannot be created with a setting, so it gets its name when it has one.
-            session.batch_execute(&format!("DROP DATABASE IF EXISTS \"{UNNAMED}\"")).await?;
-            let locale =
-                locale.map(|locale| format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(locale)));
-            let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0");
-            session.batch_execute(&(create + &locale.unwrap_or_default())).await?;
-            let changes = [
-                format!("OWNER TO {quoted}"),
-                format!("SET {NEW_DATABASE} = 'empty'"),
-                format!("RENAME TO {name}"),
-            ];
-            session
-                .batch_execute(
-                    &changes.map(|change| format!("ALTER DATABASE \"{UNNAMED}\" {change}")).join("; "),
-                )
-                .await?;
-        }
-        Some(known) if known != owner => {
-            session.batch_execute(&format!("ALTER DATABASE {name} OWNER TO {quoted}")).await?;
-        }
-        Some(_) => {}
+    if let Some(row) = known {
+        return Ok(row.try_get::<_, &str>(0)? == owner);
     }
-    Ok(())
+    let (name, quoted) = (escape_identifier(name), escape_identifier(owner));
+    // A database cannot be created with a setting, so it gets its name when it has one.
+    session.batch_execute(&format!("DROP DATABASE IF EXISTS \"{UNNAMED}\"")).await?;
+    let locale = locale.map(|locale| format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(locale)));
+    let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0");
+    session.batch_execute(&(create + &locale.unwrap_or_default())).await?;
+    let changes =
+        [format!("OWNER TO {quoted}"), format!("SET {NEW_DATABASE} = 'empty'"), format!("RENAME TO {name}")];
+    session
+        .batch_execute(&changes.map(|change| format!("ALTER DATABASE \"{UNNAMED}\" {change}")).join("; "))
+        .await?;
+    Ok(true)
 }
 
 /// Tells the routers that they can distribute the rows of a new database, and open it.

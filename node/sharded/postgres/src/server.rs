@@ -8,12 +8,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quartet_supervise::Children;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process};
 use tokio::process::Command;
 use tokio::sync::watch;
 
 use crate::config;
 use crate::tools::Programs;
+
+/// The manager then gets as much CPU as 28 processes of PostgreSQL.
+const NICENESS: i32 = 15;
 
 /// A running server. It is killed when this is dropped.
 #[derive(Debug)]
@@ -52,6 +55,14 @@ impl Server {
         programs.set_user(&mut command);
         let mut child = children.spawn(&mut command)?;
         let process = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        // In its container, busy queries must leave the manager enough CPU to renew the lease. Elsewhere, a lower
+        // priority would also favor unrelated programs.
+        if process.is_some()
+            && getpid().is_init()
+            && let Err(error) = setpriority_process(process, NICENESS)
+        {
+            tracing::warn!(%error, "cannot lower the priority of PostgreSQL");
+        }
         let (sender, ended) = watch::channel(None);
         let children = children.clone();
         tokio::spawn(async move {

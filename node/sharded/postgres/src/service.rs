@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use quartet_client::database::{Drain, InstanceReport, InstanceState};
 use quartet_serve::body::{self, Body};
@@ -16,10 +16,27 @@ use quartet_serve::{Refusal, metrics, routes, token};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::reporter::Status;
+use crate::sql::Local;
+use crate::statistics::Statistics;
+
 #[derive(Clone)]
 pub(crate) struct ServiceState {
-    pub(crate) instance: watch::Receiver<InstanceReport>,
-    pub(crate) drain: Arc<watch::Sender<Option<Instant>>>,
+    instance: watch::Receiver<InstanceReport>,
+    drain: watch::Sender<Option<Instant>>,
+    status: watch::Receiver<Status>,
+    statistics: Arc<Statistics>,
+}
+
+impl ServiceState {
+    pub(crate) fn new(
+        instance: watch::Receiver<InstanceReport>,
+        drain: watch::Sender<Option<Instant>>,
+        status: watch::Receiver<Status>,
+        local: Local,
+    ) -> Self {
+        Self { instance, drain, status, statistics: Arc::new(Statistics::new(local)) }
+    }
 }
 
 /// The instance may become the primary again if the operator does not repeat its request within this time.
@@ -65,7 +82,10 @@ async fn drain(State(state): State<ServiceState>, body: Body) -> Result<Json<Val
 
 async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Refusal> {
     let instance = state.instance.borrow().clone();
+    let statistics = state.statistics.read().await;
     let mut registry = Registry::default();
+    let lease = Duration::from_millis(state.status.borrow().assignment.lease_ms).as_secs_f64();
+    registry.register("postgres_lease_seconds", "Length of the primary's lease", ConstGauge::new(lease));
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -88,5 +108,10 @@ async fn metrics_text(State(state): State<ServiceState>) -> Result<Response, Ref
     gauge("postgres_volume_size_bytes", "Size of the volume", instance.volume.size_bytes);
     gauge("postgres_volume_free_bytes", "Free space on the volume", instance.volume.free_bytes);
     gauge("postgres_volume_full", "1 if the volume has no room for more data", instance.volume.full.into());
-    metrics::answer(&[&registry])
+    gauge(
+        "postgres_statistics_up",
+        "1 if PostgreSQL has returned its statistics",
+        statistics.is_some().into(),
+    );
+    metrics::answer(&[&registry, &statistics.unwrap_or_default()])
 }

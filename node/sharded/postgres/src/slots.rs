@@ -21,6 +21,10 @@ const LIST: &str = "
            (SELECT redo_lsn - '0/0' FROM pg_control_checkpoint())::int8
     FROM pg_replication_slots WHERE slot_name ~ '^quartet_[0-9]{1,4}$'";
 
+/// On a former primary, nobody reads the slots of change streams.
+const DROP_LOGICAL: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+    WHERE slot_type = 'logical' AND NOT active AND pg_is_in_recovery()";
+
 /// Runs until the task is aborted. `own`: the ordinal of this instance.
 pub(crate) async fn keep(
     local: Local,
@@ -72,5 +76,6 @@ async fn update(session: &Session, mut missing: Vec<u32>, assignment: &Assignmen
         let create = format!("SELECT pg_create_physical_replication_slot('quartet_{ordinal}', true)");
         session.batch_execute(&create).await?;
     }
+    session.batch_execute(DROP_LOGICAL).await?;
     crate::moves::limit_slots(session).await
 }

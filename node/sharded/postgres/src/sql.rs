@@ -66,6 +66,8 @@ impl std::ops::Deref for Session {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a login at the instance's own server, which may be overloaded.
+pub(crate) const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes of managers need no synchronous standby, because the next primary repeats them. The other options undo
 /// parameters that are meant for applications.
@@ -87,7 +89,8 @@ fn has_transaction_timeout(version: &str) -> bool {
 
 impl Local {
     pub(crate) async fn connect(&self, database: &str) -> Result<Session, SqlError> {
-        connect(Config::new(), database, UnixStream::connect(socket(&self.run_dir, self.port))).await
+        connect(Config::new(), database, LOCAL_TIMEOUT, UnixStream::connect(socket(&self.run_dir, self.port)))
+            .await
     }
 
     /// Connects unless the session is still open.
@@ -110,17 +113,18 @@ pub(crate) async fn connect_to(
     let mut config = Config::new();
     config.password(password);
     let stream = async { Ok(security.connect_postgres(TcpStream::connect((host, port)).await?).await?.io) };
-    connect(config, "postgres", stream).await
+    connect(config, "postgres", CONNECT_TIMEOUT, stream).await
 }
 
 async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut config: Config,
     database: &str,
+    within: Duration,
     stream: impl Future<Output = io::Result<S>>,
 ) -> Result<Session, SqlError> {
     config.user(INTERNAL_USER).dbname(database).application_name("quartet").options(OPTIONS);
     let connecting = async { Ok::<_, SqlError>(config.connect_raw(stream.await?, NoTls).await?) };
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
+    let connecting = tokio::time::timeout(within, connecting);
     let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;
     let has_timeout = connection.parameter("server_version").is_some_and(has_transaction_timeout);
     let mut task = JoinSet::new();
@@ -129,7 +133,7 @@ async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         let _ = connection.await;
     });
     if has_timeout {
-        let set = tokio::time::timeout(CONNECT_TIMEOUT, client.batch_execute("SET transaction_timeout = 0"));
+        let set = tokio::time::timeout(within, client.batch_execute("SET transaction_timeout = 0"));
         set.await.map_err(|_| SqlError::Timeout)??;
     }
     Ok(Session { client, _task: task })

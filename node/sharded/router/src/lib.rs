@@ -5,6 +5,7 @@
 //! | module | |
 //! |---|---|
 //! | `backup`, `moves` | backups of all shards, and the points that they are restored to; moves to new shards |
+//! | `reachability` | checks that this router can serve clients |
 //! | `server`, `inputs` | accepts clients and starts the background work; reads the settings |
 //! | `session` | serves one client |
 //! | `recovery`, `deadlock`, `notifications` | work for all sessions: unfinished commits, deadlocks over shards, LISTEN |
@@ -12,6 +13,7 @@
 //! | `guard` | makes shards reject rows and code that do not belong there |
 //! | `commit`, `pool`, `broadcast` | two-phase commit and the gate; the connections of sessions; messages between routers |
 //! | `metrics`, `unprivileged` | metrics; roles that work on users' tables in place of the superuser |
+//! | `rights` | the logins of restricted users |
 //! | `shards` | the router's own connections |
 //! | `instance` | a connection to one PostgreSQL |
 //! | `topology`, `users`, `interrupts`, `pause`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
@@ -34,7 +36,9 @@ mod moves;
 mod notifications;
 mod pause;
 mod pool;
+mod reachability;
 mod recovery;
+mod rights;
 mod server;
 mod session;
 mod shards;

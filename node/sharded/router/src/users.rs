@@ -7,8 +7,9 @@ use std::sync::Mutex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
+use quartet_client::rights::{self, UserRights};
 use quartet_pgwire::{SqlError, SqlState};
-use quartet_supervise::files;
+use quartet_supervise::files::{self, FileError};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -39,6 +40,16 @@ impl Users {
             return None;
         }
         files::text(&self.folder.join(user)).ok().filter(|password| !password.is_empty())
+    }
+
+    /// The users who have other rights than an owner.
+    pub(crate) fn rights(&self) -> Result<UserRights, SqlError> {
+        match files::json(&self.folder.join(rights::FILE)) {
+            Err(FileError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                Ok(UserRights::new())
+            }
+            read => read.map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string())),
+        }
     }
 
     fn verifier(&self, password: &str) -> Option<Verifier> {

@@ -14,8 +14,6 @@ use reqwest::Method;
 use crate::message::{Answer, Assignment, Outcome, Overview, Report};
 use crate::moves::{MoveCommand, Moves};
 
-/// After this time without a response, the request is also sent to the next member.
-const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +63,8 @@ impl TopologyClient {
 
     /// Safe to retry.
     pub async fn report(&self, access: &Access, report: &Report) -> Result<Assignment, TopologyError> {
-        let (member, body) = self.request(access, "report", report.encode_to_vec().into()).await?;
+        let timeout = TIMEOUT.max(Duration::from_millis(report.timeout_ms() / 2));
+        let (member, body) = self.request(access, "report", report.encode_to_vec().into(), timeout).await?;
         match Answer::decode(body).map(|answer| answer.outcome) {
             Ok(Some(Outcome::Assignment(mut assignment))) => {
                 if let Some(primary) = &mut assignment.primary {
@@ -83,7 +82,7 @@ impl TopologyClient {
     /// Safe to retry. Returns the state after the command.
     pub async fn drive(&self, access: &Access, command: &MoveCommand) -> Result<Moves, TopologyError> {
         let (member, body) =
-            self.request(access, "move", serde_json::json!(command).to_string().into()).await?;
+            self.request(access, "move", serde_json::json!(command).to_string().into(), TIMEOUT).await?;
         match Answer::decode(body).map(|answer| answer.outcome) {
             Ok(Some(Outcome::Moves(text))) => {
                 Moves::parse(&text).map_err(|_| TopologyError::Unreadable { member })
@@ -96,7 +95,7 @@ impl TopologyClient {
     }
 
     pub async fn overview(&self, access: &Access) -> Result<Overview, TopologyError> {
-        let (member, body) = self.request(access, "overview", Bytes::new()).await?;
+        let (member, body) = self.request(access, "overview", Bytes::new(), TIMEOUT).await?;
         let mut overview = Overview::decode(body).map_err(|_| TopologyError::Unreadable { member })?;
         for instance in overview.shards.values_mut().flat_map(|shard| &mut shard.instances) {
             instance.report.address = namespace::local(&instance.report.address).into_owned();
@@ -104,12 +103,27 @@ impl TopologyClient {
         Ok(overview)
     }
 
-    /// Returns the first successful response of any member.
+    /// Whether all members support [`Report::lease_ms`]. None if that depends on a member that does not answer.
+    pub async fn supports_lease_lengths(&self, access: &Access) -> Option<bool> {
+        let mut all = (!access.members.is_empty()).then_some(true);
+        for member in &access.members {
+            match self.request_from(member, &access.token, "lease-lengths", Bytes::new(), 5 * TIMEOUT).await {
+                Ok(_) => {}
+                Err(TopologyError::Refused { status: 404, .. }) => return Some(false),
+                Err(_) => all = None,
+            }
+        }
+        all
+    }
+
+    /// Returns the first successful response of any member. After an eighth of the timeout without a response, the
+    /// request is also sent to the next member.
     async fn request(
         &self,
         access: &Access,
         path: &str,
         body: Bytes,
+        timeout: Duration,
     ) -> Result<(String, Bytes), TopologyError> {
         let count = access.members.len();
         let first = self.first.load(Ordering::Relaxed);
@@ -118,11 +132,12 @@ impl TopologyClient {
         for turn in 0..=count {
             let wait = if turn < count {
                 let number = (first + turn) % count;
-                let answer = self.request_from(&access.members[number], &access.token, path, body.clone());
+                let answer =
+                    self.request_from(&access.members[number], &access.token, path, body.clone(), timeout);
                 asked.push(async move { (number, answer.await) });
-                NEXT_MEMBER_AFTER
+                timeout / 8
             } else {
-                TIMEOUT
+                timeout
             };
             let until = tokio::time::Instant::now() + wait;
             while let Ok(Some((number, answer))) = tokio::time::timeout_at(until, asked.next()).await {
@@ -144,12 +159,14 @@ impl TopologyClient {
         token: &str,
         path: &str,
         body: Bytes,
+        timeout: Duration,
     ) -> Result<Bytes, TopologyError> {
         let no_response = |source| TopologyError::NoAnswer { member: member.to_owned(), source };
         let request = self
             .http
             .request(Method::POST, &format!("{member}/topology/{path}"))
             .bearer_auth(token)
+            .timeout(timeout)
             .body(body);
         let answer = request.send().await.map_err(no_response)?;
         let status = answer.status();

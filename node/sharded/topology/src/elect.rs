@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::message::{Id, Instance, Role, Shard};
 
-/// An instance that has not reported for longer counts as down.
-pub(crate) const REPORT_TIMEOUT_MS: u64 = 2000;
+/// A healthy primary is handed over only to a standby that has streamed within this time.
+const STREAMED_WITHIN_MS: u64 = 2000;
 /// How long to wait for reports of the current term, to find the instance with the most data.
 const REPORT_WAIT_MS: u64 = 1000;
 /// How long a standby may take to receive the last WAL of a primary that was shut down.
@@ -65,7 +65,7 @@ pub(crate) fn successor(shard: &Shard, now: u64) -> Option<Id> {
         return best_standby(shard, now).ok();
     }
     let near = |instance: &&Instance| {
-        instance.streamed + REPORT_TIMEOUT_MS >= now
+        instance.streamed + STREAMED_WITHIN_MS >= now
             && !instance.report.leaving
             && instance.report.received + HANDOVER_BYTES >= holder.report.received
     };
@@ -155,7 +155,7 @@ pub(crate) fn rank(instance: &Instance) -> (u32, u64, bool) {
 }
 
 pub(crate) fn is_reporting(instance: &Instance, now: u64) -> bool {
-    instance.reported_at + REPORT_TIMEOUT_MS >= now
+    instance.reported_at + instance.report.timeout_ms() >= now
 }
 
 /// Whether it has reported in this term. Before that, a previous primary may have confirmed more writes.

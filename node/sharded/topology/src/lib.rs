@@ -8,6 +8,7 @@
 //! | [`message`] | reports, assignments, and the state in snapshots |
 //! | [`machine`] | the replicated state machine |
 //! | `elect` | chooses the next primary |
+//! | [`lease`] | the length of leases, which grows under load |
 //! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
 //! | [`moves`] | which generation of shards serves, and the steps to the next |
@@ -21,6 +22,7 @@ pub mod client;
 mod elect;
 mod follow;
 mod lag;
+pub mod lease;
 pub mod machine;
 pub mod message;
 mod metrics;
@@ -35,10 +37,10 @@ pub mod view;
 
 pub use follow::{Seen, follow, follow_all, follow_with};
 pub use metrics::MoreMetrics;
-pub use probes::{serve_probes, serve_probes_with};
+pub use probes::{serve_admin, serve_probes, serve_probes_with};
 pub use service::{start, start_with, start_with_routes};
 
-/// How long an instance remains the primary without renewing its lease.
+/// How long an instance remains the primary without renewing its lease, unless it asks for another length.
 ///
 /// A crashed primary is replaced after this time. Longer than a leader election, to survive the loss of a router.
 pub const LEASE_MS: u64 = 2200;

@@ -26,7 +26,7 @@ const GENERATIONS_MAX: u32 = 100_000;
 pub const INSTANCES_MAX: u32 = 16;
 pub const ERROR_BYTES_MAX: usize = 600;
 const ADDRESS_BYTES_MAX: usize = 300;
-/// If a primary accepts no connections for this time, a standby replaces it, if possible.
+/// If a primary accepts no connections for this time and for two leases, a standby replaces it, if possible.
 const START_TIMEOUT_MS: u64 = 10_000;
 /// A removed instance is forgotten if it has not reported for this time.
 const FORGET_AFTER_MS: u64 = 60_000;
@@ -228,7 +228,7 @@ impl Shard {
             self.lease_until = now;
             return;
         }
-        (self.lease_until, self.renewed) = (now + LEASE_MS, now);
+        (self.lease_until, self.renewed) = (self.lease_until.max(now + report.granted_ms()), now);
         if self.system == 0 {
             self.system = report.system;
         }
@@ -262,7 +262,7 @@ impl Shard {
             && let Ok(next) = elect::next_primary(self, now)
         {
             self.holder = Some(next);
-            self.lease_until = now + LEASE_MS;
+            self.lease_until = now + self.instance(next).map_or(LEASE_MS, |it| it.report.granted_ms());
         }
         let (expected, holder, last) = (self.expected, self.holder, self.last);
         self.instances.retain(|ordinal, instance| {
@@ -304,7 +304,7 @@ impl Shard {
     fn memory(&self) -> Memory {
         let Self { epoch, term, system, .. } = *self;
         let last = self.holder.filter(|_| self.assigned_at > 0).map(|id| Leadership { epoch, term, id });
-        Memory { epoch, system, last }
+        Memory { epoch, system, last, longest_lease_ms: self.longest_lease_ms() }
     }
 
     /// The primary, as the standby `id` needs to know it.
@@ -344,7 +344,8 @@ impl Shard {
             // It has lost its data since it was chosen, unless the shard never had any.
             return if self.system == 0 { Duty::Found } else { Duty::Yield };
         }
-        let slow = self.assigned_at > 0 && now >= self.assigned_at.max(self.served) + START_TIMEOUT_MS;
+        let timeout = START_TIMEOUT_MS.max(2 * report.granted_ms());
+        let slow = self.assigned_at > 0 && now >= self.assigned_at.max(self.served) + timeout;
         if (report.leaving || slow) && self.assigned_at > 0 && elect::successor(self, now).is_some() {
             if !report.leaving {
                 self.failed = Some(report.id);

@@ -125,6 +125,9 @@ pub struct Report {
     /// Random, added by the router that receives the report. 0 in logs of version 0.1.
     #[prost(fixed32, tag = "27")]
     pub nonce: u32,
+    /// The length of the lease that the manager asks for; 0 for the default. See [`crate::lease`].
+    #[prost(uint64, tag = "28")]
+    pub lease_ms: u64,
 }
 
 /// The part of a shard's state that every instance saves, in case the routers lose theirs.
@@ -136,6 +139,10 @@ pub struct Memory {
     pub system: u64,
     #[prost(message, optional, tag = "3")]
     pub last: Option<Leadership>,
+    /// The longest lease that an instance of the shard may have asked for. It never decreases.
+    #[prost(uint64, tag = "4")]
+    #[serde(default)]
+    pub longest_lease_ms: u64,
 }
 
 /// An instance was assigned to lead. Later ones compare as greater.

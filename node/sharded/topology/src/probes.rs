@@ -6,8 +6,10 @@ use std::sync::Arc;
 use axum::{Router, routing::get};
 use prometheus_client::registry::Registry;
 use quartet_serve::{
+    access::OperatorPort,
     metrics, routes,
     server::{Bounded, ListenError, OPERATORS_CONNECTIONS_MAX, Server},
+    token,
 };
 
 use crate::MoreMetrics;
@@ -30,6 +32,12 @@ pub async fn serve_probes_with(address: SocketAddr, register: MoreMetrics) -> Re
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(|| async { "ready\n" }));
     Ok(Server::start(listener, routes::only(probes)))
+}
+
+/// Serves these routes to the operator, who must send the token.
+pub fn serve_admin(port: OperatorPort, routes: Router) -> Server {
+    let routes = token::required(routes, port.token_file.clone());
+    port.serve(routes)
 }
 
 #[cfg(test)]

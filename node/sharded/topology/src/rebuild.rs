@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use crate::LEASE_MS;
 use crate::elect::{has_current_report, instance_list, rank};
+use crate::lease::GROWN_MAX_MS;
 use crate::message::{Assignment, Instance, Leadership, Memory, Report, Shard};
 
 impl Memory {
@@ -28,7 +29,8 @@ impl Memory {
         // Its first data is the proof that another instance has led since.
         let last = self.last.max(told.last.filter(|_| system != 0 || self.last.is_some()));
         let system = if told.system == 0 { self.system } else { told.system };
-        (told.epoch >= self.epoch).then_some(Self { epoch: told.epoch, system, last })
+        let longest_lease_ms = self.longest_lease_ms.max(told.longest_lease_ms);
+        (told.epoch >= self.epoch).then_some(Self { epoch: told.epoch, system, last, longest_lease_ms })
     }
 }
 
@@ -112,9 +114,13 @@ impl Shard {
         };
         let with_data = |id| self.instance(id).filter(is_current).filter(|it| it.report.system != 0);
         // Until then, another instance may still have a lease of the old topology.
-        let expired = || (now > self.opened + LEASE_MS).then_some(()).ok_or("waiting for old leases to end");
+        let longest = self.longest_lease_ms();
+        let expired = |at_least: u64| {
+            (now > self.opened + longest.max(at_least)).then_some(()).ok_or("waiting for old leases to end")
+        };
         if let Some(forced) = self.forced.and_then(with_data) {
-            expired()?;
+            // The lease of a missing instance may have grown since the others last heard of it.
+            expired(if longest == 0 { LEASE_MS } else { GROWN_MAX_MS })?;
             return Ok(&forced.report);
         }
         let is_silent = |ordinal: &u32| self.instances.get(ordinal).is_none_or(|it| !is_current(&it));
@@ -135,7 +141,7 @@ impl Shard {
         let found = last.and_then(|last| with_data(last.id));
         let problem = match (found, last) {
             (Some(found), _) if blank.is_empty() => {
-                expired()?;
+                expired(LEASE_MS)?;
                 return Ok(&found.report);
             }
             (None, Some(last)) => {

@@ -3,6 +3,7 @@
 //! | request | | allowed for |
 //! |---|---|---|
 //! | `POST /topology/report` | `message::Report` → `message::Answer` | managers, with the token |
+//! | `POST /topology/lease-lengths` | succeeds if this member supports `Report::lease_ms` | managers, with the token |
 //! | `POST /topology/overview` | → `message::Overview` | routers, with the token |
 //! | `POST /topology/move` | `moves::MoveCommand` → `message::Answer` | routers, with the token |
 //! | `POST /topology/accept-loss` | `{"shard", "ordinal"}` | administrators, with the token |
@@ -29,7 +30,6 @@ use quartet_serve::{Refusal, token};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::elect::REPORT_TIMEOUT_MS;
 use crate::machine::Topology;
 use crate::message::{
     AcceptLoss, Answer, Command, InstanceOverview, Kind, Outcome, Overview, Report, Role as ServerRole,
@@ -99,6 +99,7 @@ impl Role for Service {
     fn routes(self: Arc<Self>) -> Router {
         let inside = Router::new()
             .route("/topology/report", post(report))
+            .route("/topology/lease-lengths", post(|| async { Json(json!({})) }))
             .route("/topology/overview", post(overview))
             .route("/topology/move", post(drive))
             .route("/topology/accept-loss", post(accept_loss))
@@ -176,8 +177,12 @@ async fn describe(State(service): State<Arc<Service>>) -> Result<Json<TopologyBo
 
 impl Service {
     async fn execute(&self, kind: Kind) -> Result<Answer, Refusal> {
+        let timeout = match &kind {
+            Kind::Report(report) => TIMEOUT.max(Duration::from_millis(report.timeout_ms() / 3)),
+            Kind::AcceptLoss(_) | Kind::Move(_) => TIMEOUT,
+        };
         let command = Command { kind: Some(kind) }.encode_to_vec().into();
-        let answer = self.shell.execute(GROUP, command, None, TIMEOUT).await.map_err(refusal)?;
+        let answer = self.shell.execute(GROUP, command, None, timeout).await.map_err(refusal)?;
         Answer::decode(answer).map_err(|_| invalid_response())
     }
 
@@ -208,7 +213,7 @@ fn shard(number: u32, overview: &ShardOverview) -> Shard {
 
 fn instance(overview: &InstanceOverview, primary: Option<u32>) -> Instance {
     let report = &overview.report;
-    let gone = overview.heard_ms_ago > REPORT_TIMEOUT_MS;
+    let gone = overview.heard_ms_ago > report.timeout_ms();
     Instance {
         ordinal: report.id.ordinal,
         address: report.address.clone(),

@@ -7,9 +7,10 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use base64::Engine;
-use quartet_client::database::{self, INTERNAL_USER, Mode, VERSIONS};
+use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode, VERSIONS};
 use quartet_client::moves::Layout;
 use quartet_client::parameters;
+use quartet_client::rights::{self, Level, Rights, UserRights};
 use quartet_client::sharding::{self, Reads, Source, Table};
 use quartet_input::choice::any_case;
 use quartet_input::text::{self, in_url};
@@ -41,6 +42,7 @@ pub(in crate::dev) struct Spec {
     pub(in crate::dev) shards: u16,
     replicas_per_shard: u16,
     replication: Replication,
+    failover: Option<Failover>,
     databases: Vec<database::Database>,
     sharding: Vec<Table>,
     reference_tables: Vec<String>,
@@ -72,6 +74,7 @@ impl Default for Spec {
             shards: 2,
             replicas_per_shard: 1,
             replication: Replication::default(),
+            failover: None,
             databases: Vec::new(),
             sharding: Vec::new(),
             reference_tables: Vec::new(),
@@ -100,6 +103,12 @@ struct ReadsSpec {
     read_your_writes: bool,
 }
 
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Failover {
+    lease_duration: Option<Time>,
+}
+
 /// A duration such as `5s`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
@@ -120,6 +129,10 @@ impl TryFrom<String> for Time {
 struct User {
     name: String,
     database: Option<String>,
+    #[serde(default, deserialize_with = "any_case")]
+    access: Level,
+    #[serde(default)]
+    replication: bool,
     password_secret_ref: Option<SecretKey>,
     /// The password from the Secret.
     #[serde(skip)]
@@ -228,7 +241,7 @@ impl Spec {
 
     /// User, password and database.
     pub(in crate::dev) fn first_login(&self) -> Option<(String, String, String)> {
-        let user = self.users.first()?;
+        let user = self.owners().next().or(self.users.first())?;
         Some((user.name.clone(), user.password.clone(), user.database().to_owned()))
     }
 
@@ -238,7 +251,7 @@ impl Spec {
             shards: self.shards,
             topology: Vec::new(),
             routers: 1,
-            users: self.users.iter().map(|user| user.name.clone()).collect(),
+            users: self.owners().map(|user| user.name.clone()).collect(),
             tables: self.sharding.clone(),
             reference_tables: self.reference_tables.clone(),
             reads: Reads {
@@ -256,6 +269,9 @@ impl Spec {
             database: user.database.clone(),
             reads_only: false,
         };
+        let lease = self
+            .failover
+            .and_then(|it| Some((LEASE_PARAMETER.to_owned(), it.lease_duration?.ms.to_string())));
         let settings = database::Settings {
             name: self.name.clone(),
             instances: self.instances().into(),
@@ -263,18 +279,41 @@ impl Spec {
             apply_delay_ms: self.apply_delay_ms(),
             topology: access.members.clone(),
             databases: self.databases.clone(),
-            users: self.users.iter().map(user).collect(),
-            parameters: parameters::read(&self.parameters).unwrap_or_default(),
+            users: self.owners().map(user).collect(),
+            parameters: parameters::read(&self.parameters)
+                .unwrap_or_default()
+                .into_iter()
+                .chain(lease)
+                .collect(),
         };
         let passwords = self.users.iter().map(|user| (user.name.clone(), user.password.clone()));
         // Only used within this process.
         let internal = (INTERNAL_USER.to_owned(), access.token.clone());
-        Inputs { settings, passwords: passwords.chain([internal]).collect(), token: access.token.clone() }
+        Inputs {
+            settings,
+            passwords: passwords.chain([internal]).collect(),
+            token: access.token.clone(),
+            rights: self.rights(),
+        }
+    }
+
+    fn owners(&self) -> impl Iterator<Item = &User> {
+        self.users.iter().filter(|user| user.access == Level::Owner)
+    }
+
+    fn rights(&self) -> UserRights {
+        let all = self.users.iter().map(|user| {
+            let User { access, replication, .. } = *user;
+            (user.name.clone(), Rights { database: user.database().to_owned(), access, replication })
+        });
+        all.filter(|(_, rights)| rights.are_special()).collect()
     }
 
     pub(super) fn write_passwords(&self, folder: &Path) -> anyhow::Result<()> {
         let failed = || format!("cannot write passwords into {}", folder.display());
         std::fs::create_dir_all(folder).with_context(failed)?;
+        std::fs::write(folder.join(rights::FILE), serde_json::to_vec(&self.rights())?)
+            .with_context(failed)?;
         self.users
             .iter()
             .try_for_each(|user| std::fs::write(folder.join(&user.name), &user.password).with_context(failed))

@@ -4,6 +4,8 @@
 mod faults;
 mod operator;
 mod oracle;
+#[cfg(feature = "long")]
+mod users;
 
 use quartet_client::moves::Phase;
 use quartet_test_support::{sized, until};

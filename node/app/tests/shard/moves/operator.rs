@@ -81,7 +81,7 @@ impl<'a> Move<'a> {
             set(self.cluster, &json!({"next": null}));
         }
         self.cluster.streaming().await;
-        let traces = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication \
+        let traces = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'move' \
             UNION ALL SELECT subname FROM pg_subscription UNION ALL SELECT rolname FROM pg_roles WHERE rolname ~ 'move' \
             UNION ALL SELECT tgname FROM pg_trigger WHERE tgname ~ 'move' UNION ALL SELECT evtname FROM pg_event_trigger WHERE evtname ~ 'move'";
         for instance in self.cluster.shards.iter().flatten() {

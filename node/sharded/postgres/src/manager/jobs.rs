@@ -14,7 +14,7 @@ use crate::inputs::Inputs;
 use crate::reporter::Status;
 use crate::space::Pressure;
 use crate::sql::{Local, SqlError};
-use crate::{passwords, schema};
+use crate::{passwords, rights, schema};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -34,6 +34,7 @@ pub(super) struct Jobs {
     /// The last revision that covers all writes.
     pub(super) synced: u64,
     passwords: JoinSet<()>,
+    privileges: JoinSet<()>,
     problems: JoinSet<()>,
     /// The result of `problems`.
     pub(super) problem: watch::Sender<Option<String>>,
@@ -64,6 +65,11 @@ impl Manager {
         keep_running(&mut self.jobs.problems, "cannot read the problems of tables", || {
             schema::follow_problems(local.clone(), self.jobs.problem.clone())
         });
+        if let Some(applied) = &self.jobs.applied {
+            keep_running(&mut self.jobs.privileges, "cannot grant privileges", || {
+                rights::keep(local.clone(), applied.clone())
+            });
+        }
         if self.space.pressure() == Pressure::None {
             (self.jobs.measure, self.jobs.reusable) = Default::default();
         } else {
@@ -98,6 +104,7 @@ impl Manager {
         let inputs = self.parts.inputs.borrow().clone();
         if self.jobs.schema.is_empty() && self.jobs.applied.as_ref() != Some(&inputs) {
             let (local, again) = (self.parts.local.clone(), self.jobs.schema_error.is_some());
+            (self.jobs.applied, self.jobs.privileges) = (None, JoinSet::new());
             let shard = self.parts.options.shard;
             self.jobs.schema.spawn(async move {
                 crate::moves::until_open(&local, shard).await;

@@ -41,7 +41,7 @@ impl Incoming {
         Ok(self.frames.lock().await.next().await?.inspect(|frame| self.note(frame)))
     }
 
-    pub(super) fn buffered(&self) -> io::Result<Option<Frame>> {
+    pub(crate) fn buffered(&self) -> io::Result<Option<Frame>> {
         Ok(self.frames.try_lock().map_or(Ok(None), |mut it| it.buffered())?.inspect(|frame| self.note(frame)))
     }
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{Instance, QueryError};
 use crate::interrupts::Interrupts;
-use crate::topology::{Target, Topology};
+use crate::topology::{Role, Target, Topology};
 
 /// A host that is down does not respond at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,15 +56,28 @@ impl Instance {
     ) -> Result<Self, QueryError> {
         let late =
             |_| io::Error::new(io::ErrorKind::TimedOut, format!("{} does not respond", target.address));
-        timeout(CONNECT_TIMEOUT, Self::log_in(target, topology, credentials)).await.map_err(late)?
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&target.address)).await.map_err(late)??;
+        // An overloaded primary needs long for a login, and no other instance can serve in its place.
+        let is_primary = target.role == Role::Primary;
+        let limit = if is_primary { CONNECT_TIMEOUT.max(3 * topology.patience) } else { CONNECT_TIMEOUT };
+        let instance = tokio::select! {
+            biased;
+            instance = timeout(limit, Box::pin(Self::log_in(stream, target, topology, credentials))) => instance.map_err(late)??,
+            lost = topology.until_lost(target, super::WATCH_INTERVAL) => return Err(lost.into()),
+        };
+        // A primary can release a long lease and become a replica before this router hears of it.
+        if is_primary && instance.parameters.iter().any(|(name, it)| name == "in_hot_standby" && it == "on") {
+            return Err(io::Error::other(format!("{} is a replica", target.address)).into());
+        }
+        Ok(instance)
     }
 
     async fn log_in(
+        stream: TcpStream,
         target: &Target,
         topology: &Topology,
         credentials: &Credentials,
     ) -> Result<Self, QueryError> {
-        let stream = TcpStream::connect(&target.address).await?;
         keep_alive(&stream)?;
         let stream = topology.security.connect_postgres(stream).await?;
         let (peer, (reader, writer)) = (stream.peer, stream.split());

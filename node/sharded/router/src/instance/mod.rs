@@ -184,7 +184,8 @@ impl Instance {
         }
     }
 
-    async fn next(&mut self) -> io::Result<Frame> {
+    /// The next message of any kind.
+    pub(crate) async fn next(&mut self) -> io::Result<Frame> {
         let frame = self.receive().await;
         self.broken |= frame.is_err();
         frame

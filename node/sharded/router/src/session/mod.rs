@@ -3,6 +3,7 @@
 //! | part | has |
 //! |---|---|
 //! | `protocol` | the client's messages, prepared statements and portals |
+//! | `replication` | the relay for change streams, which need none of the next three parts |
 //! | `execute` | one file for each way to run a plan. It keeps nothing between requests |
 //! | `transaction` | the shards of the open transaction, savepoints, cursors and LISTEN |
 //! | `connections` | the connections from the pool, and the settings that they must have |
@@ -15,6 +16,7 @@ mod context;
 mod execute;
 mod filter;
 mod protocol;
+mod replication;
 mod shared;
 mod transaction;
 

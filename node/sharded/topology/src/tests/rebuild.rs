@@ -7,7 +7,7 @@ use crate::message::{AcceptLoss, Assignment, Duty, Kind, Leadership, Memory, Out
 /// An instance that remembers the primary `ordinal` of `term`.
 fn knowing(mut manager: Manager, term: u64, ordinal: u32) -> Manager {
     let last = Some(Leadership { epoch: 0, term, id: Manager::empty(ordinal).0.id });
-    manager.0.memory = Some(Memory { epoch: 0, system: SYSTEM, last });
+    manager.0.memory = Some(Memory { epoch: 0, system: SYSTEM, last, ..Memory::default() });
     manager
 }
 
@@ -50,7 +50,7 @@ fn older_managers_continue_with_the_last_primary_and_never_with_an_earlier_one()
 #[test]
 fn a_volume_of_another_database_ends_no_lease_and_keeps_its_memory() {
     let (mut fixture, primary, mut foreign) = pair(false);
-    let memory = Some(Memory { epoch: 1 << 40, system: 5, last: None });
+    let memory = Some(Memory { epoch: 1 << 40, system: 5, ..Memory::default() });
     (foreign.0.system, foreign.0.memory) = (5, memory);
     let mut managers = [primary, foreign];
     let [primary, foreign] = rebuilt(&mut managers, &mut fixture);

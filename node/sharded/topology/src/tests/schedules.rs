@@ -29,6 +29,7 @@ struct Simulation {
     random: Rng,
     instances: Vec<Instance>,
     sync: bool,
+    varies_leases: bool,
     next_write: u64,
     acknowledged: Vec<u64>,
     promotions: u64,
@@ -41,6 +42,8 @@ struct Simulation {
     astray: u8,
     /// The term of the last promotion, and the instance.
     promoted: (u64, usize),
+    /// The last primary, and the latest end of its lease that any answer has stated.
+    trusted: (usize, u64),
 }
 
 impl Simulation {
@@ -50,6 +53,7 @@ impl Simulation {
             random: Rng::with_seed(seed),
             instances: Vec::new(),
             sync,
+            varies_leases: !seed.is_multiple_of(3),
             next_write: 0,
             acknowledged: Vec::new(),
             promotions: 0,
@@ -58,6 +62,7 @@ impl Simulation {
             former: None,
             astray: 0,
             promoted: (0, 0),
+            trusted: (0, 0),
         };
         for ordinal in 0..count {
             let instance = simulation.empty(ordinal, count);
@@ -98,6 +103,12 @@ impl Simulation {
                 self.write(n);
             }
         }
+        let primary = self.instances.iter().position(|it| it.alive && it.report.role() == Role::Primary);
+        if let Some(n) = primary {
+            let (holder, until) = self.trusted;
+            assert!(holder == n || until <= self.now, "a router may still write to {holder} at {}", self.now);
+            self.trusted = (n, until.max(self.instances[n].lease_until));
+        }
         let leads = |instance: &&Instance| instance.alive && instance.report.role() == Role::Primary;
         assert!(self.instances.iter().filter(leads).count() <= 1, "two primaries at {}", self.now);
     }
@@ -118,6 +129,15 @@ impl Simulation {
 
     fn fault(&mut self) {
         let n = self.random.usize(..self.instances.len());
+        if self.varies_leases && self.random.u8(..100) == 0 {
+            let report = &mut self.instances[n].report;
+            // 0 is what an older manager sends.
+            report.lease_ms = [0, 2000, 4400, 6000][self.random.usize(..4)];
+            // Otherwise the volume has not saved the length yet.
+            if let Some(memory) = report.memory.as_mut().filter(|_| self.random.bool()) {
+                memory.longest_lease_ms = memory.longest_lease_ms.max(report.lease_ms);
+            }
+        }
         if self.random.u8(..60) == 0 {
             self.instances[n].cut = !self.instances[n].cut;
         }
@@ -202,6 +222,7 @@ impl Simulation {
             Duty::Yield => {
                 instance.report.set_role(Role::Stopped);
                 (instance.report.released, instance.lease_until) = (true, 0);
+                self.trusted.1 = 0;
             }
             Duty::Follow | Duty::Wait => {
                 if instance.report.role() == Role::Primary {

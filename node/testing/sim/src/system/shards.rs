@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use quartet_topology::message::{
-    Answer, Assignment, Command, Duty, Id, Kind, Outcome, Overview, Report, Role,
+    Answer, Assignment, Command, Duty, Id, Kind, Memory, Outcome, Overview, Report, Role,
 };
 
 use super::postgres::{Instance, Record, lease_end};
@@ -88,6 +88,10 @@ impl Shard {
         let instance = &mut self.instances[at];
         if step.fault(if primary == Some(at) { 15 } else { 4 }) {
             instance.crash(step.later(6_000_000));
+        } else if step.fault(20) {
+            let lease_ms = step.rng.between(2000, 4400);
+            let memory = Memory { longest_lease_ms: lease_ms, ..Memory::default() };
+            (instance.report.lease_ms, instance.report.memory) = (lease_ms, Some(memory));
         } else if step.fault(6) {
             instance.cut_until = step.later(5_000_000);
         } else if primary == Some(at) && step.fault(10) {

@@ -335,9 +335,9 @@ impl Connections {
 /// As on one server, a session outlives a change of its password.
 async fn log_in(context: &Context, target: &Target, login: &Credentials) -> Result<Instance, QueryError> {
     let shards = &context.router.shards;
-    let connected = Instance::connect(target, &shards.topology, login).await;
+    let connected = crate::rights::connect(shards, target, login).await;
     let is_wrong = connected.as_ref().is_err_and(|error| error.code() == SqlState::INVALID_PASSWORD);
     let current = is_wrong.then(|| shards.users.password(&login.user)).flatten();
     let Some(password) = current.filter(|it| *it != login.password) else { return connected };
-    Instance::connect(target, &shards.topology, &Credentials { password, ..login.clone() }).await
+    crate::rights::connect(shards, target, &Credentials { password, ..login.clone() }).await
 }

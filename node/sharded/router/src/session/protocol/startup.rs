@@ -20,18 +20,20 @@ use crate::session::client::Client;
 use crate::session::connections::Access;
 use crate::session::connections::settings::APPLICATION_NAME;
 use crate::session::context::Context;
+use crate::session::replication;
 use crate::session::shared::Shared;
 use crate::session::transaction::Transaction;
 use crate::shards::RETRY_INTERVAL;
 use crate::users::Login;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
+const ACCESS: &str = "quartet.access";
 const PROTOCOL: u32 = 3;
 const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
 
-/// Returns `None` after a cancel request or if the client was rejected.
+/// Returns `None` after a cancel request or a change stream, or if the client was rejected.
 pub(super) async fn start_session(
     router: Arc<Shared>,
     stream: TcpStream,
@@ -64,6 +66,12 @@ pub(super) async fn start_session(
     credentials.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let context =
         Arc::new(Context { handle: router.sessions.register(), router, direct, credentials, database });
+    if replication::mode(&context.credentials).is_some() {
+        return match Box::pin(replication::serve(&context, &mut client)).await {
+            Ok(()) => Ok(None),
+            Err(error) => client.refuse(error).await,
+        };
+    }
     let mut session = Session {
         transaction: Transaction::new(context.clone(), application_name),
         context,
@@ -139,16 +147,13 @@ impl Client {
                 "no PostgreSQL user name specified in startup packet",
             );
         };
-        let replicates = |(name, value): &(String, String)| {
-            name == "replication" && !matches!(&value[..], "false" | "off" | "no" | "0")
-        };
-        if options.iter().any(replicates) {
-            return refused(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                "replication connections are not supported by the router",
-            );
-        }
-        let password = self.authenticate(router, &user).await?;
+        let rights = router.shards.users.rights()?.remove(&user);
+        // The directory also contains the passwords of internal users.
+        let listed = rights.is_some() || router.shards.settings.borrow().users.contains(&user);
+        let password = self.authenticate(router, &user, listed).await?;
+        // Sessions share connections only if their options are equal. So this one gets none with earlier rights.
+        options.retain(|(name, _)| name != ACCESS);
+        options.extend(rights.map(|it| (ACCESS.to_owned(), it.access.role(&it.database))));
         Ok(Some(Credentials { user, password, options }))
     }
 
@@ -204,7 +209,12 @@ impl Client {
     }
 
     /// Authenticates the client and returns its password, which the router needs for the instances.
-    async fn authenticate(&mut self, router: &Shared, user: &str) -> Result<String, QueryError> {
+    async fn authenticate(
+        &mut self,
+        router: &Shared,
+        user: &str,
+        listed: bool,
+    ) -> Result<String, QueryError> {
         Backend::Authentication.write_with(&mut self.out, |out| {
             out.put_u32(authentication::SASL);
             put_text(out, "SCRAM-SHA-256");
@@ -217,8 +227,6 @@ impl Client {
             return Err(SqlError::fatal(SqlState::PROTOCOL_VIOLATION, why).into());
         }
         let message = first.value()?.unwrap_or_default();
-        // Only users listed in the settings, because the directory may also contain passwords of internal users.
-        let listed = router.shards.settings.borrow().users.iter().any(|listed| listed == user);
         let password = router.shards.users.password(user).filter(|_| listed);
         let (login, challenge) =
             Login::start(&router.shards.users, user, password.as_deref(), &text(&message)?)?;

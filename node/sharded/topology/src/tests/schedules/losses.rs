@@ -64,12 +64,12 @@ fn a_lost_topology_is_rebuilt_without_two_primaries_or_the_loss_of_synced_writes
                 simulation.astray = simulation.random.u8(..) & simulation.random.u8(..);
                 (0..150).for_each(|_| simulation.step(true));
             }
-            simulation.heal(150);
+            simulation.heal(300);
             if simulation.choose() {
                 assert!(simulation.incarnations > volumes, "no volume of an instance was lost");
                 choices += 1;
             }
-            simulation.heal(150);
+            simulation.heal(450);
             simulation.accepts_writes(seed);
             losses += 1;
         }

@@ -1,0 +1,95 @@
+//! Change streams: a consumer gets every change, or an error.
+
+#[cfg(feature = "long")]
+mod long;
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use quartet_client::rights::Level::{Owner, ReadOnly};
+use quartet_test_support::{Server, until, until_true};
+
+use super::cluster::{Cluster, Layout};
+use super::elections::{insert, switch_over};
+use super::users::{session, set_levels};
+
+const GAP: &str = "cannot continue without a gap";
+
+fn login(cluster: &Cluster) -> String {
+    format!("host=127.0.0.1 port={} user=cdc password=secret dbname=app", cluster.ports()[0])
+}
+
+/// The output, or the error.
+fn psql(login: &str, command: &str) -> Result<String, String> {
+    let output = Command::new("psql").args(["-XAt", "-d", login, "-c", command]).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn replicate(cluster: &Cluster, command: &str) -> Result<String, String> {
+    psql(&format!("{} replication=database", login(cluster)), command)
+}
+
+pub(super) async fn create_slot(cluster: &Cluster, name: &str) {
+    session(cluster, "cdc").await;
+    replicate(cluster, &format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput")).unwrap();
+}
+
+/// Checks that a consumer cannot just create its slot again.
+pub(super) async fn is_lost(cluster: &Cluster, name: &str) {
+    let create = format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput");
+    until_true("the slot is refused", async || replicate(cluster, &create).unwrap_err().contains(GAP)).await;
+}
+
+async fn publish(cluster: &Cluster) {
+    set_levels(cluster, [Owner, ReadOnly, ReadOnly]);
+    cluster.session().await.batch_execute("CREATE PUBLICATION changes FOR TABLE data").await.unwrap();
+    session(cluster, "cdc").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_gets_all_rows_until_another_primary_makes_it_fail() {
+    let (cluster, subscriber) = (Cluster::start(Layout::default()).await, Server::postgres());
+    let there =
+        |sql: &str| psql(&format!("host=127.0.0.1 port={} user=postgres", subscriber.port), sql).unwrap();
+    let rows = || there("TABLE data").lines().map(|id| id.parse().unwrap()).collect::<BTreeSet<i64>>();
+    publish(&cluster).await;
+    insert(&cluster.session().await, 0..10).await;
+    there("ALTER SYSTEM SET wal_retrieve_retry_interval = '500ms'");
+    there("SELECT pg_reload_conf(); CREATE TABLE data (id bigint PRIMARY KEY)");
+    there(&format!("CREATE SUBSCRIPTION events CONNECTION '{}' PUBLICATION changes", login(&cluster)));
+    insert(&cluster.session().await, 10..20).await;
+    until_true("the first rows arrive", async || rows() == (0..20).collect()).await;
+
+    for (options, command, why) in [
+        ("replication=database user=app", "IDENTIFY_SYSTEM", "permission denied"),
+        ("replication=database dbname=postgres", "IDENTIFY_SYSTEM", "permission denied"),
+        ("replication=database", "DELETE FROM data", "permission denied"),
+        ("replication=true", "IDENTIFY_SYSTEM", "only logical"),
+        ("replication=database", "BASE_BACKUP", "only logical"),
+    ] {
+        let error = psql(&format!("{} {options}", login(&cluster)), command).unwrap_err();
+        assert!(error.contains(why), "{options}: {error}");
+    }
+
+    let old = cluster.primary(0).await;
+    cluster.shards[0][old].kill_server();
+    let last = "INSERT INTO data VALUES (20) ON CONFLICT DO NOTHING";
+    until("the primary is back", async || cluster.session().await.batch_execute(last).await.ok()).await;
+    until_true("the stream continues", async || rows() == (0..=20).collect()).await;
+    cluster.streaming().await;
+    switch_over(&cluster).await;
+    insert(&cluster.session().await, 21..25).await;
+    // The router does not see this, and PostgreSQL alone would skip the last rows.
+    psql(&login(&cluster), "SELECT pg_create_logical_replication_slot('events', 'pgoutput')").unwrap();
+    insert(&cluster.session().await, 25..30).await;
+    let known = subscriber.process.output().len();
+    until_true("the subscriber gets the error", async || subscriber.process.output()[known..].contains(GAP))
+        .await;
+    assert_eq!(rows(), (0..=20).collect());
+    is_lost(&cluster, "events").await;
+
+    there("DROP SUBSCRIPTION events");
+    create_slot(&cluster, "events").await;
+    assert!(replicate(&cluster, "START_REPLICATION SLOT events LOGICAL 0/1").unwrap_err().contains(GAP));
+}

@@ -1,0 +1,25 @@
+-- The statements that give the role $1 the privileges that it lacks in this database. $2: whether it may write.
+WITH wanted (role, kind, objects, privilege) AS (
+    SELECT quote_ident($1)::regrole, kind, objects, unnest(reading || CASE WHEN $2 THEN writing END) FROM (VALUES
+        ('r', 'TABLES', '{SELECT}'::text[], '{INSERT,UPDATE,DELETE}'::text[]),
+        ('S', 'SEQUENCES', '{SELECT}', '{USAGE,UPDATE}'),
+        ('n', 'SCHEMAS', '{USAGE}', '{}')
+    ) AS kinds (kind, objects, reading, writing)
+), schemas AS (
+    SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|quartet$|information_schema$)'
+)
+SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s GRANT %s ON %s TO %s', datdba::regrole, privilege, objects, role)
+FROM wanted, pg_database WHERE datname = current_database() AND datdba <> current_user::regrole AND NOT EXISTS (
+    SELECT FROM pg_default_acl, aclexplode(defaclacl)
+    WHERE (defaclrole, defaclnamespace, defaclobjtype::text, grantee, privilege_type) = (datdba, 0, kind, role, privilege))
+UNION ALL SELECT format('GRANT CONNECT ON DATABASE %I TO %s', current_database(), role)
+FROM wanted WHERE kind = 'n' AND NOT has_database_privilege(role, current_database(), 'CONNECT')
+UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO %s', oid::regnamespace, role)
+FROM wanted, schemas WHERE kind = 'n' AND NOT has_schema_privilege(role, oid, 'USAGE')
+UNION ALL SELECT format('GRANT %s ON %s TO %s', string_agg(privilege, ', '), oid::regclass, role)
+FROM wanted, pg_class WHERE relnamespace IN (TABLE schemas)
+    AND NOT CASE WHEN kind = 'S' AND relkind = 'S' THEN has_sequence_privilege(role, oid, privilege)
+        WHEN kind = 'r' AND relkind IN ('r', 'p', 'v', 'm', 'f') THEN has_table_privilege(role, oid, privilege) END
+    -- The superuser's tables and views, such as those of extensions, may be closed even to the owner.
+    AND relowner <> current_user::regrole
+GROUP BY oid, role

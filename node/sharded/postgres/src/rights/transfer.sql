@@ -1,0 +1,39 @@
+-- Gives the database to its owner, and takes all rights from users whose level is new.
+DECLARE
+    owner regrole := quote_ident(current_setting('quartet.owner'));
+    lowered regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.lowered')::text[]));
+    others text[];
+    former regrole;
+    command text;
+BEGIN
+    -- REASSIGN OWNED also takes the other databases of a role.
+    others := ARRAY(SELECT format('ALTER DATABASE %I OWNER TO %s', datname, datdba::regrole) FROM pg_database
+                    WHERE datname <> current_database());
+    FOR former IN SELECT oid FROM pg_roles WHERE oid <> owner AND NOT rolsuper
+        AND (oid = ANY (lowered) OR rolname ~ '^owner:' OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database()))
+        -- A user's functions must never run as the superuser.
+        AND owner <> current_user::regrole
+    LOOP
+        EXECUTE format('REASSIGN OWNED BY %s TO %s', former, owner);
+        UPDATE pg_extension SET extowner = owner WHERE extowner = former;
+        IF pg_has_role(owner, former, 'MEMBER') THEN
+            EXECUTE format('REVOKE %s FROM %s; ALTER ROLE %2$s IN DATABASE %I RESET role', former, owner, current_database());
+        END IF;
+    END LOOP;
+    FOREACH command IN ARRAY others || format('ALTER DATABASE %I OWNER TO %s', current_database(), owner) || ARRAY(
+        SELECT format('REVOKE %s FROM %s CASCADE; ALTER ROLE %2$s IN DATABASE %I RESET role', roleid::regrole, member::regrole, current_database())
+        FROM pg_auth_members WHERE member = ANY (lowered) OR roleid = ANY (lowered)
+        UNION SELECT format('REVOKE ALL ON %s FROM %s CASCADE', object, refobjid::regrole)
+        FROM pg_shdepend, pg_database, LATERAL (SELECT CASE
+            WHEN (dbid, classid) = (oid, 'pg_class'::regclass) THEN objid::regclass::text
+            WHEN (dbid, classid) = (oid, 'pg_namespace'::regclass) THEN 'SCHEMA ' || objid::regnamespace
+            WHEN (objid, classid) = (oid, 'pg_database'::regclass) THEN format('DATABASE %I', datname) END) AS named (object)
+        WHERE datname = current_database() AND deptype = 'a' AND refobjid = ANY (lowered) AND object IS NOT NULL
+        UNION SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s %s REVOKE ALL ON %s FROM %s',
+            defaclrole::regrole, 'IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, objects, grantee::regrole)
+        FROM pg_default_acl, aclexplode(defaclacl), (VALUES ('r', 'TABLES'), ('S', 'SEQUENCES'), ('n', 'SCHEMAS')) AS kinds (kind, objects)
+        WHERE defaclobjtype::text = kind AND grantee = ANY (lowered) AND grantee <> defaclrole)
+    LOOP
+        EXECUTE command;
+    END LOOP;
+END

@@ -1,0 +1,94 @@
+//! Relays a logical replication connection to the primary of one shard.
+
+mod command;
+mod slots;
+
+use std::time::Instant;
+
+use bytes::{BufMut, BytesMut};
+use quartet_pgwire::{Backend, Frontend, Reader, SqlError, SqlState, TransactionStatus};
+
+use super::client::{Client, FLUSH_BYTES};
+use super::context::Context;
+use crate::instance::{Credentials, Instance, QueryError};
+use crate::rights;
+
+/// The startup parameter `replication`, unless it is turned off.
+pub(super) fn mode(login: &Credentials) -> Option<&str> {
+    let values =
+        login.options.iter().filter(|(name, _)| name == "replication").map(|(_, value)| value.as_str());
+    // A request for physical replication counts wherever it stands.
+    values.filter(|it| !matches!(*it, "false" | "off" | "no" | "0")).min_by_key(|it| *it == "database")
+}
+
+/// Serves an authenticated client until one side closes the connection.
+pub(super) async fn serve(context: &Context, client: &mut Client) -> Result<(), QueryError> {
+    let mut primary = connect(context).await?;
+    client.report(&primary.parameters);
+    Backend::KeyData.write_with(&mut client.out, |out| {
+        out.put_u32(context.handle.key.0);
+        out.put_u32(context.handle.key.1);
+    });
+    Backend::ReadyForQuery.write_with(&mut client.out, |out| out.put_u8(TransactionStatus::Idle.into()));
+    let mut request = BytesMut::new();
+    loop {
+        client.flush().await?;
+        tokio::select! {
+            frame = client.frames.next() => {
+                let frame = frame.map_err(QueryError::Client)?;
+                let Some(frame) = frame.filter(|frame| frame.tag != Frontend::Terminate) else { return Ok(()) };
+                if frame.tag == Frontend::Query
+                    && let Some((name, command)) = command::parse(&Reader::new(frame.body.clone()).text()?)?
+                {
+                    slots::admit(&context.router.shards, &primary.target, &context.database, &name, command).await?;
+                }
+                frame.write(&mut request);
+                primary.write(&request.split()).await?;
+            }
+            frame = primary.next() => {
+                frame?.write(&mut client.out);
+                while client.out.len() < FLUSH_BYTES && let Some(frame) = primary.incoming.buffered()? {
+                    frame.write(&mut client.out);
+                }
+                if !primary.is_still_primary().await {
+                    client.out.clear();
+                    return Err(SqlError::new(SqlState::CONNECTION_FAILURE, "the instance is no longer the primary").into());
+                }
+            }
+        }
+    }
+}
+
+async fn connect(context: &Context) -> Result<Instance, QueryError> {
+    let (shards, mut login) = (&context.router.shards, context.credentials.clone());
+    if !shards.users.rights()?.get(&login.user).is_some_and(|rights| rights.replication) {
+        return Err(SqlError::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            "permission denied to start replication",
+        )
+        .hint("Set replication: true for this user in spec.users.")
+        .into());
+    }
+    if mode(&login) != Some("database") {
+        return Err(command::not_logical().into());
+    }
+    let shard = context.direct.or((shards.count() == 1).then_some(0)).ok_or_else(|| {
+        SqlError::unsupported(
+            "each shard has a change stream of its own",
+            "Connect to the Services NAME-shard-0, NAME-shard-1 and so on.",
+        )
+    })?;
+    // With the name of a replica, a consumer would confirm synchronous commits. The timeout of replicas is too short.
+    let own = [("application_name", "change stream"), ("wal_sender_timeout", "1min")];
+    login.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let target = shards.topology.wait_for_primary(shard, Instant::now() + shards.topology.patience).await?;
+    let mut primary = rights::connect(shards, &target, &login).await?;
+    // A move closes a database with this limit, which PostgreSQL does not apply to replication.
+    let limit = "SET LOCAL search_path = pg_catalog, pg_temp; SELECT datconnlimit FROM pg_database WHERE datname = current_database()";
+    if primary.value(limit).await? == "0" {
+        return Err(
+            SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database is being created or moved").into()
+        );
+    }
+    Ok(primary)
+}
