@@ -115,6 +115,7 @@ fn is_progressing(reason: Reason) -> bool {
             | Reason::Founding
             | Reason::Growing
             | Reason::Hibernating
+            | Reason::Importing
             | Reason::Joining
             | Reason::MembershipChanging
             | Reason::Moving

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use quartet_router::inputs::{Inputs, Sources};
+use quartet_router::inputs::{Inputs, Requests, Sources};
 use quartet_router::{BackupOptions, Coordinator, Mover};
 use quartet_supervise::files;
 use quartet_topology::MoreMetrics;
@@ -63,6 +63,8 @@ pub(crate) struct Router {
 }
 
 pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
+    let paths = (router.settings.clone(), router.passwords.clone());
+    let requests = files::follow(move || Requests::read(&paths.0, &paths.1))?;
     let sources = Sources { settings: router.settings, token: router.topology_token_file.clone() };
     let inputs = files::follow(move || sources.inputs())?;
     let access = mapped(inputs.clone(), |inputs| inputs.access.clone());
@@ -85,7 +87,7 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     // Other routers are only clients of the topology.
     let count = inputs.borrow().settings.topology.len();
     let (votes, is_alone) = (usize::from(member.ordinal) < count, count == 1);
-    let mover = Mover::start(options, inputs.clone(), votes)?;
+    let mover = Mover::start_with(options, inputs.clone(), requests, votes)?;
     let (proxy, late_stops) = (mover.router.clone(), delayed(stops.clone()));
     let measured = proxy.clone();
     let metrics: MoreMetrics = Arc::new(move |registry| measured.register_metrics(registry));
@@ -101,7 +103,10 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     } else {
         let mut ports = vec![quartet_topology::serve_probes_with(router.http, metrics).await?];
         if let Some(admin) = &member.admin {
-            ports.push(quartet_topology::serve_admin(admin.bind(&member.security).await?, reachability));
+            ports.push(quartet_topology::serve_admin(
+                admin.bind(&member.security).await?,
+                reachability.merge(progress_routes(mover)),
+            ));
         }
         (None, ports)
     };
@@ -146,15 +151,30 @@ async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
 }
 
 fn move_routes(mover: Arc<Mover>) -> axum::Router {
+    let routes = progress_routes(mover.clone());
     let report =
         async move || mover.report().await.map(axum::Json).ok_or(axum::http::StatusCode::SERVICE_UNAVAILABLE);
-    axum::Router::new().route(quartet_client::moves::PATH, axum::routing::get(report))
+    routes.route(quartet_client::moves::PATH, axum::routing::get(report))
 }
 
 fn reachability_routes(router: Arc<quartet_router::Router>) -> axum::Router {
     let latest = router.watch_reachability();
     let answer = move || std::future::ready(axum::Json(latest.borrow().clone()));
     axum::Router::new().route(quartet_client::database::REACHABILITY_PATH, axum::routing::get(answer))
+}
+
+/// Every router has a part of a preview, and any may drive an import.
+fn progress_routes(mover: Arc<Mover>) -> axum::Router {
+    let importer = mover.clone();
+    axum::Router::new()
+        .route(
+            quartet_client::preview::PATH,
+            axum::routing::get(move || std::future::ready(axum::Json(mover.preview()))),
+        )
+        .route(
+            quartet_client::import::PATH,
+            axum::routing::get(move || std::future::ready(axum::Json(importer.import()))),
+        )
 }
 
 /// The ports for direct access.

@@ -4,7 +4,10 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::Time};
-use quartet_client::moves::{Layout, Phase, Progress, Report, Tables};
+use quartet_client::{
+    moves::{Layout, Phase, Progress, Report, Tables},
+    preview::{self, MoveOptions, Preview},
+};
 use quartet_crds::{
     common::BackupStatus,
     conditions::Reason,
@@ -14,7 +17,7 @@ use quartet_crds::{
 };
 use serde_json::json;
 
-use super::{Plan, Shard, survey::Survey};
+use super::{Plan, Shard, import::ObservedImport, survey::Survey, validate::milliseconds};
 use crate::{
     children::Parent,
     members::volumes::stays,
@@ -27,19 +30,23 @@ use crate::{
 pub const ANNOTATION: &str = "quartet.dev/shards";
 /// The annotation has the rules twice, and at most 256 KiB.
 const RULES_BYTES_MAX: usize = 100 << 10;
-/// Of the old volumes, without backups.
+/// The phase of a `status.move` that is no part of the record.
+const PREVIEW: &str = "Preview";
+/// How long the old volumes stay if there are no backups.
 const KEPT_FOR: SignedDuration = SignedDuration::from_hours(24);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moves {
     pub record: MovesStatus,
-    /// Of each router that has answered.
+    /// The reports of the routers that have answered.
     pub reports: Vec<Report>,
     pub next: Vec<Shard>,
-    /// In the order of the record.
+    /// The retired shards, in the order of the record.
     pub retired: Vec<Vec<Shard>>,
     /// Set while the record is not known.
     pub survey: Option<Survey>,
+    pub previews: Vec<preview::Report>,
+    pub import: ObservedImport,
 }
 
 pub fn of_spec(spec: &ShardedDatabaseSpec, generation: i32) -> ShardSet {
@@ -52,7 +59,13 @@ pub fn layout(set: &ShardSet) -> Layout {
     serde_json::from_value(json!(set)).unwrap_or_default()
 }
 
-/// For a resource whose status has no record. `claims`: those with its labels.
+/// The record in a status.
+pub(super) fn without_preview(status: MovesStatus) -> MovesStatus {
+    let real = status.r#move.filter(|it| it.phase != PREVIEW);
+    MovesStatus { r#move: real.map(|it| MoveStatus { preview: None, ..it }), ..status }
+}
+
+/// Finds the record of a resource whose status has none. `claims`: those with its labels.
 pub fn recover(obj: &ShardedDatabase, parent: &Parent, claims: &[PersistentVolumeClaim]) -> MovesStatus {
     let stay = claims.iter().filter(|claim| stays(parent, claim)).map(|claim| &claim.metadata);
     let copies = stay
@@ -92,7 +105,27 @@ impl Moves {
             || self
                 .tables()
                 .is_some_and(|tables| layout(recorded).needs_move(&layout(&wanted), tables).is_none());
-        if fits && self.record.r#move.is_none() { wanted } else { with_image(recorded, spec) }
+        if fits && !spec.moves.preview && self.record.r#move.is_none() {
+            wanted
+        } else {
+            with_image(recorded, spec)
+        }
+    }
+
+    /// The shards that the spec asks for, if `moves.preview` keeps them from being created.
+    pub(super) fn previewed(&self, spec: &ShardedDatabaseSpec) -> Option<ShardSet> {
+        let serving =
+            self.record.serving.as_ref().filter(|_| spec.moves.preview && self.record.r#move.is_none())?;
+        Some(of_spec(spec, serving.generation + 1)).filter(|wanted| !is_same(serving, wanted))
+    }
+
+    pub(super) fn options(&self, spec: &ShardedDatabaseSpec) -> MoveOptions {
+        MoveOptions {
+            preview: self.previewed(spec).as_ref().map(layout),
+            max_pause_ms: spec.moves.max_pause.as_ref().map(milliseconds),
+            give_up_after_ms: spec.moves.give_up_after.as_ref().map(milliseconds),
+            allow_refused_code: spec.moves.allow_refused_code,
+        }
     }
 
     /// The shards of the move, if their pods should exist.
@@ -104,7 +137,8 @@ impl Moves {
 
     /// A restart of a primary would start the copy again.
     pub fn allows_restarts(&self) -> bool {
-        self.record.r#move.is_none() || self.phase().is_some_and(|phase| phase <= Phase::Creating)
+        self.import.allows_restarts()
+            && (self.record.r#move.is_none() || self.phase().is_some_and(|phase| phase <= Phase::Creating))
     }
 
     fn progress(&self) -> Option<&Progress> {
@@ -131,11 +165,14 @@ impl Moves {
     }
 
     pub fn fault(&self, spec: &ShardedDatabaseSpec) -> Option<Fault> {
+        if let Err((field, why)) = self.options(spec).check() {
+            return Some(fault(field, Reason::SpecInvalid, why));
+        }
         let serving = self.serving(spec);
         let field = self.needed(spec).filter(|_| !is_same(&serving, &of_spec(spec, 0)))?;
         let (field, why) = if spec.version < serving.version {
             ("version", format!("cannot be lowered from {}", serving.version))
-        } else if !spec.moves.enabled {
+        } else if !spec.moves.enabled && !spec.moves.preview {
             let stored = &json!(serving)[field];
             let why = format!(
                 "differs from the data. Set spec.moves.enabled, which allows changes of this field. The data then \
@@ -154,6 +191,7 @@ impl Moves {
     pub fn start(&self, spec: &ShardedDatabaseSpec, voters: u16) -> Option<Plan> {
         let (serving, needed) = (self.serving(spec), self.needed(spec).filter(|_| spec.moves.enabled));
         if self.record.r#move.is_some()
+            || spec.moves.preview
             || self.fault(spec).is_some()
             || needed.is_none() && is_same(&serving, &of_spec(spec, 0))
         {
@@ -182,7 +220,8 @@ impl Moves {
         };
         let is_idle =
             self.phase() == Some(Phase::Blocked) && self.tables().is_some() && self.needed(spec).is_none();
-        let is_wanted = spec.moves.enabled && is_same(&current.to, &of_spec(spec, 0)) && !is_idle;
+        let is_wanted =
+            spec.moves.enabled && !spec.moves.preview && is_same(&current.to, &of_spec(spec, 0)) && !is_idle;
         let message = match self.phase() {
             Some(Phase::Done) => {
                 retire(
@@ -239,7 +278,7 @@ impl Moves {
         Some(Plan::wait(reason, message.trim_end()).after(WAITING))
     }
 
-    /// Without the retired shards of which nothing is left.
+    /// The record with progress and preview, and without the retired shards of which nothing is left.
     pub fn status(&self, spec: &ShardedDatabaseSpec) -> MovesStatus {
         let mut status = MovesStatus { serving: Some(self.serving(spec)), ..self.record.clone() };
         if let Some((current, progress)) = status.r#move.as_mut().zip(self.progress()) {
@@ -247,6 +286,15 @@ impl Moves {
             current.copied_bytes = progress.copied_bytes.cast_signed();
             current.total_bytes = progress.total_bytes.cast_signed();
             current.lag_ms = progress.lag_ms.map(u64::cast_signed);
+        }
+        if let Some(to) = self.previewed(spec) {
+            let wanted = layout(&to);
+            let parts = self.previews.iter().filter(|it| it.of == wanted).map(|it| it.preview.clone());
+            let all = parts.fold(Preview::default(), Preview::merge);
+            // Both types have the same JSON form.
+            let (preview, summary) = (serde_json::from_value(json!(all)).ok(), all.to_string());
+            status.r#move =
+                Some(MoveStatus { to, phase: PREVIEW.into(), summary, preview, ..MoveStatus::default() });
         }
         let is_gone = |it: &Shard| {
             it.members.stateful_set.is_none() && it.members.pods.is_empty() && it.members.claims.is_empty()

@@ -91,6 +91,12 @@ pub async fn observe(ctx: &Context, obj: &ShardedDatabase) -> Result<Observed, F
     for retired in &moves.record.retired {
         moves.retired.push(shards_of(retired.generation, retired.shards).await?);
     }
+    moves.import = Box::pin(super::import::observe(ctx, obj, &routers.members)).await?;
+    if moves.previewed(spec).is_some() {
+        let previews =
+            observe::ask_all(ctx, &routers.members, |router| async move { router.preview().await });
+        moves.previews = Box::pin(previews).await.into_values().flatten().collect();
+    }
     let ready = obj.status.as_ref().and_then(|status| conditions::find(&status.conditions, Type::Ready));
     let may_become_ready =
         ready.is_none_or(|it| it.status != "True") && shards.iter().all(|it| it.primary().is_some());
@@ -122,7 +128,7 @@ async fn router_problems(ctx: &Context, routers: &raft::Observed) -> BTreeMap<u1
 async fn record(ctx: &Context, obj: &ShardedDatabase, parent: &Parent) -> Result<Moves, Failure> {
     let known = |record| Moves { record, ..Moves::default() };
     if let Some(status) = obj.status.as_ref().filter(|status| status.moves.serving.is_some()) {
-        return Ok(known(status.moves.clone()));
+        return Ok(known(moves::without_preview(status.moves.clone())));
     }
     let claims = store::list(ctx, &parent.namespace, &parent.query(None)).await?;
     let (annotated, found) = (moves::recover(obj, parent, &claims), survey::places(parent, &claims));

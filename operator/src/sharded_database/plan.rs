@@ -7,7 +7,7 @@ mod rebuild;
 mod retired;
 
 use k8s_openapi::api::core::v1::Pod;
-use quartet_client::moves::RECORD_FILE;
+use quartet_client::{moves::RECORD_FILE, preview::MoveOptions};
 use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabase};
 
 use super::{
@@ -47,7 +47,7 @@ pub fn next(obj: &ShardedDatabase, valid: &Valid, seen: &Observed, inputs: &Inpu
         plan.record = moves::recording(&seen.moves.status(spec), "").record;
     }
     let record = seen.moves.annotation(spec).unwrap_or_default();
-    children(valid, next.as_ref(), seen, &view, &record, &mut plan);
+    children(valid, next.as_ref(), seen, &view, &record, seen.moves.options(spec), &mut plan);
     retired::remove_replicas(valid, seen, &mut plan);
     retired::remove(obj, valid, seen, inputs, &mut plan);
     annotate_claims(&mut plan, seen, &record);
@@ -126,12 +126,14 @@ fn step(
             // A move may be what distributes a table.
             let unsettled = of_shards(settle);
             let starting = unsettled.clone().filter(|plan| plan.reason == Reason::StartingMembers);
+            let importing = seen.moves.import.waiting(&valid.spec, view.inputs.now);
             match (seen.moves.waiting(), starting) {
                 (Some(moving), Some(pods)) => {
                     Some(Plan { message: format!("{} {}", moving.message, pods.message), ..moving })
                 }
                 (moving, starting) => moving
                     .or(starting)
+                    .or_else(|| importing.map(|plan| unsettled.clone().unwrap_or(plan)))
                     .or_else(|| seen.moves.start(&obj.spec, valid.routers.members))
                     .or(unsettled),
             }
@@ -261,11 +263,12 @@ fn children(
     seen: &Observed,
     view: &ClusterView<'_>,
     record: &str,
+    options: MoveOptions,
     plan: &mut Plan,
 ) {
     let (inputs, moving) = (view.inputs, seen.moves.record.r#move.as_ref());
     let (mut settings, passwords) =
-        (settings::config_map(valid, moving), secrets::passwords(valid, seen, &inputs.secret));
+        (settings::with_options(valid, moving, options), secrets::passwords(valid, seen, &inputs.secret));
     settings.data.get_or_insert_default().insert(RECORD_FILE.to_owned(), record.to_owned());
     let mounted = hash([serde_json::to_string(&(&settings.data, &passwords.data)).unwrap_or_default()]);
     plan.apply.extend([
@@ -280,9 +283,10 @@ fn children(
     plan.apply.extend((0..valid.shards).map(|number| Child::new(routers::shard_service(valid, number))));
     for (valid, number, shard) in all_shards(valid, next, seen) {
         let (set, members) = (valid.shard(number), &shard.members);
+        let policy = instances::network_policy(valid, &set, &inputs.settings.namespace, moving.is_some());
         plan.apply.extend([
             Child::new(instances::service(&set)),
-            Child::new(instances::network_policy(valid, &set, &inputs.settings.namespace, moving.is_some())),
+            Child::new(super::import::with_egress(policy, valid, seen)),
         ]);
         plan.budget(instances::disruption_budget(valid, &set), members.disruption_budget.as_ref());
         let kept =

@@ -32,7 +32,8 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
     let special = special.map(|all| (rights::FILE.to_owned(), text(&serde_json::json!(all).to_string())));
     let console = valid.console.as_ref().map(|user| (USER.to_owned(), text(&user.password)));
     let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(special);
-    let data: BTreeMap<String, ByteString> = users.chain(own).collect();
+    let data: BTreeMap<String, ByteString> =
+        users.chain(own).chain(super::import::file(valid, seen)).collect();
     secret(&valid.parent, name, data, live)
 }
 

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use quartet_client::{
     database::{Database, LEASE_PARAMETER, Mode, Settings, User},
     moves::Generations,
+    preview::MoveOptions,
     sharding,
 };
 use quartet_crds::{
@@ -29,10 +30,16 @@ struct RoutersFile {
     routers: sharding::Settings,
     #[serde(flatten)]
     generations: Generations,
+    #[serde(flatten)]
+    options: MoveOptions,
 }
 
 /// `valid`: for the shards that serve.
 pub fn config_map(valid: &Valid, next: Option<&MoveStatus>) -> ConfigMap {
+    with_options(valid, next, MoveOptions::default())
+}
+
+pub(super) fn with_options(valid: &Valid, next: Option<&MoveStatus>, options: MoveOptions) -> ConfigMap {
     // Plain data can always be serialized.
     let instances = serde_json::to_string_pretty(&instances(valid)).unwrap_or_default();
     let mut routers = sharding::Settings { topology: topology(valid), ..valid.sharding.clone() };
@@ -44,9 +51,10 @@ pub fn config_map(valid: &Valid, next: Option<&MoveStatus>) -> ConfigMap {
         version: Some(valid.spec.version.clone()),
         next: next.map(|it| super::moves::layout(&it.to)),
         canceled: next.is_some_and(|it| it.canceled),
-        volume_bytes: next.and(bytes),
+        volume_bytes: bytes.filter(|_| next.is_some() || options.preview.is_some()),
     };
-    let routers = serde_json::to_string_pretty(&RoutersFile { routers, generations }).unwrap_or_default();
+    let routers =
+        serde_json::to_string_pretty(&RoutersFile { routers, generations, options }).unwrap_or_default();
     ConfigMap {
         metadata: valid.parent.metadata(names::settings(&valid.parent.name)),
         data: Some([(INSTANCES.to_owned(), instances), (ROUTERS.to_owned(), routers)].into()),

@@ -44,6 +44,7 @@ pub fn status(
     let mut after = ShardedDatabaseStatus {
         tls: crate::security::status(&seen.routers.members),
         backup: before.backup.clone(),
+        import: seen.moves.import.status(&obj.spec, inputs.now),
         moves: match verdict.valid {
             // Otherwise the shards are not known, or the plan has just recorded a step.
             Some(valid)
@@ -190,13 +191,17 @@ fn observations(
         Some(plan) => {
             Observation::new(Type::Moving, plan.reason == Reason::Moving, plan.reason, plan.message)
         }
+        None if verdict.valid.is_some_and(|it| seen.moves.previewed(&it.spec).is_some()) => {
+            let message = "moves.preview is true, so no data moves. See status.move.preview.";
+            Observation::new(Type::Moving, false, Reason::MovePreview, message)
+        }
         None => Observation::new(Type::Moving, false, Reason::Settled, "No data is moving."),
     };
     let rest = [Type::LeaderElected, Type::MembershipStable].map(of);
     [Some(accepted), Some(shared.progressing()), available, degraded, ready]
         .into_iter()
         .chain(rest)
-        .chain([Some(moving)])
+        .chain([Some(moving), seen.moves.import.condition(&valid.spec, verdict.inputs.now)])
         .flatten()
         .collect()
 }

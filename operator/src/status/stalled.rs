@@ -6,9 +6,10 @@ use quartet_crds::conditions::{self, Observation, Reason, Type};
 use serde_json::{Value, json};
 
 /// Reasons of `Ready` that last until somebody acts, beside those of a refused spec.
-const LASTING: [Reason; 8] = [
+const LASTING: [Reason; 9] = [
     Reason::DataLost,
     Reason::ForeignMember,
+    Reason::ImportBlocked,
     Reason::MemberBlocked,
     Reason::MoveBlocked,
     Reason::NameTaken,

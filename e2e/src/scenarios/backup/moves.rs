@@ -58,7 +58,11 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
 /// An open transaction keeps the move from its switch.
 async fn cancel(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster).await?;
-    client.rows("CREATE UNLOGGED TABLE scratch AS SELECT 1 AS id").await?;
+    client
+        .rows(
+            "CREATE UNLOGGED TABLE scratch WITH (fillfactor = 10) AS SELECT generate_series(1, 30000) AS id",
+        )
+        .await?;
     cluster.change(json!({"referenceTables": ["scratch"], "moves": {"enabled": true}})).await?;
     steps::refused(cluster, ("Ready", "MoveBlocked"), &["scratch", "SET LOGGED"]).await?;
     client.rows("ALTER TABLE scratch SET LOGGED; COMMIT; BEGIN").await?;

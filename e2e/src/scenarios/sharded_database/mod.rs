@@ -1,5 +1,6 @@
 //! Scenarios of ShardedDatabase.
 
+mod import;
 mod life;
 mod settings;
 
@@ -13,6 +14,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "rows are routed to their shards and read from all replicas; failover, scaling, recreation";
     "sharded-primaries-lost" = life::primaries_lost, on_kind, exclusive, by_default:
         "synchronous mode, a primary's server, pod and host killed: writes continue, no confirmed row is lost";
+    "sharded-import" = import::run, on_kind:
+        "an import from a plain PostgreSQL with TLS, under writes: equal rows, and nothing is left there";
     "sharded-whole-life-17" = life::whole_life, server(POSTGRES_17), on_kind:
         "the whole life with PostgreSQL 17";
     "sharded-postgres-17" = settings::run, server(POSTGRES_17), on_kind:

@@ -45,6 +45,8 @@ impl Server {
             .arg(data)
             .arg("-c")
             .arg(format!("config_file={}", socket.with_file_name(config::FILE).display()))
+            // Routers write the sources of subscriptions into this file.
+            .env("PGSERVICEFILE", socket.with_file_name("services"))
             // `kill_all` finds the processes by this directory.
             .current_dir(data)
             .stdin(Stdio::null());

@@ -1,9 +1,11 @@
 //! Files whose changes a running router applies: the operator's settings and the token of the topology.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quartet_client::import;
 use quartet_client::moves::Generations;
+use quartet_client::preview::MoveOptions;
 use quartet_client::sharding::Settings;
 use quartet_supervise::files::{self, FileError};
 use quartet_topology::client::Access;
@@ -20,6 +22,24 @@ pub struct Inputs {
     pub settings: Arc<Settings>,
     pub generations: Generations,
     pub access: Access,
+}
+
+/// What `spec.moves` and `spec.import` ask for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Requests {
+    pub moves: MoveOptions,
+    pub import: Option<import::Request>,
+}
+
+impl Requests {
+    /// The import is in the folder of passwords, because it has one.
+    pub fn read(settings: &Path, passwords: &Path) -> Result<Self, FileError> {
+        let import = match files::json(&passwords.join(import::FILE)) {
+            Err(FileError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => None,
+            read => Some(read?),
+        };
+        Ok(Self { moves: files::json(settings)?, import })
+    }
 }
 
 impl Inputs {

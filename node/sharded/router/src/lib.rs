@@ -4,7 +4,7 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `backup`, `moves` | backups of all shards, and the points that they are restored to; moves to new shards |
+//! | `backup`, `moves` | backups of all shards, and the points that they are restored to; moves to new shards, and imports |
 //! | `reachability` | checks that this router can serve clients |
 //! | `server`, `inputs` | accepts clients and starts the background work; reads the settings |
 //! | `session` | serves one client |
@@ -16,7 +16,7 @@
 //! | `rights` | the logins of restricted users |
 //! | `shards` | the router's own connections |
 //! | `instance` | a connection to one PostgreSQL |
-//! | `topology`, `users`, `interrupts`, `pause`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; reading messages; the formats of COPY |
+//! | `topology`, `users`, `interrupts`, `pause`, `samples`, `frames`, `copy` | the primaries; passwords; canceling; holding sessions; statements for a preview; reading messages; the formats of COPY |
 //!
 //! Not in this crate: the plan of a statement (`quartet_plan`), and the choice of a primary (`quartet_topology`).
 
@@ -39,6 +39,7 @@ mod pool;
 mod reachability;
 mod recovery;
 mod rights;
+mod samples;
 mod server;
 mod session;
 mod shards;

@@ -1,6 +1,7 @@
 //! The operator's part in a move.
 
 use quartet_client::moves::{Phase, Progress, Report, Tables};
+use quartet_client::{import, preview};
 use serde_json::{Value, json};
 
 use super::{
@@ -9,7 +10,10 @@ use super::{
 };
 use crate::{
     children::Parent,
-    sharded_database::{LABEL, Shard, moves::recover},
+    sharded_database::{
+        LABEL, Shard,
+        moves::{layout, of_spec, recover, without_preview},
+    },
 };
 
 /// A resource that serves, and whose status is kept as the control loop keeps it.
@@ -66,7 +70,8 @@ impl Store {
             self.obj.status.as_mut().unwrap().moves = serde_json::from_value(record.status.clone()).unwrap();
         }
         let status = status(&self.obj, &self.seen, 100);
-        (self.seen.moves.record, self.obj.status) = (status.moves.clone(), Some(status));
+        self.seen.moves.import.recorded.clone_from(&status.import);
+        (self.seen.moves.record, self.obj.status) = (without_preview(status.moves.clone()), Some(status));
         plan
     }
 
@@ -170,4 +175,56 @@ fn a_resource_that_is_created_again_finds_its_move_on_the_claims() {
         recover(&again, &Parent::of(&again, LABEL), &claims.collect::<Vec<_>>()),
         store.seen.moves.record
     );
+}
+
+#[test]
+fn a_preview_adds_up_the_routers_reports_and_moves_nothing() {
+    let (mut store, spec) =
+        (Store::new(), |preview| json!({"shards": 3, "moves": {"enabled": true, "preview": preview}}));
+    let of = layout(&of_spec(&store.edit(&spec(true)).obj.spec, 1));
+    let part =
+        json!({"checkedAt": "2030-01-01T00:00:00Z", "statements": [{"text": "TABLE data", "count": 2}]});
+    let report = preview::Report { of, preview: serde_json::from_value(part).unwrap() };
+    let outdated = preview::Report { preview: report.preview.clone(), ..preview::Report::default() };
+    store.seen.moves.previews = vec![report.clone(), report, outdated];
+    store.reconcile();
+    assert_eq!((store.reconcile().reason, &store.seen.moves.record.r#move), (Reason::Settled, &None));
+    assert_eq!(json!(store.obj.status)["move"]["preview"]["statements"][0]["count"], 4);
+    assert_eq!(store.edit(&spec(false)).reconcile().reason, Reason::Moving);
+}
+
+#[test]
+fn an_import_has_its_source_and_port_until_it_is_done() {
+    let (obj, mut seen) = running();
+    seen.shards.truncate(1);
+    let mut store = Store { obj, seen };
+    store.edit(&json!({"shards": 1, "sharding": [], "databases": [{"name": "app"}], "import": {"uriSecretRef": {"name": "old"}}}));
+    let faults = ShardedDatabases::validate(&store.obj, &store.seen, &inputs(100)).unwrap_err();
+    assert_eq!(faults[0].reason, Reason::SecretNotFound);
+    let uri = crate::children::secrets::text("postgres://me:hidden@old:6543/shop\n");
+    store.seen.moves.import.secret =
+        serde_json::from_value(json!({"metadata": {"name": "old"}, "data": {"uri": uri}})).unwrap();
+    let access = |plan: &Plan| {
+        let mut policies = plan.apply.iter().filter(|it| it.object.kind() == ObjectKind::NetworkPolicy);
+        let has_port = policies.any(|it| it.object.to_value().unwrap().to_string().contains("6543"));
+        (
+            plan.reason,
+            has_port,
+            super::secret(plan, "store-passwords").data.unwrap().contains_key(import::FILE),
+        )
+    };
+    let plan = store.reconcile();
+    assert_eq!(access(&plan), (Reason::Importing, true, true));
+
+    store.seen.own_secrets.insert("store-passwords".into(), super::secret(&plan, "store-passwords"));
+    let (secret, accepted) =
+        (store.seen.moves.import.secret.take(), ShardedDatabases::restore(&store.obj, &inputs(100)).unwrap());
+    let plan = ShardedDatabases::plan(&store.obj, &accepted, &store.seen, &inputs(100));
+    assert_eq!(access(&plan), (Reason::Importing, true, true), "a deleted Secret does not cancel it");
+
+    let done = import::Progress { phase: import::Phase::Done, ..import::Progress::default() };
+    (store.seen.moves.import.secret, store.seen.moves.import.progress) = (secret, Some(done));
+    store.reconcile();
+    (store.seen.moves.import.secret, store.seen.moves.import.progress) = (None, None);
+    assert_eq!(access(&store.reconcile()), (Reason::Settled, false, false));
 }

@@ -3,6 +3,7 @@
 mod fixed;
 mod instances;
 mod moves;
+mod progress;
 mod ready;
 pub(super) mod spec;
 
@@ -67,6 +68,7 @@ impl Database {
         let measured = Arc::new(OnceLock::new());
         let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
         started.shown.push(Shown::database(&spec, address, &access));
+        let preview = watch::Sender::default();
         let instances = instances::Instances {
             data: data.clone(),
             per_shard: spec.instances(),
@@ -86,7 +88,8 @@ impl Database {
             primary_within: PRIMARY_WITHIN,
         };
         let inputs = watch::Sender::new(record.inputs(&spec, &wanted, access));
-        let mover = quartet_router::Mover::start(options, inputs.subscribe(), true)?;
+        let requests = watch::channel(record.requests(&spec, &wanted)).1;
+        let mover = quartet_router::Mover::start_with(options, inputs.subscribe(), requests, true)?;
         let (router, kept) = (mover.router.clone(), inputs.clone());
         measured.get_or_init(|| Arc::clone(&router));
         let serving = client_threads()?.spawn(router.serve(listener, started.stops.clone(), DRAIN));
@@ -96,8 +99,15 @@ impl Database {
             Ok(serving.await??)
         });
         let (settle, settled) = tokio::sync::oneshot::channel();
-        let shards =
-            moves::Shards { record, spec: spec.clone(), wanted, instances, mover: mover.clone(), inputs };
+        let shards = moves::Shards {
+            record,
+            spec: spec.clone(),
+            wanted,
+            instances,
+            mover: mover.clone(),
+            inputs,
+            preview,
+        };
         started.serve(shards.run(settle, started.stops.clone()).inspect(move |_| drop(user)));
         let ready = async move {
             // Otherwise the shards have ended, and report why.

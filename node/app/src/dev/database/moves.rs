@@ -5,15 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use quartet_client::import;
 use quartet_client::moves::{Generations, Layout, Phase, Report};
+use quartet_client::preview::Preview;
 use quartet_postgres::Options;
 use quartet_router::Mover;
-use quartet_router::inputs::Inputs;
+use quartet_router::inputs::{Inputs, Requests};
 use quartet_topology::client::Access;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use super::instances::{Instances, instance_folder};
+use super::progress::Printer;
 use super::spec::Spec;
 use crate::dev::POLL;
 
@@ -26,8 +29,12 @@ pub(super) struct Record {
     pub(super) first: Layout,
     pub(super) serving: Layout,
     next: Option<Layout>,
-    /// Their folders stay until the next move.
+    /// The shards that served before. Their folders stay until the next move.
     retired: Option<Layout>,
+    /// The ID of an import that is not done.
+    import: Option<String>,
+    #[serde(default)]
+    is_imported: bool,
 }
 
 impl Record {
@@ -40,6 +47,14 @@ impl Record {
                 serde_json::from_slice(&read?).with_context(|| format!("cannot read {}", file.display()))?
             }
         };
+        if let Some(request) = spec.requests.import.as_ref().filter(|_| !record.is_imported) {
+            if record.import.is_none() && instance_folder(data, record.serving.generation, 0, 0).exists() {
+                bail!("spec.import can be set only when the database is created: use another --data");
+            }
+            spec.check_import(&request.database)?;
+            record.import.get_or_insert_with(|| uuid::Uuid::new_v4().simple().to_string());
+        }
+        let may_differ = spec.moves.enabled || spec.moves.preview;
         let Self { serving, next, .. } = &mut record;
         let version = instance_folder(data, serving.generation, 0, 0).join("data/pgdata/PG_VERSION");
         let is_empty = !version.exists() && serving.shards == wanted.shards;
@@ -55,7 +70,7 @@ impl Record {
                 wanted.version
             );
         }
-        if !spec.moves.enabled && next.is_none() {
+        if !may_differ && next.is_none() {
             let shards = [serving.shards, wanted.shards].map(|count| count.to_string());
             for (field, [from, to]) in
                 [("shards", shards), ("version", [serving.version.clone(), wanted.version.clone()])]
@@ -67,13 +82,13 @@ impl Record {
                 }
             }
         }
-        if next.is_none() && (!spec.moves.enabled || is_empty) {
+        if next.is_none() && (!may_differ || is_empty) {
             *serving = Layout { generation: serving.generation, ..wanted.clone() };
         }
         Ok((record, wanted))
     }
 
-    /// For new data, and data of version 0.1. Tables that exist know their rules.
+    /// The record for new data, and for data of version 0.1. Tables that exist know their rules.
     fn of_folders(data: &Path, spec: &Spec) -> Self {
         let mut first = spec.layout();
         let missing = (0..=16).find(|shard| !instance_folder(data, 0, *shard, 0).exists());
@@ -81,7 +96,7 @@ impl Record {
             first.shards = shards;
             first.sharding.retain(|rule| rule.hash.is_some());
         }
-        Self { serving: first.clone(), first, next: None, retired: None }
+        Self { serving: first.clone(), first, next: None, retired: None, import: None, is_imported: false }
     }
 
     pub(super) fn save(&self, data: &Path) -> anyhow::Result<()> {
@@ -95,8 +110,20 @@ impl Record {
         save().with_context(|| format!("cannot write {}", file.display()))
     }
 
+    pub(super) fn requests(&self, spec: &Spec, wanted: &Layout) -> Requests {
+        let Requests { mut moves, import } = spec.requests.clone();
+        let is_same = self.serving.includes(wanted) && wanted.includes(&self.serving);
+        moves.preview = (spec.moves.preview && !is_same).then(|| wanted.clone());
+        Requests {
+            moves,
+            import: import.zip(self.import.clone()).map(|(it, id)| import::Request { id, ..it }),
+        }
+    }
+
     pub(super) fn inputs(&self, spec: &Spec, wanted: &Layout, access: Access) -> Inputs {
-        let is_wanted = |next: &Layout| spec.moves.enabled && next.includes(wanted) && wanted.includes(next);
+        let is_wanted = |next: &Layout| {
+            spec.moves.enabled && !spec.moves.preview && next.includes(wanted) && wanted.includes(next)
+        };
         let canceled = self.next.as_ref().is_some_and(|next| !is_wanted(next));
         let generations = Generations {
             generation: self.serving.generation,
@@ -115,6 +142,8 @@ pub(super) struct Shards {
     pub(super) instances: Instances,
     pub(super) mover: Arc<Mover>,
     pub(super) inputs: watch::Sender<Inputs>,
+    /// The console shows it.
+    pub(super) preview: watch::Sender<Option<Preview>>,
 }
 
 impl Shards {
@@ -126,11 +155,17 @@ impl Shards {
     ) -> anyhow::Result<()> {
         let (mut settled, mut said) = (Some(settled), String::new());
         let is_new = !instance_folder(&self.instances.data, self.record.serving.generation, 0, 0).exists();
-        let mut may_move = !is_new && (self.spec.moves.enabled || self.record.next.is_some());
+        let mut may_move = !is_new
+            && self.record.import.is_none()
+            && (self.spec.moves.enabled || self.record.next.is_some());
+        let mut printer = Printer::default();
         let work = async {
             self.instances.start(&self.record.serving)?;
             loop {
                 self.instances.check()?;
+                let is_importing = self.is_importing()?;
+                printer.update(&self.mover);
+                self.preview.send_replace(self.mover.preview().map(|it| it.preview));
                 let mut is_stuck = false;
                 if may_move && let Some(report) = self.mover.report().await {
                     let is_current =
@@ -146,7 +181,7 @@ impl Shards {
                         said = line;
                     }
                 }
-                if let Some(settled) = settled.take_if(|_| is_stuck || !may_move) {
+                if let Some(settled) = settled.take_if(|_| !is_importing && (is_stuck || !may_move)) {
                     settled
                         .send(self.instances.running[&self.record.serving.generation].options.clone())
                         .ok();
@@ -158,6 +193,20 @@ impl Shards {
         };
         let worked = work.await;
         worked.and(self.instances.stop(|_| true).await)
+    }
+
+    /// Whether an import makes progress without the user. Records its end.
+    fn is_importing(&mut self) -> anyhow::Result<bool> {
+        let Some(request) = self.spec.requests.import.as_ref().filter(|_| self.record.import.is_some())
+        else {
+            return Ok(false);
+        };
+        let phase = self.mover.import().unwrap_or_default().phase;
+        if phase == import::Phase::Done {
+            (self.record.import, self.record.is_imported) = (None, true);
+            self.record.save(&self.instances.data)?;
+        }
+        Ok(phase > import::Phase::Blocked && (request.finish || phase < import::Phase::Following))
     }
 
     /// False if nothing is left to do.
@@ -181,6 +230,7 @@ impl Shards {
         } else if let Some(tables) = &report.tables {
             let wanted = self.wanted.clone();
             match record.serving.needs_move(&wanted, tables) {
+                _ if self.spec.moves.preview => {}
                 Some(_) if !self.spec.moves.enabled => {}
                 Some(_) => {
                     record.next =

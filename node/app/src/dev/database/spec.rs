@@ -1,6 +1,7 @@
 //! The manifest of a ShardedDatabase, without the fields for Kubernetes.
 
 mod fields;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,9 +16,11 @@ use quartet_client::sharding::{self, Reads, Source, Table};
 use quartet_input::choice::any_case;
 use quartet_input::text::{self, in_url};
 use quartet_postgres::Inputs;
+use quartet_router::inputs::Requests;
 use quartet_topology::client::Access;
 use serde::Deserialize;
 
+use self::requests::{ImportSpec, MovesSpec};
 use crate::stdin;
 use crate::values::{duration, millis};
 
@@ -50,12 +53,9 @@ pub(in crate::dev) struct Spec {
     users: Vec<User>,
     parameters: BTreeMap<String, serde_json::Value>,
     pub(super) moves: MovesSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct MovesSpec {
-    pub(super) enabled: bool,
+    import: Option<ImportSpec>,
+    #[serde(skip)]
+    pub(super) requests: Requests,
 }
 
 fn version<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -82,6 +82,8 @@ impl Default for Spec {
             users: Vec::new(),
             parameters: BTreeMap::new(),
             moves: MovesSpec::default(),
+            import: None,
+            requests: Requests::default(),
         }
     }
 }
@@ -213,6 +215,7 @@ impl Spec {
         spec.settings().check().map_err(|why| anyhow::anyhow!("spec.{why}"))?;
         parameters::read(&spec.parameters)
             .map_err(|(name, why)| anyhow::anyhow!("spec.parameters.{name} {why}"))?;
+        spec.requests = spec.read_requests(&documents)?;
         Ok(spec)
     }
 

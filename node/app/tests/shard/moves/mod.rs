@@ -2,8 +2,10 @@
 
 #[cfg(feature = "long")]
 mod faults;
+mod import;
 mod operator;
 mod oracle;
+mod surprises;
 #[cfg(feature = "long")]
 mod users;
 
@@ -80,7 +82,8 @@ async fn rows_and_sessions_follow_to_more_and_to_fewer_shards() {
 async fn all_obstacles_are_named_before_anything_is_created() {
     let init_sql = "CREATE TABLE items (id int PRIMARY KEY, mail text UNIQUE); CREATE TABLE docs (other int); \
         CREATE TABLE parts (tenant int); INSERT INTO parts VALUES (77); CREATE RULE quiet AS ON DELETE TO parts DO INSTEAD NOTHING; \
-        CREATE UNLOGGED TABLE scratch (id int); CREATE TABLE events (name varchar, bodies json[]); SELECT lo_create(0); \
+        CREATE UNLOGGED TABLE scratch WITH (fillfactor = 10) AS SELECT generate_series(1, 30000); \
+        CREATE TABLE events (name varchar, bodies json[]); SELECT lo_create(0); \
         ALTER TABLE events ADD CONSTRAINT named CHECK (name <> '') NOT VALID";
     let mut cluster = Cluster::start(Layout { shards: vec![1], init_sql, ..Layout::default() }).await;
     let session = cluster.session().await;

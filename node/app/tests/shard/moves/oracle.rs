@@ -12,7 +12,7 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use crate::shard::cluster::{Cluster, connect};
 
-const SCHEMA: &str = include_str!("schema.sql");
+pub(super) const SCHEMA: &str = include_str!("schema.sql");
 const NO_KEY: &str = "\"Odd's\".\"no key\"";
 
 /// The statements that have taken effect, and the errors.
@@ -58,7 +58,7 @@ fn statement(rng: &mut fastrand::Rng, number: u32) -> String {
     }
 }
 
-async fn send(ports: Vec<u16>, closing: Arc<AtomicBool>) -> History {
+pub(super) async fn send(ports: Vec<u16>, closing: Arc<AtomicBool>) -> History {
     let (mut rng, mut session, (mut done, mut errors)) = (random(), None, History::default());
     for number in (0..u32::MAX).take_while(|_| !closing.load(Ordering::Relaxed)) {
         let sql = format!("INSERT INTO log VALUES ({number}); {}", statement(&mut rng, number));
@@ -90,7 +90,7 @@ async fn send(ports: Vec<u16>, closing: Arc<AtomicBool>) -> History {
     (done, errors)
 }
 
-async fn rows(client: &Client, query: &str) -> Option<Vec<String>> {
+pub(super) async fn rows(client: &Client, query: &str) -> Option<Vec<String>> {
     let text = |message| match message {
         SimpleQueryMessage::Row(row) => {
             Some(format!("{:?}", (0..row.len()).map(|at| row.get(at)).collect::<Vec<_>>()))

@@ -77,6 +77,11 @@ impl Body {
         named.map(|(_, name)| name).chain(&self.unclear)
     }
 
+    /// The names of the relations that its statements change.
+    pub fn targets(&self) -> impl Iterator<Item = &String> {
+        self.statements.iter().flat_map(|statement| &statement.scan.targets)
+    }
+
     /// The names of the relations whose defaults it may use.
     pub fn filled(&self) -> impl Iterator<Item = &String> {
         let scans =

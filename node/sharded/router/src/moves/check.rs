@@ -1,63 +1,98 @@
 //! Finds all that stands in the way of a move. It changes nothing.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::STREAMS;
+use quartet_client::preview::{Preview, TableRows};
 use quartet_client::sharding::{self, Settings};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Method};
 
 use super::database::{Table, names};
-use super::run::{Run, Stop, number, on_all};
+use super::refused_code::newly_refused;
+use super::run::{SETTINGS, number, on_all, readers};
 use super::streams::KEYS;
+use super::{subscriptions, unlogged};
 use crate::guard;
 use crate::instance::{Instance, QueryError};
+use crate::shards::Shards;
 
-/// Of one instance. Its other streams are for replicas and backups.
+/// The subscriptions of one instance. Its other streams are for replicas and backups.
 const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
+/// A preview reads about this much of each table to estimate the shares of the shards.
+const SAMPLE_BYTES: u64 = 8 << 20;
 const STRAY: &str = "SELECT format('Table %s is in the database postgres, which does not move. Drop it.', oid::regclass) \
     FROM pg_class WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quartet'";
+/// Needs an unprivileged connection.
+pub(super) const INLINED: &str = include_str!("inlined.sql");
 
-impl Run<'_> {
-    /// Each is a sentence or two for the status.
-    pub(super) async fn obstacles(&self) -> Result<Vec<String>, Stop> {
-        let mut servers = self.connect_all(&self.old, "postgres").await?;
-        let (databases, mut found) = (names(&mut servers[0]).await?, servers[0].query(STRAY).await?.concat());
-        let (old, new) = (self.old.settings.borrow().clone(), self.new.settings.borrow().clone());
-        let subscriptions = databases.len() * usize::from(old.shards.max(new.shards));
-        if subscriptions > SUBSCRIPTIONS_MAX {
-            found.push(format!(
-                "Shards times databases is {subscriptions}, and a move allows {SUBSCRIPTIONS_MAX}. Choose fewer shards, \
-                 or copy the databases with pg_dump."
-            ));
-        }
-        if on_all(&mut servers, "SHOW max_wal_senders").await?.iter().any(|it| *it != STREAMS.to_string()) {
-            found.push("The instances run an earlier version of Quartet. Wait for their update.".into());
-        }
-        let mut bytes = 0;
-        for name in &databases {
-            let mut check = Check {
-                shards: self.connect_all(&self.old, name).await?,
-                readers: Vec::new(),
-                found: BTreeSet::new(),
-                bytes: 0,
-            };
-            check.run(self, name, [&old, &new]).await?;
-            bytes += check.bytes;
-            found.extend(
-                (!check.found.is_empty()).then(|| format!("Database {name}:")).into_iter().chain(check.found),
-            );
-        }
-        // The rest is for WAL and the reserve.
-        let needed = bytes + (bytes / 3).min(2 << 30);
-        if self.wanted.volume_bytes.is_some_and(|size| size < needed) {
-            found.push(format!("A new shard needs about {} MiB. Increase spec.storage.size.", needed >> 20));
-        }
-        Ok(found)
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Move,
+    /// Also estimates the rows of each new shard.
+    Preview,
+}
+
+/// Queries for what logical replication would get wrong in any database.
+pub(super) fn replication_obstacles() -> String {
+    format!("{};\n{}", include_str!("obstacles.sql").replace("{KEYS}", KEYS), unlogged::TOO_LARGE)
+}
+
+/// The obstacle if a volume is too small for this much data. The rest of a volume is for WAL and the reserve.
+pub(super) fn lacks_room(volume_bytes: Option<u64>, bytes: u64) -> Option<String> {
+    let needed = bytes + (bytes / 3).min(2 << 30);
+    (volume_bytes? < needed)
+        .then(|| format!("A new shard needs about {} MiB. Increase spec.storage.size.", needed >> 20))
+}
+
+/// Checks a move from these shards to the settings `new`. The result has no statements.
+pub(super) async fn check(
+    shards: &Shards,
+    new: &Settings,
+    volume_bytes: Option<u64>,
+    purpose: Purpose,
+) -> Result<Preview, QueryError> {
+    let (mut servers, mut all) = (connect(shards, "postgres").await?, Preview::default());
+    let (databases, old) = (names(&mut servers[0]).await?, shards.settings.borrow().clone());
+    all.obstacles = servers[0].query(STRAY).await?.concat();
+    let subscriptions = databases.len() * usize::from(old.shards.max(new.shards));
+    if subscriptions > SUBSCRIPTIONS_MAX {
+        all.obstacles.push(format!(
+            "Shards times databases is {subscriptions}, and a move allows {SUBSCRIPTIONS_MAX}. Choose fewer shards, \
+             or copy the databases with pg_dump."
+        ));
     }
+    if on_all(&mut servers, "SHOW max_wal_senders").await?.iter().any(|it| *it != STREAMS.to_string()) {
+        all.obstacles.push("The instances run an earlier version of Quartet. Wait for their update.".into());
+    }
+    let mut bytes = 0;
+    for name in &databases {
+        let mut check = Check { shards: connect(shards, name).await?, ..Check::default() };
+        check.run(shards, name, [&old, new], purpose).await?;
+        bytes += check.bytes;
+        let located = |why: String| if databases.len() > 1 { format!("Database {name}: {why}") } else { why };
+        all.obstacles.extend(check.found.into_iter().map(located));
+        all.refused_code.extend(check.refused_code.into_iter().map(located));
+        all.tables.extend(check.shares.into_iter().map(|(table, rows)| TableRows {
+            database: name.clone(),
+            table,
+            rows,
+        }));
+    }
+    all.obstacles.extend(lacks_room(volume_bytes, bytes));
+    Ok(all)
+}
+
+async fn connect(shards: &Shards, database: &str) -> Result<Vec<Instance>, QueryError> {
+    let mut all = Vec::new();
+    for shard in 0..shards.count() {
+        all.push(shards.admin(database, shard).await?.detach());
+    }
+    on_all(&mut all, SETTINGS).await?;
+    Ok(all)
 }
 
 /// The new settings, with the rules of distributed tables that no spec lists: renamed ones, and detached partitions.
@@ -84,29 +119,94 @@ pub(super) fn with_unlisted(first: &Snapshot, old: &Settings, new: &Settings) ->
     all
 }
 
-/// Of one database.
+/// The catalog that the database would have on the new shards, and the obstacles in its rules.
+pub(super) fn new_catalog(
+    mut first: Snapshot,
+    old: &Settings,
+    new: &Settings,
+) -> (Catalog, BTreeSet<String>) {
+    first.hash = Some(Hash::Md5);
+    let mut found = BTreeSet::new();
+    let placements = placements(&mut found, &first, old, &with_unlisted(&first, old, new));
+    let mut catalog = Catalog::new(Arc::new(first), placements, new.shards);
+    catalog.schema.tables.iter_mut().for_each(|table| table.is_guarded = true);
+    (catalog, found)
+}
+
+/// The placements on the new shards. Obstacles are added to `found`.
+fn placements(found: &mut BTreeSet<String>, first: &Snapshot, old: &Settings, new: &Settings) -> Placements {
+    let mut placements = Placements::new();
+    for table in &first.relations {
+        let (path, stored, root) = (&table.path, table.placement(), root(first, table));
+        match first.listed(root, new) {
+            Some(Ok(placement)) if root.oid == table.oid || placement.sharding.is_some() => {
+                placements.insert(table.oid, placement);
+            }
+            Some(Err(why)) => {
+                found.insert(format!("Table {}: {why}. Correct spec.sharding.", root.path));
+            }
+            None if stored.is_some() && new.shards > 1 && first.listed(root, old).is_none() => {
+                found.insert(format!(
+                    "Table {} has a rule for more shards. Give it a new one in spec.sharding.",
+                    root.path
+                ));
+            }
+            _ => {}
+        }
+        if stored.is_some_and(|it| it.misplaced && it.sharding.is_none()) {
+            found.insert(format!(
+                "The copies of the reference table {path} differ. Truncate it and insert its rows again."
+            ));
+        }
+    }
+    placements
+}
+
+/// The partitioned table at the top, or the table itself.
+fn root<'a>(first: &'a Snapshot, mut table: &'a Relation) -> &'a Relation {
+    while let Some(parent) =
+        table.parents.first().and_then(|oid| first.relation(*oid)).filter(|it| it.partitioned)
+    {
+        table = parent;
+    }
+    table
+}
+
+/// The check of one database.
+#[derive(Default)]
 struct Check {
     shards: Vec<Instance>,
-    /// On the same shards, for rows.
+    /// Unprivileged connections to the same shards, which read rows.
     readers: Vec<Instance>,
     found: BTreeSet<String>,
-    /// Of the new shard 0, if sharded rows spread evenly.
+    refused_code: Vec<String>,
+    /// The rows of each sharded table on each new shard.
+    shares: BTreeMap<String, Vec<u64>>,
+    /// The size of the new shard 0, if sharded rows spread evenly.
     bytes: u64,
 }
 
 impl Check {
-    async fn run(&mut self, run: &Run<'_>, name: &str, [old, new]: [&Settings; 2]) -> Result<(), QueryError> {
-        let mut first = match guard::snapshot(&mut self.shards[0]).await {
+    async fn run(
+        &mut self,
+        shards: &Shards,
+        name: &str,
+        [old, new]: [&Settings; 2],
+        purpose: Purpose,
+    ) -> Result<(), QueryError> {
+        let first = match guard::snapshot(&mut self.shards[0]).await {
             Ok(first) if first.guarded => first,
             Err(error) if error.code() != quartet_pgwire::SqlState::INVALID_SCHEMA_NAME => return Err(error),
             _ => {
-                self.found.insert("It is not set up yet. If this lasts, correct its initSql.".into());
+                self.found
+                    .insert("The database is not set up yet. If this lasts, correct its initSql.".into());
                 return Ok(());
             }
         };
-        first.hash = Some(Hash::Md5);
-        let (new, first) = (&with_unlisted(&first, old, new), Arc::new(first));
-        let catalog = Catalog::new(first.clone(), self.placements(&first, old, new), new.shards);
+        let (catalog, found) = new_catalog(first, old, new);
+        let first = &catalog.snapshot;
+        self.found = found;
+        self.refused_code = newly_refused(&Catalog::new(first.clone(), first.stored(), old.shards), &catalog);
         for fault in &catalog.faults {
             let Some(relation) = first.relation(fault.relation) else { continue };
             let (path, remedy) = (
@@ -124,8 +224,7 @@ impl Check {
         }
         let paths: HashSet<&String> = first.relations.iter().map(|it| &it.path).collect();
         for shard in &mut self.shards {
-            self.found
-                .extend(shard.query(&include_str!("obstacles.sql").replace("{KEYS}", KEYS)).await?.concat());
+            self.found.extend(shard.query(&replication_obstacles()).await?.concat());
             let (number, own) = (shard.target.shard, guard::snapshot(shard).await?);
             for table in own.relations.iter().filter(|it| it.table && !paths.contains(&it.path)) {
                 self.found.insert(format!(
@@ -134,47 +233,22 @@ impl Check {
                 ));
             }
         }
-        self.readers = run.readers(&run.old, name).await?;
+        let job = if purpose == Purpose::Move { "move reader" } else { "preview" };
+        self.readers = readers(shards, job, name, "quartet-check").await?;
+        let unreadable = self.readers[0].query(INLINED).await?.concat();
+        if !unreadable.is_empty() {
+            self.found.extend(unreadable);
+            return Ok(());
+        }
         for relation in first.relations.iter().filter(|it| it.table && !it.partitioned) {
             let table = Table::new(relation, catalog.placements.get(&relation.oid).cloned());
             self.definition(relation, &table).await?;
             self.rows(&table).await?;
+            if purpose == Purpose::Preview {
+                self.count_shares(&root(first, relation).path, &table).await?;
+            }
         }
         Ok(())
-    }
-
-    /// On the new shards.
-    fn placements(&mut self, first: &Snapshot, old: &Settings, new: &Settings) -> Placements {
-        let mut placements = Placements::new();
-        for table in &first.relations {
-            let (path, stored, mut root): (_, _, &Relation) = (&table.path, table.placement(), table);
-            while let Some(parent) =
-                root.parents.first().and_then(|oid| first.relation(*oid)).filter(|it| it.partitioned)
-            {
-                root = parent;
-            }
-            match first.listed(root, new) {
-                Some(Ok(placement)) if root.oid == table.oid || placement.sharding.is_some() => {
-                    placements.insert(table.oid, placement);
-                }
-                Some(Err(why)) => {
-                    self.found.insert(format!("Table {}: {why}. Correct spec.sharding.", root.path));
-                }
-                None if stored.is_some() && new.shards > 1 && first.listed(root, old).is_none() => {
-                    self.found.insert(format!(
-                        "Table {} has a rule for more shards. Give it a new one in spec.sharding.",
-                        root.path
-                    ));
-                }
-                _ => {}
-            }
-            if stored.is_some_and(|it| it.misplaced && it.sharding.is_none()) {
-                self.found.insert(format!(
-                    "The copies of the reference table {path} differ. Truncate it and insert its rows again."
-                ));
-            }
-        }
-        placements
     }
 
     async fn definition(&mut self, relation: &Relation, table: &Table) -> Result<(), QueryError> {
@@ -190,13 +264,34 @@ impl Check {
             }
         }
         // That version refuses updates of a table that publishes whole rows without their generated columns.
-        if (table.is_sharded() || relation.primary.is_empty()) && super::streams::version(first).await? >= 18
-        {
+        if (table.is_sharded() || relation.primary.is_empty()) && subscriptions::version(first).await? >= 18 {
             for column in relation.columns.iter().filter(|column| column.generated) {
                 self.found.insert(format!(
                     "PostgreSQL 18 cannot move the generated column {} of {path}. Drop it for the time of the move.",
                     column.name
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the rows of a table or partition to those of `root`.
+    async fn count_shares(&mut self, root: &str, table: &Table) -> Result<(), QueryError> {
+        let Some(rule) = table.placement.as_ref().and_then(|it| it.sharding.as_ref()) else { return Ok(()) };
+        let counts: Vec<_> =
+            (0..rule.shards).map(|it| format!("count(*) FILTER (WHERE {})", rule.condition(it))).collect();
+        let shares = self.shares.entry(root.to_owned()).or_insert_with(|| vec![0; counts.len()]);
+        for reader in self.readers.iter_mut().filter(|it| table.comes_from(it)) {
+            let size =
+                reader.value(&format!("SELECT pg_relation_size({})", escape_literal(&table.path))).await?;
+            let parts = number::<u64>(&size)? / SAMPLE_BYTES + 1;
+            let sql = format!(
+                "SELECT {} FROM ONLY {} TABLESAMPLE SYSTEM (100.0 / {parts}) REPEATABLE (0)",
+                counts.join(", "),
+                table.path
+            );
+            for (share, count) in shares.iter_mut().zip(reader.query(&sql).await?.concat()) {
+                *share += number::<u64>(&count)? * parts;
             }
         }
         Ok(())
@@ -224,8 +319,8 @@ impl Check {
                 }
             } else if !table.was_distributed {
                 // The first release has left the rows of initSql on every shard.
-                let own = shard.query(&table.digest).await?.concat();
-                if own != ["0", "0"] && own != self.readers[0].query(&table.digest).await?.concat() {
+                let own = shard.query(&table.digest()).await?.concat();
+                if own != ["0", "0"] && own != self.readers[0].query(&table.digest()).await?.concat() {
                     self.found.insert(format!(
                         "Table {path} is not distributed, but has other rows on shard {at}. Delete them through that shard's Service."
                     ));

@@ -25,8 +25,8 @@ impl Run<'_> {
                     self.say(format!("Comparing {} in {name}.", table.path));
                     let sources = old.iter_mut().filter(|old| table.comes_from(old)).collect();
                     let (before, after) = try_join(
-                        digests(sources, &table.digest),
-                        digests(new.iter_mut().collect(), &table.digest),
+                        digests(sources, &table.digest()),
+                        digests(new.iter_mut().collect(), &table.digest()),
                     )
                     .await?;
                     let is_copied = table.placement.is_some() && !table.is_sharded();

@@ -7,6 +7,7 @@ use quartet_client::moves::Phase;
 use tokio::time::sleep;
 
 use super::Mover;
+use super::check::{Purpose, check};
 use super::run::{Run, Stop};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -77,7 +78,7 @@ impl Run<'_> {
         self.finish().await
     }
 
-    /// From the current phase to the switch.
+    /// Runs the steps from the current phase to the switch.
     async fn attempt(&self) -> Result<(), Stop> {
         if self.phase() < Phase::Copying {
             self.check_all().await?;
@@ -88,14 +89,16 @@ impl Run<'_> {
             // The schema may have changed while the instances were created.
             self.check_all().await?;
             self.copy_schema().await?;
+            self.define_sources().await?;
             self.subscribe(&mut self.databases().await?).await?;
             self.enter(Phase::Copying, String::new()).await?;
         }
         let databases = &mut self.databases().await?;
+        self.define_sources().await?;
         if self.phase() == Phase::Copying {
             self.catch_up(databases).await?;
             self.say("Collecting statistics.".into());
-            super::schema::analyze(databases).await?;
+            self.analyze(databases).await?;
             self.enter(Phase::Comparing, String::new()).await?;
         }
         if self.phase() == Phase::Comparing {
@@ -115,6 +118,19 @@ impl Run<'_> {
         // A check that reads large tables is repeated less often.
         let pause = CHECK_PAUSE.max(10 * began.elapsed().saturating_sub(CHECK_PAUSE));
         if obstacles.is_empty() { Ok(()) } else { Err(Stop::Blocked(obstacles.join(" "), pause)) }
+    }
+
+    async fn obstacles(&self) -> Result<Vec<String>, Stop> {
+        let new = self.new.settings.borrow().clone();
+        let mut found = check(&self.old.shards, &new, self.wanted.volume_bytes, Purpose::Move).await?;
+        if !found.refused_code.is_empty() && !self.mover.requests.borrow().moves.allow_refused_code {
+            found.obstacles.push(
+                "The new shards would refuse stored code. Change it, or set spec.moves.allowRefusedCode:"
+                    .into(),
+            );
+            found.obstacles.append(&mut found.refused_code);
+        }
+        Ok(found.obstacles)
     }
 
     async fn until_created(&self) {

@@ -37,6 +37,18 @@ BEGIN
     END IF;
 END $$;
 
+-- Undoes the changes of one table. If the freeze was lifted before, the table or its index may be renamed or dropped.
+CREATE FUNCTION quartet.release(name regclass, identity text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM pg_class WHERE oid = name) THEN
+        EXECUTE format('DROP TRIGGER IF EXISTS quartet_move ON %s', name);
+        BEGIN
+            EXECUTE coalesce('ALTER TABLE ' || name || ' REPLICA IDENTITY ' || nullif(identity, ''), '');
+        EXCEPTION WHEN undefined_object OR wrong_object_type THEN NULL;
+        END;
+    END IF;
+END $$;
+
 CREATE FUNCTION quartet.thaw() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quartet.moving = 'on' AS $$
 DECLARE
     undo text;
@@ -47,7 +59,7 @@ BEGIN
     EXECUTE format('ALTER DATABASE %I CONNECTION LIMIT -1', current_database());
     DROP EVENT TRIGGER quartet_move_start, quartet_move_drop, quartet_move_end;
     DROP TABLE quartet.move_marks, quartet.move_undo;
-    DROP FUNCTION quartet.frozen, quartet.frozen_rows, quartet.refuse, quartet.thaw;
+    DROP FUNCTION quartet.frozen, quartet.frozen_rows, quartet.refuse, quartet.release, quartet.thaw CASCADE;
 END $$;
 REVOKE ALL ON FUNCTION quartet.thaw FROM PUBLIC;
 

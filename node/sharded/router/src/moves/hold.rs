@@ -14,17 +14,17 @@ use tokio::time::{sleep, timeout};
 use super::Mover;
 use super::database::Database;
 use super::run::{Run, Stop};
+use super::waiting::open_transactions;
 use crate::instance::{Instance, QueryError};
 
 /// The first key of the lock. The second is the number of the hold.
 const LOCK: u32 = 0x7175_6172;
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A driver may fail during a hold.
-const HOLD_MAX: Duration = Duration::from_secs(15);
-/// For open transactions to end and to arrive. It grows with each hold in which they do not.
+/// If the driver fails during a hold, sessions wait this much longer for the next one to end it.
+const TAKEOVER: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first hold gives open transactions this long to end. The time doubles whenever it is too short.
 const DRAIN_FIRST: Duration = Duration::from_millis(400);
-const DRAIN_STEP: Duration = Duration::from_millis(100);
-const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 impl Mover {
     /// Runs as long as the router.
@@ -43,7 +43,7 @@ impl Mover {
                 let has_ended = |it: &Seen| !it.moves.held || it.moves.holds != moves.holds;
                 tokio::select! {
                     () = close => {}
-                    _ = timeout(HOLD_MAX, seen.wait_for(has_ended)) => {}
+                    _ = timeout(self.max_pause() + TAKEOVER, seen.wait_for(has_ended)) => {}
                 }
                 failed_at = closed.is_none().then(Instant::now);
             } else {
@@ -78,72 +78,59 @@ impl Mover {
             Ok::<_, QueryError>((next, instance))
         };
         if self.moves().progress.phase == Phase::Preparing || self.moves().may_hold() {
-            *lock = timeout(DRAIN_MAX, take).await.ok().and_then(Result::ok);
+            *lock = timeout(LOCK_TIMEOUT, take).await.ok().and_then(Result::ok);
         }
     }
 }
 
 impl Run<'_> {
-    /// Returns when no router runs a transaction, and the new shards have all writes. The caller ends the hold.
-    pub(super) async fn hold(&self, databases: &mut [Database]) -> Result<(), Stop> {
-        let (mut lock, mut limit) = (self.connect(&self.old, "postgres", 0).await?, DRAIN_FIRST);
+    /// Waits until no router runs a transaction, and the new shards have all writes. Returns when the hold began. The
+    /// caller ends it.
+    pub(super) async fn hold(&self, databases: &mut [Database]) -> Result<Instant, Stop> {
+        let (mut servers, mut limit) = (self.connect_all(&self.old, "postgres").await?, DRAIN_FIRST);
+        let mut first_attempt = None;
         loop {
             self.catch_up(databases).await?;
+            let since = *first_attempt.get_or_insert_with(Instant::now);
             let last = format!("SELECT pg_try_advisory_xact_lock({LOCK}, {})", self.mover.moves().holds);
-            let mut must_wait = lock.value(&last).await? != "t";
-            if must_wait {
-                self.say("Waiting for the end of a long transaction.".into());
-            }
-            if let Some(database) = databases.first_mut() {
-                must_wait |= self.reports_transaction(&mut database.old, limit + INTERVAL).await?;
-            }
-            if must_wait {
-                sleep(INTERVAL).await;
-                continue;
-            }
-            let (hold, began) = (self.publish(|step| step.held = true).await?.holds, Instant::now());
-            let sql = format!(
-                "SET LOCAL lock_timeout = {}; SELECT pg_advisory_xact_lock({LOCK}, {hold})",
-                limit.as_millis()
-            );
-            let is_ready = match lock.query(&sql).await {
-                Ok(_) => {
-                    super::streams::flush(databases, limit.saturating_sub(began.elapsed()) + limit / 2)
-                        .await?
+            let (mut sessions, mut rest) = (open_transactions(&mut servers, limit, "true").await?, INTERVAL);
+            if sessions.is_none() && servers[0].value(&last).await? == "t" {
+                let began = Instant::now();
+                if self.try_hold(&mut servers[0], databases, limit).await? {
+                    return Ok(began);
                 }
-                Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => false,
-                Err(error) => return Err(error.into()),
-            };
-            if is_ready {
-                return Ok(());
+                (sessions, rest) = (open_transactions(&mut servers, limit / 2, "true").await?, 3 * limit);
+                self.publish(|step| step.held = false).await?;
             }
-            self.say(format!("Open transactions took longer than {limit:?}. Trying again."));
-            self.publish(|step| step.held = false).await?;
-            sleep(3 * limit).await;
-            limit = DRAIN_MAX.min(limit + DRAIN_STEP);
+            let why = match sessions {
+                Some(sessions) if limit >= self.drain_max() => self.too_long(&sessions),
+                Some(sessions) => format!("Waiting for open transactions: {sessions}."),
+                None => "Waiting for open transactions to end, and for their writes to arrive.".into(),
+            };
+            self.wait_or_give_up(since, why)?;
+            sleep(rest).await;
+            limit = self.drain_max().min(2 * limit);
         }
     }
 
-    /// Whether a client's transaction in any database has been open for this long. The status then names it.
-    pub(super) async fn reports_transaction(
+    /// Begins a hold. False if open transactions take longer than `limit`, or their writes arrive late.
+    async fn try_hold(
         &self,
-        servers: &mut [Instance],
-        age: Duration,
+        lock: &mut Instance,
+        databases: &mut [Database],
+        limit: Duration,
     ) -> Result<bool, Stop> {
+        let (hold, began) = (self.publish(|step| step.held = true).await?.holds, Instant::now());
         let sql = format!(
-            "SELECT format('a transaction of the user %s (%s)', usename, concat_ws(', ', nullif(application_name, ''), \
-             'process ' || pid)) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> current_user \
-             AND xact_start < now() - interval '{0} ms' \
-             UNION ALL SELECT 'a commit' FROM pg_prepared_xacts WHERE prepared < now() - interval '{0} ms'",
-            age.as_millis()
+            "SET LOCAL lock_timeout = {}; SELECT pg_advisory_xact_lock({LOCK}, {hold})",
+            limit.as_millis()
         );
-        for server in servers {
-            let found = server.value(&sql).await?;
-            if !found.is_empty() {
-                self.say(format!("Waiting for the end of {found} on shard {}.", server.target.shard));
-                return Ok(true);
+        match lock.query(&sql).await {
+            Ok(_) => {
+                Ok(super::streams::flush(databases, (limit * 9 / 8).saturating_sub(began.elapsed())).await?)
             }
+            Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
+            Err(error) => Err(error.into()),
         }
-        Ok(false)
     }
 }

@@ -5,22 +5,33 @@
 //! | `mod` | every router: follows the generation that serves |
 //! | `hold` | every router: holds its sessions when the driver asks for it |
 //! | `driver` | one router: the order of the steps, and what follows a failure |
-//! | `check`, `schema`, `streams`, `compare`, `switch` | the steps |
-//! | `database`, `run` | the tables of a database on both sides; the driver's lease and connections |
+//! | `check`, `refused_code`, `schema`, `streams`, `compare`, `switch` | the steps |
+//! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
+//! | `programs`, `subscriptions`, `unlogged`, `user_code` | parts of the steps that an import uses, too |
+//! | `preview` | reports what a move would do |
+//! | `import` | fills a new database from a server outside |
 
 mod check;
 mod compare;
 mod database;
 mod driver;
 mod hold;
+mod import;
+mod preview;
 mod programs;
+mod refused_code;
 mod run;
 mod schema;
 mod streams;
+mod subscriptions;
 mod switch;
+mod unlogged;
+mod user_code;
+mod waiting;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use quartet_client::database::PROBLEM;
 use quartet_client::moves::{Report, Tables};
@@ -32,13 +43,13 @@ use quartet_topology::{Seen, follow_all};
 use tokio::sync::watch;
 
 use crate::catalogs::DATABASES;
-use crate::inputs::Inputs;
+use crate::inputs::{Inputs, Requests};
 use crate::instance::QueryError;
 use crate::server::{Options, Router};
 use crate::session::Shared;
 use crate::shards::Shards;
 
-/// Less than the operator waits for a report.
+/// The operator waits a little longer than this for a report.
 const REPORT_WITHIN: Duration = Duration::from_millis(1500);
 
 /// The tables that are not distributed, and may have rows.
@@ -50,8 +61,13 @@ pub struct Mover {
     pub router: Arc<Router>,
     options: Options,
     inputs: watch::Receiver<Inputs>,
+    requests: watch::Receiver<Requests>,
+    preview: watch::Sender<Option<quartet_client::preview::Report>>,
+    import: watch::Sender<Option<quartet_client::import::Progress>>,
+    /// The generation whose switch has exceeded `moves.maxPause`, and when it first did.
+    slow_switch: watch::Sender<Option<(u32, Instant)>>,
     client: TopologyClient,
-    /// It shows a switch only after the router has followed it.
+    /// The topology's last answer. It shows a switch only after the router has followed it.
     seen: watch::Sender<Seen>,
 }
 
@@ -72,7 +88,7 @@ impl Generation {
         self.view.send_replace(seen.view(self.shards.generation));
     }
 
-    /// To all who still use them, their primaries have been replaced.
+    /// Marks the primaries as replaced, so that all waits for these shards end.
     fn retire(&self) {
         let replaced = Shard { term: u64::MAX, ..Shard::default() };
         self.view.send_replace(View { shards: vec![replaced; self.shards.count().into()] });
@@ -80,21 +96,36 @@ impl Generation {
 }
 
 impl Mover {
-    /// Works until the sender of `inputs` is dropped. `drives`: some of the routers are enough for that.
+    /// Works until the sender of `inputs` is dropped. `drives`: whether this router may drive a move.
     pub fn start(
         options: Options,
         inputs: watch::Receiver<Inputs>,
+        drives: bool,
+    ) -> Result<Arc<Self>, TopologyError> {
+        Self::start_with(options, inputs, watch::channel(Requests::default()).1, drives)
+    }
+
+    /// Like [`Self::start`], with options for moves, and with imports.
+    pub fn start_with(
+        options: Options,
+        inputs: watch::Receiver<Inputs>,
+        requests: watch::Receiver<Requests>,
         drives: bool,
     ) -> Result<Arc<Self>, TopologyError> {
         let Inputs { settings, generations, .. } = inputs.borrow().clone();
         let first = Generation::new(&options, generations.generation, settings);
         let router = Router::of(first.shards.clone(), &options);
         let client = TopologyClient::with_security(options.security.clone())?;
-        let mover = Arc::new(Self { router, options, inputs, client, seen: watch::Sender::default() });
+        router.shared().awaits_import.store(requests.borrow().import.is_some(), Ordering::Relaxed);
+        let (seen, preview, import, slow_switch) = Default::default();
+        let mover =
+            Arc::new(Self { router, options, inputs, requests, preview, import, slow_switch, client, seen });
         let own = mover.clone();
         tokio::spawn(async move {
             let mut tasks = tokio::task::JoinSet::new();
             tasks.spawn(own.clone().hold_sessions());
+            tasks.spawn(own.clone().run_previews());
+            tasks.spawn(own.clone().run_imports());
             if drives {
                 tasks.spawn(own.clone().drive());
             }
@@ -103,7 +134,7 @@ impl Mover {
         Ok(mover)
     }
 
-    /// For the operator. None until the topology has answered.
+    /// The state of the move, for the operator. None until the topology has answered.
     pub async fn report(&self) -> Option<Report> {
         self.seen.borrow().asked?;
         let (Moves { serving, generation, progress, .. }, shared) = (self.moves(), self.router.shared());
@@ -115,7 +146,7 @@ impl Mover {
         Some(report)
     }
 
-    /// Of the shards that serve.
+    /// The primaries and replicas of the shards that serve.
     pub fn view(&self) -> watch::Receiver<View> {
         self.router.shards().topology.view.clone()
     }

@@ -1,11 +1,11 @@
 -- What logical replication would leave behind or get wrong in this database, with what to do.
 WITH RECURSIVE tables AS (
     SELECT *, oid::regclass AS name FROM pg_class
-    WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace <> 'quartet'::regnamespace
+    WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quartet'
 ), parts (name, attname, type) AS (
     -- Without a key, a row is found by comparing all its values.
     SELECT name, attname, atttypid FROM tables JOIN pg_attribute ON attrelid = oid AND attnum > 0
-    WHERE NOT EXISTS (SELECT FROM keys WHERE indrelid = tables.oid)
+    WHERE relpersistence = 'p' AND NOT EXISTS (SELECT FROM keys WHERE indrelid = tables.oid)
     UNION SELECT name, parts.attname, unnest(ARRAY[typbasetype, CASE typcategory WHEN 'A' THEN typelem END, atttypid])
     FROM parts JOIN pg_type ON oid = type LEFT JOIN pg_attribute ON attrelid = typrelid AND attnum > 0
 ), keys AS ({KEYS})
@@ -13,7 +13,6 @@ SELECT format('Table %s has no key, and values of its column %I cannot be compar
 FROM parts JOIN pg_type ON oid = type WHERE typtype = 'b' AND typcategory <> 'A' AND NOT EXISTS (
     SELECT FROM pg_opclass JOIN pg_am ON pg_am.oid = opcmethod WHERE opcdefault AND amname IN ('btree', 'hash') AND (
         opcintype = type OR opcintype IN (SELECT casttarget FROM pg_cast WHERE castsource = type AND castmethod = 'b' AND castcontext = 'i')))
-UNION SELECT format('Table %1$s is unlogged. Run ALTER TABLE %1$s SET LOGGED.', name) FROM tables WHERE relpersistence = 'u'
 UNION SELECT format('Table %s belongs to the extension %I, and cannot move. Drop the extension for the time of the move.', name, extname)
 FROM tables JOIN pg_extension ON tables.oid = ANY (extconfig)
 UNION SELECT format('Trigger %1$I of %2$s would fire again on the new shards. Run ALTER TABLE %2$s ENABLE TRIGGER %1$I.', tgname, name)

@@ -15,16 +15,16 @@ use tokio::time::sleep;
 use super::{Generation, Mover};
 use crate::inputs::Inputs;
 use crate::instance::{Instance, QueryError};
-use crate::shards::RETRY_INTERVAL;
+use crate::shards::{RETRY_INTERVAL, Shards};
 use crate::unprivileged::{self, NAMES};
 
 const LEASE: Duration = Duration::from_millis(DRIVER_LEASE_MS);
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
 /// A condition has at most 32 KiB.
 const MESSAGE_BYTES_MAX: usize = 24_000;
-/// After an error of PostgreSQL that may come again. Each attempt stops DDL for a while.
+/// The pause after an error of PostgreSQL that may come again. Each attempt stops DDL for a while.
 const ERROR_PAUSE: Duration = Duration::from_mins(1);
-const SETTINGS: &str = "SET idle_in_transaction_session_timeout = 0; SET lock_timeout = 0; SET TimeZone = UTC; \
+pub(super) const SETTINGS: &str = "SET idle_in_transaction_session_timeout = 0; SET lock_timeout = 0; SET TimeZone = UTC; \
     SET bytea_output = hex; SET quote_all_identifiers = off";
 
 /// Why the steps do not go on.
@@ -60,7 +60,7 @@ pub(super) struct Run<'a> {
     pub(super) old: Generation,
     pub(super) new: Generation,
     pub(super) wanted: Generations,
-    /// As the claim has found it.
+    /// The state of the move when this epoch began.
     pub(super) found: Moves,
     /// The step that renewals repeat, and the end of the lease.
     state: Mutex<(Step, Instant)>,
@@ -124,16 +124,13 @@ impl<'a> Run<'a> {
         self.state().0.progress.phase
     }
 
-    /// The next renewal publishes it.
+    /// Changes the progress. The next renewal of the lease publishes it.
     pub(super) fn note(&self, change: impl FnOnce(&mut Progress)) {
         change(&mut self.state().0.progress);
     }
 
-    pub(super) fn say(&self, mut message: String) {
-        if message.len() > MESSAGE_BYTES_MAX {
-            message.replace_range(message.floor_char_boundary(MESSAGE_BYTES_MAX).., "…");
-        }
-        self.note(|progress| progress.message = message);
+    pub(super) fn say(&self, message: String) {
+        self.note(|progress| progress.message = shortened(message));
     }
 
     pub(super) async fn enter(&self, phase: Phase, message: String) -> Result<(), Stop> {
@@ -202,21 +199,16 @@ impl<'a> Run<'a> {
         Ok(instance)
     }
 
-    /// For queries of users' tables, in the order of the shards.
+    /// Unprivileged connections for queries of users' tables, in the order of the shards.
     pub(super) async fn readers(
         &self,
         side: &Generation,
         database: &str,
     ) -> Result<Vec<Instance>, QueryError> {
-        let each = (0..side.shards.count())
-            .map(|shard| unprivileged::connect(&side.shards, "move reader", database, shard));
-        let mut readers = try_join_all(each).await?;
-        on_all(&mut readers, &format!("SET application_name = '{}'; {SETTINGS}", self.application_name()))
-            .await?;
-        Ok(readers)
+        readers(&side.shards, "move reader", database, &self.application_name()).await
     }
 
-    /// In the order of the shards.
+    /// A connection to each primary, in the order of the shards.
     pub(super) async fn connect_all(&self, side: &Generation, database: &str) -> Result<Vec<Instance>, Stop> {
         try_join_all((0..side.shards.count()).map(|shard| self.connect(side, database, shard))).await
     }
@@ -226,6 +218,27 @@ impl Generation {
     pub(super) fn name(&self, shard: u16) -> String {
         shard_name(shard_id(self.shards.generation, shard))
     }
+}
+
+/// A connection to each primary that is no superuser's, and reads all rows.
+pub(super) async fn readers(
+    shards: &Shards,
+    job: &str,
+    database: &str,
+    application: &str,
+) -> Result<Vec<Instance>, QueryError> {
+    let each = (0..shards.count()).map(|shard| unprivileged::connect(shards, job, database, shard));
+    let mut readers = try_join_all(each).await?;
+    on_all(&mut readers, &format!("SET application_name = '{application}'; {SETTINGS}")).await?;
+    Ok(readers)
+}
+
+/// Cuts a message to the size that a status can have.
+pub(super) fn shortened(mut message: String) -> String {
+    if message.len() > MESSAGE_BYTES_MAX {
+        message.replace_range(message.floor_char_boundary(MESSAGE_BYTES_MAX).., "…");
+    }
+    message
 }
 
 /// Repeats a statement until it returns no row.

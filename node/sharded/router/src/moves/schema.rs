@@ -6,19 +6,23 @@ use futures::future::try_join_all;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::{IS_OPEN, THAW};
 use quartet_client::database::{INTERNAL_USER, PROBLEM};
+use quartet_client::moves::Phase;
 use quartet_pgwire::SqlState;
 use tokio::time::sleep;
 
 use super::database::{Database, names};
+use super::programs::copy_step;
 use super::run::{Run, Stop, on_all, rows};
+use super::user_code;
+use super::waiting::open_transactions;
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
 use crate::unprivileged;
 
 const FREEZE: &str = include_str!("freeze.sql");
 const PAUSE: Duration = Duration::from_millis(500);
-/// Clients queue behind a statement that waits for a lock. Autovacuum gives way after `deadlock_timeout`.
-const BRIEFLY: &str = "SET LOCAL lock_timeout = '200ms'; SET LOCAL deadlock_timeout = '50ms'";
+/// Clients queue behind a statement that waits for a lock. The wait starts with this, and doubles up to `moves.maxPause`.
+const LOCK_WAIT_FIRST: Duration = Duration::from_millis(200);
 
 /// A digest of the roles and databases, whose changes no trigger can refuse.
 pub(super) const GLOBALS: &str = "WITH ours AS (SELECT oid FROM pg_roles WHERE rolname ~ '^quartet( |$)') \
@@ -37,20 +41,17 @@ const UNGUARD: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrel
     UNION ALL SELECT format('DROP STATISTICS quartet.%I', stxname) FROM pg_statistic_ext WHERE stxnamespace = 'quartet'::regnamespace";
 const START: &str = "INSERT INTO quartet.state VALUES ('md5', false); INSERT INTO quartet.serializable VALUES (0); \
     COMMENT ON SCHEMA quartet IS NULL";
-/// A dump lacks them, and no statement changes them.
+/// The statements that copy the owners of extensions. A dump lacks them, and no DDL changes them.
 const EXTENSION_OWNERS: &str = "SELECT format('UPDATE pg_extension SET extowner = %L::regrole WHERE extname = %L', \
     extowner::regrole, extname) FROM pg_extension";
 /// What an earlier attempt has left on a new shard.
 const CLEAR: &str = "SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database WHERE oid >= 16384 \
     UNION ALL SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE oid >= 16384";
 
-/// The materialized views that have rows, each after those that it reads.
-const REFRESH: &str = "WITH RECURSIVE reads (name, source, depth) AS ( \
-    SELECT oid, oid, 0 FROM pg_class WHERE relkind = 'm' AND relispopulated \
-    UNION SELECT name, refobjid, depth + 1 FROM reads JOIN pg_rewrite ON ev_class = source \
-    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_rewrite'::regclass, pg_rewrite.oid, 'pg_class'::regclass) \
-    WHERE refobjid <> source AND depth < 100) \
-    SELECT 'REFRESH MATERIALIZED VIEW ' || name::regclass FROM reads GROUP BY name ORDER BY max(depth), name";
+/// Allows DDL and `TRUNCATE` again, without a lock on any table.
+const LIFT_FREEZE: &str = "CREATE OR REPLACE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; \
+    CREATE OR REPLACE FUNCTION quartet.frozen_rows() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp \
+    AS $$ BEGIN IF TG_TABLE_SCHEMA = 'quartet' THEN PERFORM quartet.refuse(TG_OP); END IF; RETURN NULL; END $$";
 
 impl Run<'_> {
     /// Returns when no change of the schema can commit any more.
@@ -69,7 +70,8 @@ impl Run<'_> {
         // The transactions of the first round may end as prepared ones.
         for _ in 0..2 {
             let began = Instant::now();
-            while self.reports_transaction(&mut servers, began.elapsed()).await? {
+            while let Some(sessions) = open_transactions(&mut servers, began.elapsed(), "true").await? {
+                self.wait_or_give_up(began, format!("Waiting for open transactions: {sessions}."))?;
                 sleep(PAUSE / 10).await;
             }
         }
@@ -92,13 +94,13 @@ impl Run<'_> {
             }
         }
         // The managers set the passwords.
-        let roles = self.program(&mut source, "pg_dumpall --roles-only --no-role-passwords", "").await?;
+        let roles = copy_step(&mut source, "pg_dumpall --roles-only --no-role-passwords", "").await?;
         let psql =
             format!("grep -vxE 'CREATE ROLE \"?{INTERNAL_USER}\"?;' | psql -X -v ON_ERROR_STOP=1 -1 -f -");
-        try_join_all(servers.iter_mut().map(|server| self.program(server, &psql, &roles))).await?;
+        try_join_all(servers.iter_mut().map(|server| copy_step(server, &psql, &roles))).await?;
         for name in names(&mut source).await? {
             let mut old = self.connect(&self.old, &name, 0).await?;
-            let dump = self.program(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
+            let dump = copy_step(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
             let owners = unprivileged::owners(&mut old).await?;
             try_join_all(servers.iter_mut().map(|server| self.restore(server, &name, &dump, &owners)))
                 .await?;
@@ -135,15 +137,16 @@ impl Run<'_> {
         [subject, change, undo]: [&str; 3],
     ) -> Result<(), Stop> {
         let values = [subject, undo].map(escape_literal).join(", ");
-        self.briefly(
+        self.with_lock(
             instance,
+            false,
             subject,
             &format!("{change}; INSERT INTO quartet.move_undo (subject, change) VALUES ({values})"),
         )
         .await
     }
 
-    /// For all databases of a server. One change at a time, so that no table stays locked.
+    /// Undoes the changes in all databases of a server, one at a time, so that no table stays locked.
     pub(super) async fn thaw(&self, side: &super::Generation, server: &mut Instance) -> Result<(), Stop> {
         for name in names(server).await? {
             let instance = &mut self.connect(side, &name, server.target.shard).await?;
@@ -151,8 +154,9 @@ impl Run<'_> {
                 continue;
             }
             for [number, subject, undo] in rows(instance, "TABLE quartet.move_undo ORDER BY 1 DESC").await? {
-                self.briefly(
+                self.with_lock(
                     instance,
+                    true,
                     &subject,
                     &format!("{undo}; DELETE FROM quartet.move_undo WHERE number = {number}"),
                 )
@@ -163,9 +167,25 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn briefly(&self, instance: &mut Instance, subject: &str, sql: &str) -> Result<(), Stop> {
+    /// Repeats statements until they get their lock on `subject`. An undo never gives up, but lifts the freeze meanwhile.
+    async fn with_lock(
+        &self,
+        instance: &mut Instance,
+        is_undo: bool,
+        subject: &str,
+        sql: &str,
+    ) -> Result<(), Stop> {
+        let (since, mut limit) = (Instant::now(), LOCK_WAIT_FIRST);
+        let holds = format!(
+            "pid IN (SELECT pid FROM pg_locks WHERE granted AND relation::regclass::text = {})",
+            escape_literal(subject)
+        );
+        let mut must_lift = is_undo;
         loop {
-            match instance.query(&format!("{BRIEFLY}; {sql}")).await {
+            // Autovacuum gives way after `deadlock_timeout`.
+            let timeouts =
+                format!("SET LOCAL lock_timeout = {}; SET LOCAL deadlock_timeout = 50", limit.as_millis());
+            match instance.query(&format!("{timeouts}; {sql}")).await {
                 Err(error)
                     if matches!(
                         error.code(),
@@ -173,23 +193,35 @@ impl Run<'_> {
                     ) => {}
                 done => return Ok(done.map(drop)?),
             }
-            // The cause of a failure must stay.
-            if self.phase() > quartet_client::moves::Phase::Blocked {
-                self.say(format!("Waiting for a lock on {subject} on shard {}.", instance.target.shard));
+            if std::mem::take(&mut must_lift) {
+                instance.query(LIFT_FREEZE).await?;
             }
-            sleep(PAUSE).await;
+            let (longest, rest) = (self.drain_max(), PAUSE.max(limit));
+            let mut why = format!("Waiting for a lock on {subject} on shard {}.", instance.target.shard);
+            limit = longest.min(2 * limit);
+            if let Some(sessions) = open_transactions(std::slice::from_mut(instance), longest, &holds).await?
+            {
+                // A longer wait would stop clients in vain.
+                (limit, why) = (LOCK_WAIT_FIRST, format!("{why} {}", self.too_long(&sessions)));
+            }
+            if !is_undo {
+                self.wait_or_give_up(since, why)?;
+            } else if self.phase() > Phase::Blocked {
+                // In the other phases, the message has the cause of the failure.
+                self.say(why);
+            }
+            sleep(rest).await;
         }
     }
-}
 
-/// Gives the new shards what follows from their rows: statistics, and the rows of materialized views.
-pub(super) async fn analyze(databases: &mut [Database]) -> Result<(), Stop> {
-    for database in databases {
-        on_all(&mut database.new, "ANALYZE").await?;
-        for refresh in database.old[0].query(REFRESH).await?.concat() {
-            on_all(&mut database.new, &format!("SET LOCAL search_path = \"$user\", public; {refresh}"))
-                .await?;
+    /// Gives the new shards what follows from their rows: statistics, and the rows of materialized views.
+    pub(super) async fn analyze(&self, databases: &mut [Database]) -> Result<(), Stop> {
+        for database in databases {
+            self.copier(database).await?.copy(&database.unlogged).await?;
+            let views = database.old[0].query(user_code::FILLED_VIEWS).await?.concat();
+            try_join_all(database.new.iter_mut().map(user_code::analyze)).await?;
+            try_join_all(database.new.iter_mut().map(|new| user_code::refresh(new, &views))).await?;
         }
+        Ok(())
     }
-    Ok(())
 }

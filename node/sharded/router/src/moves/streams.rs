@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::escape::escape_literal;
 use quartet_archive::moves::{DISMISS, DROP_SLOTS};
 use tokio::time::{sleep, timeout};
 
 use super::Generation;
 use super::database::Database;
 use super::run::{Run, Stop, number, on_all, rows, until_none};
+use super::subscriptions::{self, Errors};
+use super::waiting::{BLOCKS_SLOT, open_transactions};
 use crate::instance::{Instance, QueryError};
-use crate::unprivileged;
 
 /// The indexes that can identify a row.
 pub(super) const KEYS: &str = "SELECT * FROM pg_index WHERE indisunique AND indimmediate AND indisvalid AND indpred IS NULL \
@@ -20,34 +21,70 @@ pub(super) const KEYS: &str = "SELECT * FROM pg_index WHERE indisunique AND indi
 
 /// The new shards have caught up if a mark arrives within this time.
 const LAG_MAX: Duration = Duration::from_millis(300);
-/// The move fails if a subscription has errors for this long, with no longer pause than [`CALM`].
-const TROUBLE_MAX: Duration = Duration::from_secs(30);
-const CALM: Duration = Duration::from_secs(5);
-/// Or if it has this many, which may each have repeated the copy of a large table.
-const ERRORS_MAX: u64 = 20;
+/// How long the release of the old shards waits for the new ones.
+const UNSUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The tables that are not copied yet, the errors so far, and whether a subscription has no connection.
-const STATE: &str = "WITH own AS (SELECT pg_subscription.oid FROM pg_subscription JOIN pg_database ON pg_database.oid = subdbid \
-    WHERE datname = current_database()) \
-    SELECT (SELECT left(string_agg(DISTINCT srrelid::regclass::text, ', '), 200) FROM pg_subscription_rel WHERE srsubstate <> 'r'), \
-    (SELECT sum(apply_error_count + sync_error_count) FROM pg_stat_subscription_stats WHERE subid IN (TABLE own)), \
-    EXISTS (TABLE own EXCEPT SELECT subid FROM pg_stat_subscription WHERE relid IS NULL AND received_lsn IS NOT NULL)";
 const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots \
     WHERE slot_name ~ '^quartet_move_' AND database = current_database() AND wal_status <> 'lost'";
-const BYTES: &str = "SELECT greatest(pg_database_size(current_database()) - pg_database_size('postgres'), 0)";
+pub(super) const BYTES: &str =
+    "SELECT greatest(pg_database_size(current_database()) - pg_database_size('postgres'), 0)";
 
 impl Run<'_> {
     pub(super) async fn subscribe(&self, databases: &mut [Database]) -> Result<(), Stop> {
-        for (at, Database { name, old, new, tables }) in databases.iter_mut().enumerate() {
-            try_join_all(old.iter_mut().map(|old| self.publish_tables(old, tables))).await?;
-            try_join_all(new.iter_mut().map(|new| self.find_by_keys(new))).await?;
-            self.say("Creating the subscriptions. That waits for open transactions.".into());
+        for (at, Database { name, old, new, tables, .. }) in databases.iter_mut().enumerate() {
             let mut sources = Vec::new();
-            for old in old {
-                let sender = create_role(old, "move sender", "REPLICATION", &[]).await?;
-                sources.push([old.target.address.clone(), sender]);
+            // One shard at a time, because a transaction that waits behind one lock may hold up another.
+            for old in &mut *old {
+                self.publish_tables(old, tables).await?;
+                let sender = subscriptions::create_role(old, "move sender", "REPLICATION", &[]).await?;
+                sources.push([service(&old.target.address), sender]);
             }
-            try_join_all(new.iter_mut().map(|new| subscribe(new, at, name, &sources))).await?;
+            try_join_all(new.iter_mut().map(|new| self.prepare_tables(new))).await?;
+            self.say("Creating the subscriptions.".into());
+            let (mut created, mut since) = (
+                Box::pin(try_join_all(new.iter_mut().map(|new| subscribe(new, at, name, &sources)))),
+                Instant::now(),
+            );
+            while timeout(LAG_MAX, &mut created).await.ok().transpose()?.is_none() {
+                self.waits_for_slot(old, &mut since).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the creation of a slot waits for open transactions. `since`: when it last did not.
+    async fn waits_for_slot(&self, old: &mut [Instance], since: &mut Instant) -> Result<bool, Stop> {
+        let sessions = open_transactions(old, LAG_MAX, BLOCKS_SLOT).await?;
+        match &sessions {
+            Some(sessions) => {
+                self.wait_or_give_up(*since, format!("Waiting for open transactions: {sessions}."))?;
+            }
+            None => *since = Instant::now(),
+        }
+        Ok(sessions.is_some())
+    }
+
+    /// Tells the new primaries where the old ones are. A copy of the volumes has subscriptions for other addresses.
+    pub(super) async fn define_sources(&self) -> Result<(), Stop> {
+        let (mut names, mut sections) = (Vec::new(), Vec::new());
+        for old in self.connect_all(&self.old, "postgres").await? {
+            let name = service(&old.target.address);
+            let (host, port) = name.rsplit_once(':').unwrap_or_default();
+            sections.push(format!("[{name}]\nhost={host}\nport={port}\n"));
+            names.push(escape_literal(&format!("service={name}")));
+        }
+        let foreign = format!(
+            "SELECT FROM pg_subscription WHERE subname ~ '^quartet_move_' AND split_part(subconninfo, ' ', 1) NOT IN ({})",
+            names.join(", ")
+        );
+        for mut new in self.connect_all(&self.new, "postgres").await? {
+            if !new.query(&foreign).await?.is_empty() {
+                return Err(Stop::Blocked(
+                    "The old shards have other addresses. Starting again.".into(),
+                    Duration::ZERO,
+                ));
+            }
+            subscriptions::define_services(&mut new, &sections.concat()).await?;
         }
         Ok(())
     }
@@ -65,20 +102,21 @@ impl Run<'_> {
             let mut change = format!(
                 "CREATE TRIGGER quartet_move BEFORE {events} ON {path} EXECUTE FUNCTION quartet.frozen_rows()"
             );
-            let mut undo = format!("DROP TRIGGER quartet_move ON {path}");
+            let mut identity = "";
             // An update that brings a row into another filter needs all its values.
             let needs_all = |it: &&[String; 4]| is_source && (table.is_sharded() || it[2] == "f");
             if let Some([_, before, ..]) = identities.iter().find(|it| it[0] == *path).filter(needs_all) {
                 change = format!("ALTER TABLE {path} REPLICA IDENTITY FULL; {change}");
-                undo = format!("ALTER TABLE {path} REPLICA IDENTITY {before}; {undo}");
+                identity = before;
             }
+            let undo = release(old, path, identity).await?;
             self.change(old, [path, &change, &undo]).await?;
         }
         for shard in 0..self.new.shards.count() {
             let own = tables
                 .iter()
                 .filter(|table| table.comes_from(old))
-                .filter_map(|table| table.publication(shard));
+                .filter_map(|table| Some(format!("ONLY {}{}", table.path, table.filter(shard)?)));
             let own = own.chain(["quartet.move_marks".into()]).collect::<Vec<_>>().join(", ");
             let create = format!(
                 "CREATE PUBLICATION quartet_move_{shard} FOR TABLE {own} WITH (publish = 'insert, update, delete')"
@@ -89,22 +127,21 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Otherwise each change of a table without a primary key would read the whole table.
-    async fn find_by_keys(&self, new: &mut Instance) -> Result<(), Stop> {
-        for [path, before, is_identified, key] in identities(new).await? {
-            if is_identified == "f" && !key.is_empty() {
-                let [change, undo] =
-                    [key, before].map(|it| format!("ALTER TABLE {path} REPLICA IDENTITY {it}"));
-                self.change(new, [&path, &change, &undo]).await?;
-            }
+    async fn prepare_tables(&self, new: &mut Instance) -> Result<(), Stop> {
+        for [path, before, key] in unused_keys(new).await? {
+            let undo = release(new, &path, &before).await?;
+            self.change(new, [&path, &format!("ALTER TABLE {path} REPLICA IDENTITY {key}"), &undo]).await?;
+        }
+        for [function, change, undo] in super::user_code::search_paths(new).await? {
+            self.change(new, [&function, &change, &undo]).await?;
         }
         Ok(())
     }
 
     /// Returns when all tables are copied, and the lag is short.
     pub(super) async fn catch_up(&self, databases: &mut [Database]) -> Result<(), Stop> {
-        let (was_full, mut errors) = (full_shard(&self.old).is_some(), std::collections::HashMap::new());
-        let mut trouble = None::<(Instant, Instant)>;
+        let (was_full, mut errors) = (full_shard(&self.old).is_some(), Errors::default());
+        let (mut unblocked_at, mut gained_at, mut lag_range) = (Instant::now(), Instant::now(), (0, 0));
         loop {
             if let Some(shard) = full_shard(&self.old).filter(|_| !was_full).or_else(|| full_shard(&self.new))
             {
@@ -124,25 +161,32 @@ impl Run<'_> {
                     )));
                 }
                 for new in new {
-                    let [tables, count, is_down] = rows(new, STATE).await?.pop().unwrap_or_default();
-                    let (shard, count) = (self.new.name(new.target.shard), number::<u64>(&count)?);
-                    let (first, last) = errors.entry((name.clone(), shard.clone())).or_insert((count, count));
+                    let (tables, has_failed) = errors.check(new, name).await?;
                     if !tables.is_empty() {
                         (is_copied, message) = (false, format!("Not copied yet in {name}: {tables}. "));
                     }
-                    if std::mem::replace(last, count) < count || is_down == "t" {
-                        let since = trouble.filter(|(_, last)| last.elapsed() < CALM).map(|(since, _)| since);
-                        trouble = Some((since.unwrap_or_else(Instant::now), Instant::now()));
-                        if since.map_or(count > *first + ERRORS_MAX, |since| since.elapsed() > TROUBLE_MAX) {
-                            return Err(Stop::Failed(format!(
-                                "{message}{shard} cannot receive or store rows of the database {name}. The log of its primary says why."
-                            )));
-                        }
+                    if has_failed {
+                        return Err(Stop::Failed(format!(
+                            "{message}{} cannot receive or store rows of the database {name}. The log of its primary says why.",
+                            self.new.name(new.target.shard)
+                        )));
                     }
                 }
             }
-            self.measure(databases, is_copied).await?;
-            if self.phase() == quartet_client::moves::Phase::Copying {
+            let lag = self.measure(databases, is_copied).await?;
+            // The new shards gain whenever the lag is a tenth below its lowest value since its peak.
+            if lag > lag_range.1 {
+                lag_range = (lag, lag);
+            }
+            if !is_copied || lag < lag_range.0 / 10 * 9 {
+                (gained_at, lag_range.0) = (Instant::now(), lag);
+            } else if gained_at.elapsed() > LAG_MAX {
+                self.wait_or_give_up(
+                    gained_at,
+                    "Waiting for the new shards to catch up with the writes.".into(),
+                )?;
+            }
+            if !is_copied && !self.waits_for_slot(&mut databases[0].old, &mut unblocked_at).await? {
                 self.say(message.trim_end().to_owned());
             }
             // Marks also wake the subscriptions, which then start to copy the next table.
@@ -153,7 +197,8 @@ impl Run<'_> {
         }
     }
 
-    async fn measure(&self, databases: &mut [Database], is_copied: bool) -> Result<(), QueryError> {
+    /// Notes the bytes and the lag. Returns the lag in milliseconds.
+    async fn measure(&self, databases: &mut [Database], is_copied: bool) -> Result<u64, QueryError> {
         let (mut total, mut copied, mut lag) = (0, 0, 0);
         for Database { old, new, .. } in databases {
             total += numbers(old, BYTES).await?.iter().sum::<u64>();
@@ -165,22 +210,16 @@ impl Run<'_> {
         self.note(|it| {
             (it.copied_bytes, it.total_bytes, it.lag_ms) = (copied, total, is_copied.then_some(lag));
         });
-        Ok(())
+        Ok(lag)
     }
 
-    /// For all databases of a new shard. It does not need the old shards.
+    /// Drops the subscriptions in all databases of a new shard. This does not need the old shards.
     pub(super) async fn unsubscribe(&self, server: &mut Instance) -> Result<(), Stop> {
         let list = "SELECT datname, subname FROM pg_subscription JOIN pg_database ON pg_database.oid = subdbid \
             WHERE subname ~ '^quartet_move_[0-9_]+$'";
         for [database, name] in rows(server, list).await? {
-            let mut new = self.connect(&self.new, &database, server.target.shard).await?;
-            // With tables that are not copied yet, DROP would connect to the old shard.
-            let detach = format!(
-                "ALTER SUBSCRIPTION {name} DISABLE; ALTER SUBSCRIPTION {name} SET (slot_name = NONE); \
-                 ALTER SUBSCRIPTION {name} CONNECTION 'host=/nonexistent'"
-            );
-            new.query(&detach).await?;
-            new.query(&format!("DROP SUBSCRIPTION {name}")).await?;
+            subscriptions::remove(&mut self.connect(&self.new, &database, server.target.shard).await?, &name)
+                .await?;
         }
         server.query(DISMISS).await?;
         Ok(())
@@ -193,7 +232,7 @@ impl Run<'_> {
         let stop = |shard| async move {
             self.unsubscribe(&mut self.connect(&self.new, "postgres", shard).await?).await
         };
-        timeout(CALM, futures::future::join_all(running.map(stop))).await.ok();
+        timeout(UNSUBSCRIBE_TIMEOUT, futures::future::join_all(running.map(stop))).await.ok();
         for mut server in self.connect_all(&self.old, "postgres").await? {
             until_none(&mut server, DROP_SLOTS).await?;
             self.thaw(&self.old, &mut server).await?;
@@ -204,7 +243,7 @@ impl Run<'_> {
     }
 }
 
-/// In microseconds of Unix time.
+/// The oldest mark, in microseconds of Unix time.
 const MARK: &str = "SELECT coalesce(min(sent), 0) FROM quartet.move_marks";
 
 /// Whether all commits so far arrive on the new shards within this time. It says nothing about tables that are being copied.
@@ -232,11 +271,6 @@ async fn numbers(side: &mut [Instance], sql: &str) -> Result<Vec<u64>, QueryErro
     on_all(side, sql).await?.iter().map(|it| number(it)).collect()
 }
 
-/// The major version.
-pub(super) async fn version(instance: &mut Instance) -> Result<u32, QueryError> {
-    Ok(number::<u32>(&instance.value("SHOW server_version_num").await?)? / 10_000)
-}
-
 fn full_shard(side: &Generation) -> Option<String> {
     let is_full =
         |shard: &u16| side.shards.topology.shard(*shard, |it| it.primary.as_ref().is_some_and(|it| it.full));
@@ -256,65 +290,49 @@ async fn identities(instance: &mut Instance) -> Result<Vec<[String; 4]>, QueryEr
     rows(instance, &sql).await
 }
 
-/// An unprivileged role for one end of a stream. Its settings override what is meant for applications and for replicas.
-async fn create_role(
-    instance: &mut Instance,
-    job: &str,
-    attribute: &str,
-    more: &[String],
-) -> Result<String, QueryError> {
-    let roles = [&unprivileged::owners(instance).await?[..], &["pg_read_all_data".into()], more].concat();
-    let name = unprivileged::create_role(instance, job, &format!("BYPASSRLS {attribute}"), &roles).await?;
-    let settings = "role=none statement_timeout=0 lock_timeout=0 idle_in_transaction_session_timeout=0 idle_session_timeout=0 \
-        default_transaction_read_only=off xmloption=content array_nulls=on wal_sender_timeout=60000 tcp_user_timeout=0";
-    let newer = (version(instance).await? >= 17).then_some("transaction_timeout=0");
-    let settings = settings.split(' ').chain(newer).chain(["default_transaction_isolation='read committed'"]);
-    let role = escape_identifier(&name);
-    instance
-        .query(&settings.map(|it| format!("ALTER ROLE {role} SET {it}")).collect::<Vec<_>>().join(";"))
+/// Tables with a key that is not their replica identity: the name, the identity, and one that uses the key. Without it, a
+/// subscription reads the whole table for each change.
+pub(super) async fn unused_keys(instance: &mut Instance) -> Result<Vec<[String; 3]>, QueryError> {
+    let unused = identities(instance).await?.into_iter().filter(|it| it[2] == "f" && !it[3].is_empty());
+    Ok(unused.map(|[path, before, _, key]| [path, before, key]).collect())
+}
+
+/// The statement that undoes the changes of a table. `identity` is empty if its replica identity stays.
+async fn release(instance: &mut Instance, path: &str, identity: &str) -> Result<String, QueryError> {
+    let oid = instance.value(&format!("SELECT {}::regclass::oid", escape_literal(path))).await?;
+    Ok(format!("SELECT quartet.release('{oid}', {})", escape_literal(identity)))
+}
+
+/// The name of an old primary in the file of services: `HOST:PORT` without brackets.
+pub(super) fn service(address: &str) -> String {
+    address.replace(['[', ']'], "")
+}
+
+/// The connection string with which a server or its programs log in to an instance, without host and port.
+pub(super) async fn login(from: &mut Instance, user: &str, database: &str) -> Result<String, QueryError> {
+    // This setting names the files of the password and the certificates. Later values replace earlier ones.
+    let own = from
+        .value("SELECT substring(current_setting('primary_conninfo') FROM ' (user=.*) application_name=')")
         .await?;
-    Ok(name)
+    let [user, database] =
+        [user, database].map(|text| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'")));
+    Ok(format!("{own} user={user} dbname={database}"))
 }
 
-/// The string with which a server or its programs connect to an instance.
-pub(super) async fn connection(
-    from: &mut Instance,
-    [address, user, database, application]: [&str; 4],
-) -> Result<String, QueryError> {
-    // It has the files of the password and the certificates. Later values replace earlier ones.
-    let own = from.value("SHOW primary_conninfo").await?;
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    let [host, port, user, database] = [host.trim_matches(['[', ']']), port, user, database]
-        .map(|text| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'")));
-    Ok(format!("{own} host={host} port={port} user={user} dbname={database} application_name={application}"))
-}
-
-/// `at`: the number of the database. `sources`: the address and the user for each old primary.
+/// `at`: the number of the database. `sources`: the service and the user for each old primary.
 async fn subscribe(
     new: &mut Instance,
     at: usize,
     database: &str,
     sources: &[[String; 2]],
 ) -> Result<(), QueryError> {
-    // Workers need no password.
-    let owner =
-        create_role(new, "move receiver", "VALID UNTIL 'epoch'", &["pg_write_all_data".into()]).await?;
-    let (role, shard) = (escape_identifier(&owner), new.target.shard);
-    let newer =
-        if version(new).await? >= 16 { ", run_as_owner = true, password_required = false" } else { "" };
-    for (source, [address, user]) in sources.iter().enumerate() {
-        let connection = connection(new, [address, user, database, "quartet-subscription"]).await?;
-        let name = format!("quartet_move_{at}_{source}_{shard}");
-        let create = format!(
-            "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION quartet_move_{shard} WITH (enabled = false, streaming = off{newer})",
-            escape_literal(&connection)
-        );
-        new.query(&create).await?;
-        let enable = format!(
-            "ALTER ROLE {role} SUPERUSER; ALTER SUBSCRIPTION {name} OWNER TO {role}; ALTER ROLE {role} NOSUPERUSER; \
-             ALTER SUBSCRIPTION {name} ENABLE"
-        );
-        new.query(&enable).await?;
+    let (shard, mut all) = (new.target.shard, Vec::new());
+    for (source, [service, user]) in sources.iter().enumerate() {
+        let login = login(new, user, database).await?;
+        all.push([
+            format!("quartet_move_{at}_{source}_{shard}"),
+            format!("service={service} {login} application_name=quartet-subscription"),
+        ]);
     }
-    Ok(())
+    subscriptions::create(new, &format!("quartet_move_{shard}"), &all).await
 }

@@ -2,31 +2,29 @@
 //!
 //! The fence is a connection limit of 0. It is removed only on proof that there was no switch and can be none.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::{join_all, try_join, try_join_all};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::{IS_OPEN, OPEN};
 use quartet_client::moves::{Phase, shard_id};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::database::Database;
 use super::run::{Run, Stop, on_all, until_none};
 use super::schema::GLOBALS;
 use crate::instance::{Instance, QueryError};
 
-const FENCE_MAX: Duration = Duration::from_secs(5);
-
-/// A database that is being created is closed, too.
+/// The statements that remove the fence. A database that is being created stays closed.
 const UNFENCE: &str = "SELECT format('ALTER DATABASE %I CONNECTION LIMIT -1', datname) FROM pg_database \
     WHERE datconnlimit = 0 AND datname !~ ' ' AND NOT EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) AS setting \
     WHERE setdatabase = pg_database.oid AND setting ~ '^quartet[.]new=')";
 
-/// In this order, because a client passes through them: it logs in, it works, and it leaves a prepared transaction.
+/// Queries that return no row when all clients have ended. They are in the order of a client's steps: it logs in, it works, and it leaves a prepared transaction.
 const END_CLIENTS: [&str; 3] = [
     "SELECT FROM pg_locks JOIN pg_database ON oid = objid WHERE classid = 'pg_database'::regclass AND datname = current_database()",
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND usename <> current_user \
-     AND NOT (backend_type = 'walsender' AND usename ~ '^quartet move ')",
+     AND NOT (backend_type = 'walsender' AND usename ~ '^quartet move ') AND usename !~ '^quartet move reader '",
     "SELECT FROM pg_prepared_xacts WHERE database = current_database()",
 ];
 
@@ -42,27 +40,39 @@ impl Run<'_> {
         // A replica with a delay must not show tables that are half copied.
         self.say("Waiting for the new replicas.".into());
         self.replicated(&mut servers, "replay_lsn").await?;
-        self.hold(databases).await?;
-        let began = Instant::now();
+        let (generation, max_pause) = (self.new.shards.generation, self.mover.max_pause());
+        let too_slow = format!(
+            "The switch took longer than spec.moves.maxPause ({max_pause:?}). If this repeats, increase it."
+        );
+        let earlier = self.mover.slow_switch.borrow().filter(|(it, _)| *it == generation);
+        if let Some((_, since)) = earlier {
+            self.wait_or_give_up(since, too_slow.clone())?;
+            sleep(2 * max_pause).await;
+        }
+        let mut copiers = try_join_all(databases.iter_mut().map(|it| self.copier(it))).await?;
+        let began = self.hold(databases).await?;
         let last_steps = async {
             try_join_all(databases.iter_mut().map(fence)).await?;
             if super::database::names(&mut first).await?.len() != databases.len() {
                 return Err(changed());
             }
-            while !super::streams::flush(databases, FENCE_MAX).await? {}
+            try_join_all(copiers.iter_mut().zip(&*databases).map(|(copier, it)| copier.copy(&it.unlogged)))
+                .await?;
+            while !super::streams::flush(databases, max_pause).await? {}
             Ok(self.replicated(&mut servers, "flush_lsn").await?)
         };
-        timeout(FENCE_MAX, last_steps)
-            .await
-            .map_err(|_| Stop::Interrupted("The switch took too long. Trying again.".into()))??;
+        timeout(max_pause.saturating_sub(began.elapsed()), last_steps).await.map_err(|_| {
+            self.mover.slow_switch.send_replace(earlier.or(Some((generation, began))));
+            Stop::Interrupted(too_slow)
+        })??;
         self.enter(Phase::Switched, String::new()).await?;
-        // On these connections, because clients are waiting.
+        // Clients are waiting, so this uses the connections that are open.
         self.open(&mut servers).await.map_err(|_| Stop::Interrupted("Waiting for the new shards.".into()))?;
         tracing::info!(took_ms = began.elapsed().as_millis(), "switched to the new shards");
         Ok(())
     }
 
-    /// After the switch.
+    /// Opens the new shards after the switch, and removes what the move has added to them.
     pub(super) async fn finish(&self) -> Result<(), Stop> {
         let mut servers = self.connect_all(&self.new, "postgres").await?;
         self.open(&mut servers).await?;
@@ -111,7 +121,7 @@ impl Run<'_> {
         outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
     }
 
-    /// The number that a new shard should have.
+    /// The number of replicas that a new shard should have.
     pub(super) fn replicas(&self, shard: u16) -> usize {
         let seen = self.mover.seen.borrow();
         let known = seen.overview.shards.get(&shard_id(self.new.shards.generation, shard));
@@ -152,7 +162,7 @@ async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Sto
 }
 
 /// Waits until all commits so far are on disk, and all replicas that stream have reached them, at least `count`.
-/// `column`: of `pg_stat_replication`.
+/// `column` is one of `pg_stat_replication`.
 pub(super) async fn replicated(server: &mut Instance, column: &str, count: usize) -> Result<(), QueryError> {
     // Subscriptions commit without waiting for the disk.
     server

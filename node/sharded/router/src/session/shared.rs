@@ -15,6 +15,7 @@ use crate::metrics::Metrics;
 use crate::notifications::Notifications;
 use crate::pause::Pause;
 use crate::pool::Pool;
+use crate::samples::Samples;
 use crate::shards::Shards;
 
 /// Requests to cancel that are passed on to other routers at the same time. They need no password.
@@ -38,6 +39,9 @@ pub(crate) struct Shared {
     pub(super) successor: SetOnce<Arc<Self>>,
     /// Not all shards have been restored yet.
     pub(crate) restoring: AtomicBool,
+    /// The database of an import is not read-only yet.
+    pub(crate) awaits_import: AtomicBool,
+    pub(crate) samples: Arc<Samples>,
     pub(super) notifications: Notifications,
     pub(super) parsed: Parsed,
     /// When each user has last asked for `currval` or `lastval` of an earlier transaction.
@@ -59,6 +63,8 @@ impl Shared {
             pause: Arc::default(),
             successor: SetOnce::new(),
             restoring: AtomicBool::default(),
+            awaits_import: AtomicBool::default(),
+            samples: Arc::default(),
             notifications: Notifications::new(shards.clone()),
             parsed: Parsed::default(),
             sequence_readers: Mutex::default(),
@@ -77,6 +83,7 @@ impl Shared {
             sessions: self.sessions.clone(),
             metrics: self.metrics.clone(),
             pause: self.pause.clone(),
+            samples: self.samples.clone(),
             ..Self::new(shards)
         });
         self.successor.set(next.clone()).ok();

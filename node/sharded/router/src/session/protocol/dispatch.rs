@@ -124,6 +124,16 @@ impl Session {
             Action::FirstShard => self.executor().run_at_home(execution).await?,
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
+        let samples = &self.context.router.samples;
+        if samples.is_on() && self.context.direct.is_none() {
+            samples.record(
+                &self.context.database,
+                &statement.text,
+                bind,
+                prepared.types(),
+                self.transaction.may_have_key(),
+            );
+        }
         if shards == 1 {
             self.transaction.follow_definitions().await?;
         }

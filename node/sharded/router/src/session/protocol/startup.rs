@@ -137,6 +137,9 @@ impl Client {
         if router.restoring.load(Ordering::Relaxed) {
             return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being restored from a backup");
         }
+        if router.awaits_import.load(Ordering::Relaxed) {
+            return refused(SqlState::CANNOT_CONNECT_NOW, "the database is being prepared for an import");
+        }
         if !has_slot {
             return refused(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
         }

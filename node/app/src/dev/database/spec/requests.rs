@@ -1,0 +1,78 @@
+//! `spec.moves` and `spec.import`, as the router needs them.
+
+use anyhow::{Context, anyhow};
+use quartet_client::import::{Request, SOURCE_WAL_BYTES, Source};
+use quartet_client::preview::MoveOptions;
+use quartet_router::inputs::Requests;
+use serde::Deserialize;
+
+use super::{Document, SecretKey, Spec, Time, secret_value};
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(in crate::dev::database) struct MovesSpec {
+    pub(in crate::dev::database) enabled: bool,
+    pub(in crate::dev::database) preview: bool,
+    max_pause: Option<Time>,
+    give_up_after: Option<Time>,
+    allow_refused_code: bool,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ImportSpec {
+    uri_secret_ref: UriRef,
+    #[serde(default)]
+    finish: bool,
+    max_source_wal: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct UriRef {
+    name: String,
+    key: Option<String>,
+}
+
+impl Spec {
+    /// The result has no preview, and its import has no ID. They depend on the data.
+    pub(super) fn read_requests(&self, documents: &[Document]) -> anyhow::Result<Requests> {
+        let moves = MoveOptions {
+            preview: None,
+            max_pause_ms: self.moves.max_pause.map(|it| it.ms),
+            give_up_after_ms: self.moves.give_up_after.map(|it| it.ms),
+            allow_refused_code: self.moves.allow_refused_code,
+        };
+        moves.check().map_err(|(field, why)| anyhow!("{field} {why}"))?;
+        let Some(ImportSpec { uri_secret_ref: UriRef { name, key }, finish, max_source_wal }) = &self.import
+        else {
+            return Ok(Requests { moves, import: None });
+        };
+        let key = key.as_deref().unwrap_or("uri");
+        let value = |key: &str| {
+            secret_value(documents, &SecretKey { name: name.clone(), key: key.to_owned() })
+                .context("spec.import.uriSecretRef")
+        };
+        let mut secrets = documents.iter().filter(|it| it.metadata.name == *name);
+        let has_ca =
+            secrets.any(|it| it.data.contains_key("ca.crt") || it.string_data.contains_key("ca.crt"));
+        let source = Source::postgres(&value(key)?, has_ca.then(|| value("ca.crt")).transpose()?.as_deref())
+            .map_err(|why| anyhow!("spec.import.uriSecretRef: \"{key}\" in Secret \"{name}\" {why}"))?;
+        let names: Vec<_> = self.databases.iter().map(|it| it.name.as_str()).collect();
+        let database = source.target(&names).map_err(|why| anyhow!("spec.databases {why}"))?.to_owned();
+        let limit = max_source_wal.as_deref().map_or(Ok(SOURCE_WAL_BYTES), quartet_input::amount::size);
+        let max_source_wal_bytes = limit.map_err(|why| anyhow!("spec.import.maxSourceWal: {why}"))?;
+        let import =
+            Request { source, database, finish: *finish, max_source_wal_bytes, ..Request::default() };
+        Ok(Requests { moves, import: Some(import) })
+    }
+
+    /// Checks that an import which is not done yet can fill this database.
+    pub(in crate::dev::database) fn check_import(&self, database: &str) -> anyhow::Result<()> {
+        let owners = self.settings().users;
+        let has_owner =
+            self.users.iter().any(|user| user.database() == database && owners.contains(&user.name));
+        let has_init_sql = self.databases.iter().any(|it| it.name == database && it.init_sql.is_some());
+        Request::check_target(self.shards, has_owner, has_init_sql)
+            .map_err(|(field, why)| anyhow!("{field} {why}"))
+    }
+}

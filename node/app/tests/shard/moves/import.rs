@@ -1,0 +1,245 @@
+//! An import from a plain PostgreSQL ends equal to it, or with a clear failure, and leaves nothing there.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quartet_client::import::{FILE, Phase, Progress, Request, Source};
+use quartet_test_support::installed::run;
+use quartet_test_support::{PATIENCE, Postgres, Server, random, sized, until, within};
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::oracle::{SCHEMA, rows, send};
+use super::{Cluster, Layout};
+use crate::shard::cluster::connect;
+
+/// What the import may have on the source.
+const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication \
+    UNION ALL SELECT usename FROM pg_stat_activity WHERE application_name ~ '^quartet_import'";
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Routers,
+    Server,
+    Primary,
+    Source,
+    Ddl,
+}
+
+const FAULTS: [Fault; 5] = [Fault::Routers, Fault::Server, Fault::Primary, Fault::Source, Fault::Ddl];
+
+struct Import {
+    source: Server,
+    cluster: Cluster,
+    request: Request,
+}
+
+impl Import {
+    /// The source's user is no superuser.
+    async fn start(schema: &str, instances: usize) -> Self {
+        let setup = "CREATE ROLE app LOGIN REPLICATION PASSWORD 'secret'\nCREATE DATABASE app OWNER app\n";
+        let options = ["-U", "postgres", "--auth-host=scram-sha-256", "--locale=C"];
+        let source = Postgres::create(&options, setup).start(&["wal_level=logical"]);
+        connect(&[source.port]).await.unwrap().batch_execute(schema).await.unwrap();
+        let uri = format!("postgres://app:secret@127.0.0.1:{}", source.port);
+        let request = Request {
+            id: "test".into(),
+            source: Source::postgres(&uri, None).unwrap(),
+            database: "app".into(),
+            max_source_wal_bytes: 1 << 30,
+            ..Request::default()
+        };
+        let cluster = Cluster::new(&Layout {
+            routers: sized(1, 3),
+            shards: vec![instances],
+            init_sql: "",
+            ..Layout::default()
+        });
+        let mut import = Self { source, cluster, request };
+        import.ask(|_| {});
+        import.cluster.start_all().await;
+        import
+    }
+
+    fn ask(&mut self, change: impl FnOnce(&mut Request)) {
+        change(&mut self.request);
+        let file = self.cluster.folder.path().join("passwords").join(FILE);
+        std::fs::write(file.with_extension("new"), serde_json::to_vec(&self.request).unwrap()).unwrap();
+        std::fs::rename(file.with_extension("new"), file).unwrap();
+    }
+
+    async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
+        let (routers, mut last) =
+            (self.cluster.routers.iter().map(crate::shard::router::Router::admin).collect::<Vec<_>>(), None);
+        let found = within(3 * PATIENCE, async || {
+            let reports =
+                futures::future::join_all(routers.iter().map(async |it| it.import().await.ok()?)).await;
+            last = reports.into_iter().flatten().max_by_key(|it| it.phase);
+            last.clone().filter(&holds)
+        });
+        found.await.unwrap_or_else(|| panic!("{last:?}"))
+    }
+
+    async fn on_source(&self) -> Client {
+        until("the source accepts a connection", async || connect(&[self.source.port]).await).await
+    }
+
+    async fn leaves_nothing(&self) {
+        let source = self.on_source().await;
+        until("the source has no trace", async || rows(&source, TRACES).await.filter(Vec::is_empty)).await;
+    }
+
+    async fn suffer(&mut self, fault: Fault, phase: Phase) {
+        let phase = self.until(|it| it.phase >= phase).await.phase;
+        println!("{fault:?} in {phase:?}");
+        let (primary, term) = (self.cluster.primary(0).await, self.cluster.term(0).await);
+        match fault {
+            Fault::Routers => {
+                for router in &mut self.cluster.routers {
+                    router.process.kill();
+                    router.process.start();
+                }
+            }
+            Fault::Server => self.cluster.shards[0][primary].kill_server(),
+            Fault::Primary => {
+                self.cluster.streaming().await;
+                self.cluster.shards[0][primary].kill();
+                self.cluster.until(0, "its lease does not end", |it| (it.term > term).then_some(())).await;
+                self.cluster.shards[0][primary].start();
+            }
+            Fault::Source => {
+                self.source.process.kill();
+                self.source.process.start();
+            }
+            Fault::Ddl if self.request.finish => {}
+            // Logical replication sends nothing for it, and the schema looks the same afterwards.
+            Fault::Ddl => self
+                .on_source()
+                .await
+                .batch_execute("ALTER TABLE countries ALTER name TYPE text USING name || '!'")
+                .await
+                .unwrap(),
+        }
+    }
+}
+
+/// The schema, the rows and the sequences, as sorted lines.
+fn dump(port: u16) -> Vec<String> {
+    let uri = format!("postgresql://app:secret@127.0.0.1:{port}/app");
+    let text = run(Command::new("pg_dump").args(["--no-privileges", &uri]));
+    let mut lines: Vec<_> = text.lines().filter(|it| !it.contains("restrict ")).map(str::to_owned).collect();
+    lines.sort();
+    lines
+}
+
+/// One fault in each of five phases.
+async fn import_with(faults: [Option<Fault>; 5]) {
+    let mut import = Import::start(&[SCHEMA, include_str!("surprises.sql")].concat(), 2).await;
+    let (source, closing) = (import.on_source().await, Arc::<AtomicBool>::default());
+    let writer = tokio::spawn(send(vec![import.source.port], closing.clone()));
+    let message = import.until(|it| it.phase == Phase::Blocked).await.message;
+    assert_eq!(rows(&source, TRACES).await, Some(Vec::new()));
+    let advice: Vec<_> = message
+        .split(" run ")
+        .skip(1)
+        .map(|it| it.split(". ").next().unwrap().trim_end_matches('.'))
+        .collect();
+    assert_eq!(advice.len(), 4, "{message}");
+    for statement in advice {
+        source.batch_execute(statement).await.unwrap();
+    }
+    let mut steps = faults.into_iter().zip([
+        Phase::Preparing,
+        Phase::Copying,
+        Phase::Following,
+        Phase::Comparing,
+        Phase::Finishing,
+    ]);
+    for (fault, phase) in steps.by_ref().take(3).filter_map(|(fault, phase)| Some((fault?, phase))) {
+        import.suffer(fault, phase).await;
+    }
+
+    import.ask(|it| it.finish = true);
+    import.until(|it| it.message.contains("still being written")).await;
+    let session = import.cluster.session().await;
+    for write in [
+        "INSERT INTO parts VALUES (9, 9)",
+        "DELETE FROM late",
+        "TRUNCATE log",
+        "CREATE TABLE own ()",
+        "DROP TABLE log",
+    ] {
+        assert_eq!(
+            session.batch_execute(write).await.unwrap_err().code(),
+            Some(&SqlState::READ_ONLY_SQL_TRANSACTION),
+            "{write}"
+        );
+    }
+    assert_eq!(rows(&session, "TABLE countries").await.unwrap().len(), 10);
+    closing.store(true, Ordering::Relaxed);
+    let (done, errors) = writer.await.unwrap();
+    assert!(errors.is_empty() || faults.iter().any(|it| matches!(it, Some(Fault::Source))), "{errors:?}");
+    for (fault, phase) in steps.filter_map(|(fault, phase)| Some((fault?, phase))) {
+        import.suffer(fault, phase).await;
+    }
+    import.until(|it| it.phase == Phase::Done).await;
+    import.leaves_nothing().await;
+
+    let (source, session) = (import.on_source().await, import.cluster.session().await);
+    let [mut theirs, mut ours] = [import.source.port, import.cluster.ports()[0]].map(dump);
+    if faults[3..].iter().flatten().any(|it| matches!(it, Fault::Source | Fault::Server | Fault::Primary)) {
+        // Such a crash empties the unlogged tables of one side, and may advance its sequences.
+        let is_logged =
+            |line: &String| !["setval", "it's", "2\t1\t\\N", "{NULL,"].iter().any(|it| line.contains(it));
+        theirs.retain(is_logged);
+        ours.retain(is_logged);
+    }
+    assert!(theirs == ours, "{:?}", theirs.iter().zip(&ours).find(|(a, b)| a != b));
+    let more = "SELECT day FROM days; SELECT has_function_privilege('public', 'is_small(int)', 'EXECUTE')";
+    assert_eq!(rows(&session, more).await.unwrap(), rows(&source, more).await.unwrap());
+    session
+        .batch_execute("INSERT INTO tickets (number) VALUES (1); ALTER TABLE log ADD more int")
+        .await
+        .unwrap();
+    println!("{} statements", done.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_under_writes_and_faults_equals_its_source() {
+    let mut rng = random();
+    let mut sample = [None; 5];
+    sample[rng.usize(..5)] = rng.choice(FAULTS);
+    for faults in sized(vec![sample], FAULTS.map(|fault| [Some(fault); 5]).into()) {
+        Box::pin(import_with(faults)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_different_row_fails_an_import_and_the_source_protects_itself() {
+    let mut import = Import::start(
+        "CREATE TABLE data (id int PRIMARY KEY, value text); INSERT INTO data VALUES (0, 'a')",
+        1,
+    )
+    .await;
+    import.until(|it| it.phase == Phase::Following).await;
+    let damage = "SET session_replication_role = replica; UPDATE data SET value = 'b'";
+    import.cluster.shards[0][0].superuser().await.unwrap().batch_execute(damage).await.unwrap();
+    import.ask(|it| it.finish = true);
+    let message = import.until(|it| matches!(it.phase, Phase::Failed | Phase::Done)).await.message;
+    assert!(message.contains("public.data (1 rows there, 1 here)"), "{message}");
+    import.leaves_nothing().await;
+    assert!(import.cluster.session().await.batch_execute("DELETE FROM data").await.is_err());
+
+    import.ask(|it| (it.finish, it.max_source_wal_bytes) = (false, 8 << 20));
+    import.until(|it| it.phase == Phase::Following).await;
+    import.cluster.routers.iter_mut().for_each(|router| router.process.kill());
+    import.cluster.shards[0][0].kill();
+    let source = import.on_source().await;
+    assert!(rows(&source, TRACES).await.unwrap().len() >= 3);
+    source
+        .batch_execute("INSERT INTO data SELECT generate_series(1, 10000), repeat('x', 1000)")
+        .await
+        .unwrap();
+    import.leaves_nothing().await;
+}

@@ -1,0 +1,321 @@
+//! Fills a new database of one shard from a running PostgreSQL, by logical replication.
+//!
+//! The router that has an advisory lock on the primary drives the import, through that connection. The record of the import
+//! is a setting of the database, so it is never newer or older than the data. Data is deleted only if the record says that
+//! the database was empty, and has been read-only since.
+//!
+//! | file | |
+//! |---|---|
+//! | `mod` | the record, the order of the steps, and what follows a failure |
+//! | `source`, `target` | access to the source and its watchdog; closing, emptying and opening our database |
+//! | `prepare`, `follow` | obstacles, the schema and the subscription; progress and the comparison |
+
+mod follow;
+mod prepare;
+mod source;
+mod target;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_client::import::{Phase, Progress, Request};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::Mover;
+use super::run::{SETTINGS, Stop, number, rows, shortened, until_none};
+use crate::instance::{Instance, QueryError};
+
+const APPLICATION: &str = "quartet-import";
+const LOCK: &str = "SELECT pg_try_advisory_lock(1903518066, -3)";
+const RECORD: &str = "SELECT datname, substr(setting, 16) FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase, \
+    unnest(setconfig) AS setting WHERE setrole = 0 AND setting ^@ 'quartet.import='";
+/// One statement contains the source's password.
+const NO_LOGGING: &str = "SET log_min_error_statement = panic; SET log_statement = none; SET log_min_duration_statement = -1; \
+    SET log_min_duration_sample = -1; SET pg_stat_statements.track = none";
+const INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_PAUSE: Duration = Duration::from_secs(3);
+/// Each copy is a load on the source.
+const COPIES_MAX: u32 = 10;
+const CANCELED: &str = "spec.import was removed before the import was done. The data may be incomplete, and stays read-only. \
+    Create the resource again.";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The ID of the request.
+    id: String,
+    /// Never `Blocked` or `Comparing`.
+    phase: Phase,
+    /// Why the import has failed, and with which request. Another request starts it again.
+    failure: String,
+    failed_request: String,
+    /// How many copies have begun, and why the last one had to.
+    copies: u32,
+    cause: String,
+    /// Our timeline and two digests of the source's schema, from when the copy began.
+    timeline: String,
+    catalog: String,
+    dump: String,
+    /// What differs from the source, for the status.
+    notes: String,
+    /// Statements that undo the changes for the subscription.
+    undo: Vec<String>,
+    bytes: u64,
+}
+
+/// The driver.
+struct Import<'a> {
+    mover: &'a Mover,
+    request: Request,
+    database: String,
+    /// The superuser's connection to that database. It has the lock.
+    admin: Instance,
+    /// The system identifier of our server.
+    system: String,
+    record: Record,
+}
+
+impl Mover {
+    /// The progress of the import. Until it has ended, only the router that drives it knows that.
+    pub fn import(&self) -> Option<Progress> {
+        self.import.borrow().clone()
+    }
+
+    /// Runs as long as the router.
+    pub(super) async fn run_imports(self: Arc<Self>) {
+        let mut requests = self.requests.clone();
+        loop {
+            let request = requests.borrow().import.clone();
+            let work = async {
+                loop {
+                    match Box::pin(self.try_import(request.as_ref())).await {
+                        Ok(true) => std::future::pending().await,
+                        Ok(false) => {}
+                        Err(Stop::Interrupted(why) | Stop::Blocked(why, _) | Stop::Failed(why)) => {
+                            tracing::debug!(why, "cannot continue an import");
+                            self.import.send_modify(|it| {
+                                if let Some(it) = it.as_mut().filter(|it| it.phase > Phase::Failed) {
+                                    (it.message, it.lag_ms) = (shortened(why), None);
+                                }
+                            });
+                        }
+                    }
+                    sleep(INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                () = work => {}
+                Ok(_) = requests.wait_for(|it| it.import != request) => {}
+            }
+        }
+    }
+
+    /// Drives the import, unless another router does. True if nothing is left to do for this request.
+    async fn try_import(&self, request: Option<&Request>) -> Result<bool, Stop> {
+        let shared = self.router.shared();
+        let admit_clients = || shared.awaits_import.store(false, Ordering::Relaxed);
+        let stored = read_record(&mut *shared.shards.admin("postgres", 0).await?).await?;
+        if stored.is_some() || request.is_none() {
+            admit_clients();
+        }
+        let database = match (stored, request) {
+            (None, None) => {
+                self.import.send_replace(None);
+                return Ok(true);
+            }
+            (Some((_, record)), _) if record.phase == Phase::Done => {
+                super::switch::replicated(&mut *shared.shards.admin("postgres", 0).await?, "flush_lsn", 0)
+                    .await?;
+                self.show_import(Phase::Done, record.notes, record.bytes);
+                return Ok(true);
+            }
+            (Some((database, _)), _) => database,
+            (None, Some(Request { database, .. })) => {
+                // This installs the schema `quartet`.
+                shared.catalogs.get(database).await?;
+                let obstacle =
+                    target::obstacle(&mut *shared.shards.admin(database, 0).await?, shared.shards.count())
+                        .await?;
+                if let Some(why) = obstacle {
+                    admit_clients();
+                    self.show_import(Phase::Blocked, why, 0);
+                    return Ok(false);
+                }
+                database.clone()
+            }
+        };
+        let mut admin = shared.shards.admin(&database, 0).await?;
+        if admin.value(LOCK).await? != "t" {
+            self.import.send_replace(None);
+            return Ok(false);
+        }
+        let mut import =
+            Import::new(self, admin.detach(), database, request.cloned().unwrap_or_default()).await?;
+        admit_clients();
+        if request.is_some() {
+            Box::pin(import.steps()).await?;
+        } else {
+            Box::pin(import.cancel()).await?;
+        }
+        Ok(true)
+    }
+
+    /// `bytes`: the size of the data, if all of it has arrived.
+    fn show_import(&self, phase: Phase, message: String, bytes: u64) {
+        if self.import().is_none_or(|it| it.phase != phase) {
+            tracing::info!(?phase, why = message, "importing");
+        }
+        let message = shortened(message);
+        self.import.send_replace(Some(Progress {
+            phase,
+            message,
+            copied_bytes: bytes,
+            total_bytes: bytes,
+            ..Progress::default()
+        }));
+    }
+}
+
+/// The database that has an import, and its record.
+async fn read_record(server: &mut Instance) -> Result<Option<(String, Record)>, QueryError> {
+    let Some([database, text]) = rows(server, RECORD).await?.pop() else { return Ok(None) };
+    Ok(Some((database, serde_json::from_str(&text).map_err(std::io::Error::other)?)))
+}
+
+impl<'a> Import<'a> {
+    async fn new(
+        mover: &'a Mover,
+        mut admin: Instance,
+        database: String,
+        request: Request,
+    ) -> Result<Self, Stop> {
+        let end_earlier = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{APPLICATION}' AND usename ~ '^quartet( |$)'"
+        );
+        until_none(&mut admin, &end_earlier).await?;
+        admin.query(&format!("SET application_name = '{APPLICATION}'; {SETTINGS}; {NO_LOGGING}")).await?;
+        let system = number::<i64>(&admin.value("SELECT system_identifier FROM pg_control_system()").await?)?;
+        let (system, record) =
+            (system.cast_unsigned().to_string(), Record { id: request.id.clone(), ..Record::default() });
+        let mut import = Self { mover, request, database, admin, system, record };
+        match read_record(&mut import.admin).await? {
+            Some((_, record)) => import.record = record,
+            None => import.make_read_only().await?,
+        }
+        Ok(import)
+    }
+
+    async fn steps(&mut self) -> Result<(), Stop> {
+        // This form has no password.
+        let request = format!("{:?}", self.request);
+        let is_other = self.record.id != self.request.id
+            || (self.record.phase <= Phase::Failed && self.record.failed_request != request);
+        if is_other && self.record.phase < Phase::Finishing {
+            // The subscription of a copied volume must never connect.
+            self.unsubscribe().await?;
+            self.record = Record { id: self.request.id.clone(), ..Record::default() };
+            self.enter(Phase::Checking).await?;
+        }
+        if self.record.phase == Phase::Finishing {
+            self.unsubscribe().await?;
+        }
+        if self.mover.import().is_none() {
+            self.show(self.record.phase, self.record.failure.clone());
+        }
+        self.define_source().await?;
+        while (Phase::Checking..Phase::Finishing).contains(&self.record.phase) {
+            let (is_copying, began) = (self.record.phase >= Phase::Copying, Instant::now());
+            match if is_copying { Box::pin(self.follow()).await } else { Box::pin(self.prepare()).await } {
+                Ok(()) => {}
+                Err(Stop::Failed(why)) => {
+                    (self.record.failure, self.record.failed_request) = (shortened(why), request.clone());
+                    self.enter(Phase::Failed).await?;
+                }
+                Err(Stop::Interrupted(why)) => {
+                    // An error here means that our own server has failed.
+                    self.admin.query("SELECT").await?;
+                    self.show(if is_copying { self.record.phase } else { Phase::Blocked }, why);
+                    sleep(CHECK_PAUSE).await;
+                }
+                Err(Stop::Blocked(why, pause)) => {
+                    self.show(Phase::Blocked, why);
+                    sleep(pause.max(began.elapsed().min(Duration::from_mins(5)))).await;
+                }
+            }
+        }
+        if self.record.phase == Phase::Finishing {
+            self.open().await?;
+        }
+        self.unsubscribe().await?;
+        if self.record.id == self.request.id {
+            self.clean_source().await?;
+        }
+        self.end().await
+    }
+
+    /// Ends an import that the spec no longer asks for.
+    async fn cancel(&mut self) -> Result<(), Stop> {
+        self.unsubscribe().await?;
+        match self.record.phase {
+            Phase::Done => {}
+            Phase::Finishing => self.open().await?,
+            _ => {
+                (self.record.failure, self.record.failed_request) = (CANCELED.into(), String::new());
+                self.enter(Phase::Canceled).await?;
+            }
+        }
+        // After a restart of its pod, our server no longer knows the source. The watchdog then does this.
+        self.clean_source().await.ok();
+        self.end().await
+    }
+
+    async fn end(&mut self) -> Result<(), Stop> {
+        if self.record.phase == Phase::Finishing {
+            self.enter(Phase::Done).await?;
+        }
+        self.on_source("cat; rm -f import.pass move.dump", "").await?;
+        if self.record.phase == Phase::Done {
+            self.show(Phase::Done, self.record.notes.clone());
+        }
+        Ok(())
+    }
+
+    /// The copy cannot become equal to the source any more. Its data stays until the source passes the checks again.
+    async fn start_again(&mut self, why: &str) -> Result<(), Stop> {
+        if self.record.copies >= COPIES_MAX {
+            return Err(Stop::Failed(format!(
+                "The copy had to start {COPIES_MAX} times. The last cause: {why}."
+            )));
+        }
+        tracing::warn!(why, "the import starts again");
+        (self.record.cause, self.record.bytes) = (format!("The copy has started again, because {why}. "), 0);
+        self.enter(Phase::Checking).await
+    }
+
+    /// Stores the record with this phase, and waits for the replicas.
+    async fn enter(&mut self, phase: Phase) -> Result<(), Stop> {
+        self.save(phase).await?;
+        super::switch::replicated(&mut self.admin, "flush_lsn", 0).await?;
+        self.show(phase, if phase <= Phase::Failed { self.record.failure.clone() } else { String::new() });
+        Ok(())
+    }
+
+    async fn save(&mut self, phase: Phase) -> Result<(), QueryError> {
+        let text = escape_literal(&serde_json::json!(Record { phase, ..self.record.clone() }).to_string());
+        self.admin
+            .query(&format!(
+                "ALTER DATABASE {} SET quartet.import = {text}",
+                escape_identifier(&self.database)
+            ))
+            .await?;
+        self.record.phase = phase;
+        Ok(())
+    }
+
+    fn show(&self, phase: Phase, message: String) {
+        self.mover.show_import(phase, message, self.record.bytes);
+    }
+}

@@ -1,0 +1,20 @@
+-- What keeps the source from being imported by this user, beside the obstacles of a move.
+WITH relations AS ({RELATIONS})
+SELECT 'The source is a replica. Use its primary.' WHERE pg_is_in_recovery()
+UNION ALL SELECT 'Set wal_level = logical on the source, and restart it.' WHERE current_setting('wal_level') <> 'logical'
+UNION ALL SELECT 'The import needs three free replication slots. Increase max_replication_slots on the source.'
+WHERE (SELECT count(*) FROM pg_replication_slots) + 3 > current_setting('max_replication_slots')::int
+UNION ALL SELECT 'The import needs three free WAL senders. Increase max_wal_senders on the source.'
+WHERE (SELECT count(*) FROM pg_stat_replication) + 3 > current_setting('max_wal_senders')::int
+UNION ALL SELECT format('The user cannot create a publication. Run GRANT CREATE ON DATABASE %I TO %I.', current_database(), current_user)
+WHERE NOT has_database_privilege(current_database(), 'CREATE')
+UNION ALL SELECT 'The source has a schema "quartet". Rename it, or copy the database with pg_dump.' FROM pg_namespace WHERE nspname = 'quartet'
+UNION ALL SELECT format('%s belongs to another role. Run GRANT %s TO %I, or change its owner.', name, relowner::regrole, current_user)
+FROM relations WHERE relkind = 'r' AND NOT pg_has_role(relowner, 'USAGE')
+UNION ALL SELECT format('The user cannot read %s. Grant SELECT on it, and USAGE on its schema.', name)
+FROM relations WHERE relkind IN ('r', 'p', 'S') AND NOT (has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE'))
+UNION ALL SELECT format('Row security hides rows of %1$s. Give the user BYPASSRLS, or run ALTER TABLE %1$s NO FORCE ROW LEVEL SECURITY.', name)
+FROM relations WHERE relkind = 'r' AND row_security_active(oid)
+UNION ALL SELECT format('Table %1$s has no replica identity, so publishing it would make its updates fail. Add a primary key, or run '
+    'ALTER TABLE %1$s REPLICA IDENTITY FULL.', name)
+FROM relations WHERE relkind = 'r' AND relpersistence = 'p' AND NOT identified

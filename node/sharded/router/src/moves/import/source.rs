@@ -1,0 +1,141 @@
+//! All access to the source. It goes through `psql` on our primary, so it has the same address, password and TLS as the
+//! subscription, and only one driver has it.
+
+use super::Import;
+use crate::instance::QueryError;
+use crate::moves::programs::run_with_text;
+use crate::moves::run::{Stop, number};
+use crate::moves::streams::KEYS;
+use crate::moves::subscriptions;
+
+/// The connection string for all programs and for the subscription.
+pub(super) const CONNECTION: &str = "service=import";
+/// With row security, a query fails instead of leaving out rows.
+const OPTIONS: &str = "-c row_security=off -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
+    -c default_transaction_read_only=off -c lc_monetary=C -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3";
+const SETTINGS: &str = "SET search_path = pg_catalog, pg_temp; SET client_encoding = UTF8; SET standard_conforming_strings = on; \
+    SET client_min_messages = error; SET lock_timeout = '10s'; SET TimeZone = UTC; SET bytea_output = hex; SET jit = off; \
+    SET quote_all_identifiers = off; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = local;";
+/// Ends each value with a zero byte, which no text contains.
+const PSQL: &str = "psql -XwqAtz0 -v ON_ERROR_STOP=1";
+
+/// The result of `state.sql`. Positions are in bytes of WAL.
+pub(super) struct SourceState {
+    pub(super) position: u64,
+    pub(super) kept_from: Option<u64>,
+    pub(super) is_published: bool,
+    pub(super) is_watched: bool,
+    pub(super) bytes: u64,
+    pub(super) catalog: String,
+}
+
+impl Import<'_> {
+    /// The name of the publication, the slot, the subscription and the watchdog's session.
+    pub(super) fn name(&self) -> String {
+        let id: String = self.record.id.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
+        format!("quartet_import_{}", id.to_ascii_lowercase())
+    }
+
+    /// Writes the files that [`CONNECTION`] refers to.
+    pub(super) async fn define_source(&mut self) -> Result<(), Stop> {
+        let (source, folder) =
+            (&self.request.source, self.admin.value("SHOW unix_socket_directories").await?);
+        let password = format!("*:*:*:*:{}\n", source.password.replace('\\', r"\\").replace(':', r"\:"));
+        for (file, text) in
+            [("import.pass", &password[..]), ("import.crt", source.ca.as_deref().unwrap_or_default())]
+        {
+            let write = format!("umask 077 && cat >{file}.new && mv {file}.new {file}");
+            run_with_text(&mut self.admin, &write, text).await?.map_err(Stop::error)?;
+        }
+        let mut lines = vec![format!(
+            "[import]\nhost={}\nport={}\nuser={}\ndbname={}\npassfile={folder}/import.pass\noptions={OPTIONS}\n\
+             application_name=quartet-import\nconnect_timeout=10\nkeepalives_idle=10\nkeepalives_interval=5\nkeepalives_count=4\n\
+             tcp_user_timeout=60000",
+            source.host, source.port, source.user, source.database
+        )];
+        lines.extend(source.options.iter().map(|(name, value)| format!("{name}={value}")));
+        lines.extend(source.ca.as_ref().map(|_| format!("sslrootcert={folder}/import.crt")));
+        subscriptions::define_services(&mut self.admin, &(lines.join("\n") + "\n")).await
+    }
+
+    /// Replaces the placeholders in one of the import's own texts.
+    pub(super) fn sql(&self, template: &str) -> String {
+        // PostgreSQL names the slots for the first copy of each table after the subscribing server.
+        let slots = format!(
+            "pg_replication_slots WHERE slot_name ~ '^({{NAME}}|pg_[0-9]+_sync_[0-9]+_{})$'",
+            self.system
+        );
+        template
+            .replace("{RELATIONS}", include_str!("relations.sql"))
+            .replace("{KEYS}", KEYS)
+            .replace("{SLOTS}", &slots)
+            .replace("{NAME}", &self.name())
+            .replace("{WAL_BYTES}", &self.request.max_source_wal_bytes.to_string())
+    }
+
+    pub(super) async fn on_source(&mut self, command: &str, input: &str) -> Result<String, Stop> {
+        run_with_text(&mut self.admin, command, input)
+            .await?
+            .map_err(|why| Stop::Interrupted(format!("Cannot use the source: {why}")))
+    }
+
+    /// Runs statements, each in its own transaction. Returns the rows of all of them, which must have `N` columns.
+    pub(super) async fn ask<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>, Stop> {
+        let output = self.on_source(&format!("{PSQL} {CONNECTION}"), &format!("{SETTINGS}\n{sql};")).await?;
+        let values: Vec<_> = output.split_terminator('\0').map(str::to_owned).collect();
+        match values.as_chunks() {
+            (rows, []) => Ok(rows.to_vec()),
+            _ => Err(QueryError::from(std::io::Error::other("the source has sent an incomplete row")).into()),
+        }
+    }
+
+    /// Like [`Self::ask`], for one column.
+    pub(super) async fn list(&mut self, sql: &str) -> Result<Vec<String>, Stop> {
+        Ok(self.ask::<1>(sql).await?.into_flattened())
+    }
+
+    pub(super) async fn source_state(&mut self) -> Result<SourceState, Stop> {
+        let [position, kept_from, published, watched, bytes, catalog] =
+            self.ask(&self.sql(include_str!("state.sql"))).await?.pop().unwrap_or_default();
+        Ok(SourceState {
+            position: number(&position)?,
+            kept_from: kept_from.parse().ok(),
+            is_published: published == "t",
+            is_watched: watched == "t",
+            bytes: number(&bytes)?,
+            catalog,
+        })
+    }
+
+    /// Providers allow replication in different ways, so this tries it. Returns the obstacle.
+    pub(super) async fn try_replication(&mut self) -> Result<Option<String>, Stop> {
+        let command = format!("{PSQL} '{CONNECTION} replication=database'");
+        let refused = run_with_text(&mut self.admin, &command, "IDENTIFY_SYSTEM;").await?.err();
+        Ok(refused.map(|why| format!("The user needs REPLICATION, or the provider's role for it ({why}).")))
+    }
+
+    /// Starts the watchdog after the statements `before`, in place of an earlier one.
+    pub(super) async fn start_watchdog(&mut self, before: &str) -> Result<(), Stop> {
+        // The server continues a statement after its client was killed.
+        let command = format!(
+            "cat >watchdog.sql; : >watchdog.log; {PSQL} -f watchdog.sql {CONNECTION} >watchdog.log 2>&1 & \
+             while ! grep -q 'quartet watches$' watchdog.log && kill -0 $! 2>/dev/null; do sleep 0.1; done; \
+             kill -9 $! 2>/dev/null; wait; cat watchdog.log >&2; grep -q 'quartet watches$' watchdog.log"
+        );
+        let script =
+            format!("{SETTINGS} SET application_name = {};\n{}", self.name(), self.watchdog(before, false));
+        self.on_source(&command, &script).await.map(drop)
+    }
+
+    /// Removes all that the import has created on the source.
+    pub(super) async fn clean_source(&mut self) -> Result<(), Stop> {
+        self.list(&self.watchdog("", true)).await.map(drop)
+    }
+
+    fn watchdog(&self, before: &str, at_once: bool) -> String {
+        let end_earlier = "DO $$ BEGIN PERFORM pg_terminate_backend(pid) FROM pg_stat_activity \
+            WHERE application_name = '{NAME}' AND usename = session_user AND pid <> pg_backend_pid(); END $$";
+        self.sql(&[end_earlier, before, include_str!("watchdog.sql")].join(";\n"))
+            .replace("{AT_ONCE}", &at_once.to_string())
+    }
+}

@@ -1,0 +1,18 @@
+-- The source's state: its position in the WAL, the oldest one that it keeps for the import, whether slot and publication
+-- exist, whether the watchdog runs, its size, and a digest of its schema.
+--
+-- The digest has the `xmin` of columns, because ALTER TYPE can change rows and leave the definition as it was.
+WITH relations AS ({RELATIONS})
+SELECT pg_current_wal_flush_lsn() - '0/0', (SELECT min(restart_lsn - '0/0') FROM {SLOTS}),
+    EXISTS (SELECT FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE slot_name = '{NAME}' AND restart_lsn IS NOT NULL),
+    EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{NAME}' AND usename = session_user),
+    pg_database_size(current_database()), coalesce(sum(hashtextextended(item COLLATE "C", 0)), 0)
+FROM (
+    SELECT (oid, name, relpersistence, relreplident, identified, relrowsecurity, relforcerowsecurity, relispartition)::text FROM relations
+    UNION ALL SELECT (attrelid, attnum, pg_attribute.xmin)::text FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0
+    UNION ALL SELECT DISTINCT (indrelid, indkey, indisunique)::text FROM pg_index JOIN relations ON oid = indrelid WHERE indisvalid
+    UNION ALL SELECT (c.oid, conname)::text FROM pg_constraint AS c JOIN relations ON relations.oid = conrelid
+    UNION ALL SELECT (t.oid, tgenabled)::text FROM pg_trigger AS t JOIN relations ON relations.oid = tgrelid
+    UNION ALL SELECT (oid, prosrc)::text FROM pg_proc WHERE oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace)
+    UNION ALL SELECT (oid, enumlabel)::text FROM pg_enum
+) AS items (item)

@@ -1,0 +1,34 @@
+-- Runs on the source, without a client, and removes the import's publication and slots when they could do harm or are
+-- no longer used. So the source is safe while the importing side is down, and after it was deleted.
+DO $watchdog$
+DECLARE
+    used timestamptz := clock_timestamp();
+    is_due boolean := {AT_ONCE};
+BEGIN
+    PERFORM set_config(name, '0', false) FROM pg_settings WHERE name = 'client_connection_check_interval';
+    RAISE INFO 'quartet watches';
+    WHILE NOT is_due LOOP
+        -- A long transaction would hold back VACUUM.
+        COMMIT;
+        PERFORM pg_sleep(1);
+        IF EXISTS (SELECT FROM {SLOTS} AND active) THEN
+            used := clock_timestamp();
+        END IF;
+        is_due := clock_timestamp() - used > interval '5 min'
+            OR EXISTS (SELECT FROM {SLOTS} AND pg_current_wal_lsn() - restart_lsn > {WAL_BYTES})
+            OR NOT EXISTS (SELECT FROM pg_publication WHERE pubname = '{NAME}')
+            OR EXISTS (SELECT FROM ({RELATIONS}) AS tables JOIN pg_publication_rel ON prrelid = tables.oid
+                JOIN pg_publication ON pg_publication.oid = prpubid WHERE pubname = '{NAME}' AND NOT identified);
+    END LOOP;
+    IF EXISTS (SELECT FROM pg_publication WHERE pubname = '{NAME}') THEN
+        DROP PUBLICATION IF EXISTS {NAME};
+    END IF;
+    WHILE EXISTS (SELECT FROM {SLOTS}) LOOP
+        COMMIT;
+        BEGIN
+            PERFORM CASE WHEN active THEN pg_terminate_backend(active_pid)::text ELSE pg_drop_replication_slot(slot_name)::text END FROM {SLOTS};
+        EXCEPTION WHEN object_in_use OR undefined_object THEN NULL;
+        END;
+        PERFORM pg_sleep(0.02);
+    END LOOP;
+END $watchdog$
