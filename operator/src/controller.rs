@@ -1,29 +1,34 @@
 //! The work queue of one kind. The number of concurrent reconciliations is limited, and each object is reconciled by
 //! only one at a time.
 
+pub(crate) mod slots;
+
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use kube::{
-    Api, ResourceExt,
+    Api, Resource, ResourceExt,
     core::PartialObjectMeta,
     runtime::{
         WatchStreamExt,
         controller::{self, Action, ReconcileRequest},
         reflector::{self, ObjectRef},
-        watcher::watcher,
+        watcher::{Event, watcher},
     },
 };
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
+use self::slots::Slots;
 use crate::{
     failure::{Class, Failure},
     kinds::Controller,
     kube::{
         Context,
         backoff::Backoff,
+        cache::Coverage,
         watch::{Touched, watching},
     },
     reconcile::{self, Kind},
@@ -49,7 +54,27 @@ pub async fn run<K: Kind>(with: Controller) {
     };
     let (store, writer) = reflector::store::<Watched<K>>();
     let metrics = Arc::clone(&ctx.metrics);
+    let worker = Arc::new(Worker {
+        ctx,
+        backoff: Backoff::default(),
+        slots: Slots::new(concurrency),
+        stop: stop.clone(),
+    });
+    let (notified, known) = (Arc::clone(&worker), store.clone());
     let own = watcher(api, watching())
+        .inspect(move |item| {
+            notified.ctx.cache.follow(&K::Resource::plural(&()), Coverage::All, item);
+            match item {
+                Ok(Event::Delete(object)) => notified.slots.forget(&key(object)),
+                Ok(Event::Apply(object)) => {
+                    let before = known.get(&ObjectRef::from_obj(object));
+                    if before.is_none_or(|it| it.metadata.generation != object.metadata.generation) {
+                        notified.slots.mark_urgent(key(object));
+                    }
+                }
+                _ => {}
+            }
+        })
         .inspect_err(move |error| {
             metrics.watch_failed();
             tracing::warn!(%error, kind = K::LABEL, "watch interrupted");
@@ -61,11 +86,17 @@ pub async fn run<K: Kind>(with: Controller) {
     // Reported by the watches of children.
     let children = stream::unfold(touched, |mut touched| async move {
         let Touched { namespace, name } = touched.recv().await?;
-        Some((Ok(ReconcileRequest::from(ObjectRef::new(&name).within(&namespace))), touched))
+        Some((ObjectRef::new(&name).within(&namespace), touched))
+    });
+    let (slots, known) = (Arc::clone(&worker.slots), store.clone());
+    let children = children.map(move |parent| {
+        if let Some(object) = known.get(&parent) {
+            slots.mark_urgent(key(&*object));
+        }
+        Ok(ReconcileRequest::from(parent))
     });
     let requests = stream::select(own.boxed(), children.boxed()).take_until(stop.cancelled_owned()).boxed();
-    let config = controller::Config::default().concurrency(concurrency).debounce(DEBOUNCE);
-    let worker = Arc::new(Worker { ctx, backoff: Backoff::default() });
+    let config = controller::Config::default().debounce(DEBOUNCE);
     controller::applier(
         |object: Arc<Watched<K>>, worker: Arc<Worker>| {
             async move { Ok::<_, Infallible>(Action::requeue(worker.reconcile::<K>(&object).await)) }.boxed()
@@ -81,18 +112,25 @@ pub async fn run<K: Kind>(with: Controller) {
     .await;
 }
 
+fn key(object: &impl ResourceExt) -> String {
+    format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
+}
+
 struct Worker {
     ctx: Context,
     backoff: Backoff,
+    slots: Arc<Slots>,
+    stop: CancellationToken,
 }
 
 impl Worker {
     /// Reconciles once. Returns the delay until the next reconciliation.
     async fn reconcile<K: Kind>(&self, object: &Watched<K>) -> Duration {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-        let key = format!("{}/{namespace}/{name}", K::LABEL);
+        let key = key(object);
+        let Some(slot) = self.stop.run_until_cancelled(self.slots.take(&key)).await else { return RESYNC };
         let span = tracing::info_span!("reconcile", kind = K::LABEL, namespace, name);
-        self.attempt::<K>(&key, &namespace, &name).instrument(span).await
+        slot.run(Box::pin(self.attempt::<K>(&key, &namespace, &name))).instrument(span).await
     }
 
     async fn attempt<K: Kind>(&self, key: &str, namespace: &str, name: &str) -> Duration {

@@ -35,6 +35,7 @@ mod causes;
 mod copies;
 mod drive;
 mod dry_run;
+mod levels;
 #[cfg(test)]
 mod tests;
 pub mod updates;
@@ -65,7 +66,7 @@ pub trait Kind: Send + Sync + 'static {
     /// Whether `spec.restore.time` is allowed.
     const RESTORES_TO_TIME: bool = false;
 
-    /// Reads live objects and queries members. A member that does not respond is an observation, not an error.
+    /// Reads objects and queries members. A member that does not respond is an observation, not an error.
     fn observe(
         ctx: &Context,
         obj: &Self::Resource,

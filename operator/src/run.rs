@@ -7,13 +7,15 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use axum::http::{HeaderValue, header::USER_AGENT};
-use futures::{FutureExt, future};
+use futures::FutureExt;
 use kube::{Client, Config};
 use quartet_client::admin::AdminClient;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
+    task::JoinSet,
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -26,6 +28,7 @@ use crate::{
     kinds::{self, Controller},
     kube::{
         Context,
+        cache::Cache,
         events::Events,
         leader::Election,
         platform,
@@ -57,6 +60,11 @@ pub async fn main(arguments: Arguments) -> anyhow::Result<()> {
 async fn run(options: Run) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     stop_on_signal(stop.clone())?;
+    // There is an open connection to each member.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
     let client = client().await?;
     let metrics = Arc::<Metrics>::default();
     let me = if options.pod_name.is_empty() { Uuid::new_v4().to_string() } else { options.pod_name.clone() };
@@ -77,6 +85,7 @@ async fn run(options: Run) -> anyhow::Result<()> {
     tracing::info!(me, "waiting for the Lease");
     if election.acquire(&stop).await {
         let mut context = context(client, &options.settings, me.clone(), Arc::clone(&metrics)).await?;
+        context.cache = Cache::enabled();
         context.turns = Arc::new(Turns::new(options.max_concurrent_updates, jiff::Timestamp::now()));
         tracing::info!(me, user_ids = ?context.settings.user_ids, "leading");
         metrics.set_leader(true);
@@ -97,20 +106,22 @@ async fn lead(
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let mut routes = Routes::new();
-    let controllers = kinds::ALL.map(|kind| {
+    let mut controllers = JoinSet::new();
+    for kind in kinds::ALL {
         let (sender, touched) = mpsc::channel(watches::QUEUE);
         routes.insert(kind.label, sender);
-        (kind.run)(Controller {
+        // In a task of its own, so that a busy controller does not delay the renewal of the Lease.
+        controllers.spawn((kind.run)(Controller {
             context: context.clone(),
             scope: options.namespace.clone(),
             concurrency: options.concurrency,
             touched,
             stop: stop.clone(),
-        })
-    });
-    let mut watching = watches::children(&context.client, &options.namespace, &routes, &context.metrics);
-    let controllers = future::join_all(controllers).map(drop);
-    tokio::pin!(controllers);
+        }));
+    }
+    let mut watching =
+        watches::start(&context.client, &options.namespace, &routes, &context.metrics, &context.cache);
+    let mut controllers = controllers.join_all().map(drop).boxed();
 
     // The Lease is renewed until the last reconciliation has ended, also after the signal.
     let ended = CancellationToken::new();
@@ -129,6 +140,7 @@ async fn lead(
         }
         Some(ended) = watching.join_next() => bail!("a watch ended: {ended:?}"),
     };
+    drop(controllers);
     election.release().await;
     if finished { Ok(()) } else { bail!("reconciliations timed out") }
 }
@@ -172,6 +184,8 @@ async fn context(
         members: AdminClient::new(crate::members::observe::TIMEOUT)?,
         written: Arc::default(),
         turns: Arc::default(),
+        cache: Cache::default(),
+        connections: Arc::default(),
     })
 }
 

@@ -42,6 +42,10 @@
 - apiGroups: [""]
   resources: [resourcequotas]
   verbs: [list]
+# To check that the pods' account exists. Its UID tells a cluster from a restored copy.
+- apiGroups: [""]
+  resources: [serviceaccounts]
+  verbs: [get, list, watch]
 # Warnings about missing and pending pods are copied to the status.
 - apiGroups: [events.k8s.io]
   resources: [events]
@@ -51,7 +55,7 @@
 # To check that a StorageClass exists and allows expansion.
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
-  verbs: [list]
+  verbs: [list, watch]
 # To check that a PriorityClass exists.
 - apiGroups: [scheduling.k8s.io]
   resources: [priorityclasses]
@@ -59,7 +63,7 @@
 # To read the zones of the members of StorageClusters.
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [get]
+  verbs: [get, list, watch]
 {{- end -}}
 {{- if .Values.rbac.create }}
 {{- $name := include "quartet.name" . }}

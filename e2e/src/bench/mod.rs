@@ -51,7 +51,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "move" = router::moves::run:
         "a move of 1 GiB to two shards under TPC-B: its time beside a dump and restore, and the longest wait (QUARTET_MOVE_MIB)";
     "operator" = operator::run:
-        "memory and CPU time of the operator with 1 and 20 SyncClusters, and the time until they are Ready";
+        "reads, memory and CPU time of the operator with 500 resources, and a recovery while members are silent (QUARTET_RESOURCES)";
     "router" = router::run:
         "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients";
     "router-tpch" = router::tpch::run:

@@ -7,6 +7,7 @@ mod files;
 mod galera;
 mod lock;
 mod member;
+mod pod;
 mod postgres;
 mod process;
 mod queue;
@@ -24,11 +25,15 @@ use std::process::ExitCode;
 pub async fn main() -> ExitCode {
     let args::Arguments { command, log_format, member_namespace, mounts } = quartet_input::flags::parse();
     process::log(log_format, matches!(&command, args::Command::Dev(dev) if !dev.verbose));
-    if let Some(namespace) = member_namespace
-        && let Err(error) = quartet_security::namespace::enter(namespace, &mounts).await
-    {
-        eprintln!("quartet-node: --mounts: cannot read {}: {error}", mounts.display());
-        return ExitCode::FAILURE;
+    if let Some(namespace) = member_namespace.filter(|_| runs_in_pod(&command)) {
+        match pod::enter(namespace, &mounts).await {
+            Ok(true) => {}
+            Ok(false) => return ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("quartet-node: --mounts: cannot check {}: {error}", mounts.display());
+                return ExitCode::FAILURE;
+            }
+        }
     }
     let ended = match command {
         args::Command::Sync(sync) => sync::run(sync).await,
@@ -59,6 +64,12 @@ pub async fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Whether the command is the main process of a pod. Other commands inherit its environment.
+fn runs_in_pod(command: &args::Command) -> bool {
+    use args::Command::{Galera, GaleraProxy, Postgres, Router, Storage, Sync};
+    matches!(command, Sync(_) | Storage(_) | Router(_) | Postgres(_) | Galera(_) | GaleraProxy(_))
 }
 
 fn is_unreadable(error: &anyhow::Error) -> bool {

@@ -17,6 +17,7 @@ use k8s_openapi::{
     api::core::v1::Secret,
     apimachinery::pkg::apis::meta::v1::{Condition, Time},
 };
+use quartet_client::about::{ACCOUNTS_FILE, EXPECTED_RESTORE_FILE, RESTORED_FILE};
 use quartet_client::admin::MemberClient;
 use quartet_client::backup::{BACKUP_FILE, Checks, RESTORE_FILE, Report, Start};
 use quartet_crds::{
@@ -158,7 +159,7 @@ pub async fn start(ctx: &Context, members: &Members, (ordinal, start): &(u16, St
 /// Changes with the members' files. None if there are none.
 pub fn revision(members: &Members) -> Option<String> {
     let file = |name| value(members.secret.as_ref()?, name).map(|value| value.0);
-    let files = [file(BACKUP_FILE), file(RESTORE_FILE)];
+    let files = [BACKUP_FILE, RESTORE_FILE, ACCOUNTS_FILE, RESTORED_FILE, EXPECTED_RESTORE_FILE].map(file);
     // With the token, the hash tells nothing about the keys.
     files.iter().any(Option::is_some).then(|| hash(files.into_iter().chain([file(TOKEN)]).flatten()))
 }

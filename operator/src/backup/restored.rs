@@ -1,20 +1,31 @@
-//! The claims record a completed restore. So a resource that is created again with the same `spec.restore` continues
-//! with their data.
+//! The claims and the volumes record a completed restore. So a resource that is created again with the same
+//! `spec.restore` continues with their data.
 
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use quartet_crds::common::{Restore, RestoreStatus};
+use quartet_client::about::{EXPECTED_RESTORE_FILE, RESTORED_FILE};
+use quartet_crds::{
+    common::{Restore, RestoreStatus},
+    conditions::Reason,
+};
 use serde_json::json;
 
 use super::View;
 use crate::{
-    children::hash,
+    children::{hash, secrets},
+    kube::apply::is_applied,
     members::volumes::stays,
-    plan::{Object, Plan},
+    names,
+    plan::{Object, ObjectKind, Plan, Record, WAITING},
+    security::planned,
 };
 
 /// A hash of what `spec.restore` asked for, and `status.restore`.
 const ANNOTATION: &str = "quartet.dev/restored";
+
+/// By this time, a member has usually started.
+const START_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 fn source(spec: &Restore) -> String {
     hash([json!((&spec.s3.bucket, &spec.s3.prefix, &spec.backup, &spec.time)).to_string()])
@@ -24,12 +35,54 @@ fn source(spec: &Restore) -> String {
 pub(crate) fn recall(view: &View<'_>, claims: &[&PersistentVolumeClaim]) -> Option<RestoreStatus> {
     let spec =
         view.spec.restore.as_ref().filter(|_| claims.iter().all(|claim| stays(&view.parent, claim)))?;
-    let text = claims.iter().find_map(|claim| claim.annotations().get(ANNOTATION))?;
+    status_in(claims.iter().find_map(|claim| claim.annotations().get(ANNOTATION))?, spec)
+}
+
+fn status_in(text: &str, spec: &Restore) -> Option<RestoreStatus> {
     let (recorded, status): (String, RestoreStatus) = serde_json::from_str(text).ok()?;
     (recorded == source(spec)).then_some(status)
 }
 
-/// Annotates the plan's claims. Later changes of `spec.restore` do not change the annotation.
+/// Whether only the volumes can tell if `spec.restore` has filled them, because the claims have lost their annotations.
+pub(crate) fn is_unknown(view: &View<'_>, claims: &[&PersistentVolumeClaim]) -> bool {
+    let is_bare = |claim: &&PersistentVolumeClaim| stays(&view.parent, claim) && !is_applied(&claim.metadata);
+    view.spec.restore.is_some()
+        && view.status.restore.is_none()
+        && view.has_volumes
+        && claims.iter().all(is_bare)
+}
+
+/// Lets only those members start whose volumes record this restore, and leaves the claims as they are. `records`: of
+/// the members that have started. `age`: of the resource.
+pub(crate) fn examine<Call>(
+    plan: &mut Plan<Call>,
+    view: &View<'_>,
+    mut records: impl Iterator<Item = String>,
+    age: SignedDuration,
+) {
+    let Some(spec) = &view.spec.restore else { return };
+    add_file(plan, view, EXPECTED_RESTORE_FILE, &source(spec));
+    plan.apply.retain(|child| child.object.kind() != ObjectKind::PersistentVolumeClaim);
+    plan.calls.clear();
+    plan.delete.retain(|it| it.kind == ObjectKind::Pod && plan.record.is_none());
+    let found = records.find_map(|text| status_in(&text, spec));
+    plan.record = found.map(|status| Record { status: json!({"restore": status}), operation: None });
+    let is_late = plan.record.is_none() && age > START_TIME && !view.spec.hibernated;
+    plan.reason = if is_late { Reason::RestoreFailed } else { Reason::StartingMembers };
+    "Volumes exist, and members start only if spec.restore has filled them. To use their data in any case, remove \
+     spec.restore. To restore, use another name."
+        .clone_into(&mut plan.message);
+    plan.recheck_after = Some(WAITING);
+}
+
+fn add_file<Call>(plan: &mut Plan<Call>, view: &View<'_>, name: &str, text: &str) {
+    if let Some(admin) = planned(plan, &names::admin(&view.parent.name)) {
+        admin.data.get_or_insert_default().insert(name.to_owned(), secrets::text(text));
+    }
+}
+
+/// Gives the record to the plan's claims, and to the members for their volumes. Later changes of `spec.restore` do not
+/// change it.
 pub(crate) fn record<Call>(plan: &mut Plan<Call>, view: &View<'_>, claims: &[&PersistentVolumeClaim]) {
     let done = view.status.restore.as_ref().filter(|status| status.completed_at.is_some());
     let new = || Some(json!((source(view.spec.restore.as_ref()?), done?)).to_string());
@@ -38,6 +91,7 @@ pub(crate) fn record<Call>(plan: &mut Plan<Call>, view: &View<'_>, claims: &[&Pe
     else {
         return;
     };
+    add_file(plan, view, RESTORED_FILE, &text);
     for child in &mut plan.apply {
         if let Object::PersistentVolumeClaim(claim) = &mut child.object {
             claim.annotations_mut().insert(ANNOTATION.to_owned(), text.clone());

@@ -6,8 +6,8 @@ use k8s_openapi::{
     api::core::v1::{
         Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, EnvVar,
         EnvVarSource, HTTPGetAction, LocalObjectReference, ObjectFieldSelector, Pod, PodSpec,
-        PodTemplateSpec, Probe, ResourceRequirements, SecretVolumeSource, SecurityContext, Volume,
-        VolumeMount,
+        PodTemplateSpec, Probe, ProjectedVolumeSource, ResourceRequirements, SecretVolumeSource,
+        SecurityContext, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
     },
     apimachinery::pkg::{
         api::resource::Quantity,
@@ -25,6 +25,9 @@ use crate::{members::Members, names, plan::Child, security};
 
 /// Folder of `quartet-node` in containers with another image.
 pub const NODE: &str = "/node";
+
+/// With this variable, a member checks that its settings were written for its pod's namespace and ServiceAccount.
+pub(crate) const MEMBER_NAMESPACE: &str = "QUARTET_MEMBER_NAMESPACE";
 
 /// Without this annotation, the cluster autoscaler may keep a host because a pod on it has an `emptyDir`.
 const DISPOSABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
@@ -50,12 +53,32 @@ pub fn template(
         annotations.entry(DISPOSABLE_VOLUMES.to_owned()).or_insert_with(|| names.join(","));
     }
     for container in &mut spec.containers {
-        let namespace = field("QUARTET_MEMBER_NAMESPACE", "metadata.namespace");
+        let namespace = field(MEMBER_NAMESPACE, "metadata.namespace");
         container.env.get_or_insert_default().extend([namespace].into_iter().chain(common.env.clone()));
     }
+    mount_account(&mut spec);
     // The API server copies the name to this older field, and back if only the name is removed.
     spec.service_account.clone_from(&spec.service_account_name);
     PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) }
+}
+
+/// Tells a member the UID of its ServiceAccount. Only a token contains it. The API server refuses this one, because
+/// of its audience.
+fn mount_account(spec: &mut PodSpec) {
+    let mounts = spec.containers.first_mut().and_then(|main| main.volume_mounts.as_mut());
+    let Some(mounts) = mounts.filter(|all| all.iter().any(|it| it.name == "admin")) else { return };
+    mounts.push(read_only("account", "/etc/quartet/account"));
+    let token = ServiceAccountTokenProjection {
+        audience: Some("quartet.dev/none".to_owned()),
+        expiration_seconds: Some(86_400),
+        path: "token".to_owned(),
+    };
+    let source = VolumeProjection { service_account_token: Some(token), ..VolumeProjection::default() };
+    spec.volumes.get_or_insert_default().push(Volume {
+        name: "account".to_owned(),
+        projected: Some(ProjectedVolumeSource { sources: Some(vec![source]), default_mode: None }),
+        ..Volume::default()
+    });
 }
 
 /// None: Kubernetes' default.

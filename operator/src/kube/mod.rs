@@ -7,6 +7,7 @@ use quartet_client::admin::AdminClient;
 
 use crate::{
     failure::{Class, Failure},
+    members::connections::Connections,
     metrics::Metrics,
     reconcile::{Settings, updates::Turns},
 };
@@ -14,12 +15,14 @@ use crate::{
 pub mod accepted;
 pub mod apply;
 pub mod backoff;
+pub mod cache;
 pub mod events;
 mod fields;
 pub mod leader;
 pub mod platform;
 pub mod status;
 pub mod store;
+pub(crate) mod unchanged;
 pub mod watch;
 
 /// Field manager of everything that the operator writes.
@@ -39,6 +42,15 @@ pub struct Context {
     pub members: AdminClient,
     pub written: Arc<apply::Written>,
     pub turns: Arc<Turns>,
+    pub cache: cache::Cache,
+    pub connections: Arc<Connections>,
+}
+
+impl Context {
+    /// A context for one reconciliation that reads from the cache. None if there is no cache.
+    pub(crate) fn cached(&self) -> Option<Self> {
+        Some(Self { cache: self.cache.reader()?, ..self.clone() })
+    }
 }
 
 /// Sends a request with a timeout, and classifies its errors.

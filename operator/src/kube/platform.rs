@@ -11,9 +11,10 @@ use k8s_openapi::{
 use kube::{
     Api, Client, ResourceExt,
     api::{ListParams, PostParams},
+    core::ApiResource,
 };
 
-use super::{request, request_optional};
+use super::{Context, request, request_optional, store};
 use crate::{args::UserIds, failure::Failure};
 
 /// The API of security context constraints. They assign IDs to pods, and reject others.
@@ -65,7 +66,17 @@ pub(crate) async fn last_warning(client: &Client, about: &ObjectMeta) -> Result<
 pub async fn zone(client: &Client, host: &str) -> Result<Option<String>, Failure> {
     let hosts = Api::<Node>::all(client.clone());
     let found = request_optional(format!("get Node {host}"), hosts.get_metadata(host)).await?;
-    Ok(found.and_then(|host| host.metadata.labels?.remove(ZONE)).filter(|zone| !zone.is_empty()))
+    Ok(found.and_then(|host| zone_label(host.metadata)))
+}
+
+/// Like [`zone`], but it may use the cache.
+pub(crate) async fn cached_zone(ctx: &Context, host: &str) -> Result<Option<String>, Failure> {
+    let found = store::raw(ctx, &ApiResource::erase::<Node>(&()), "", host).await?;
+    Ok(found.and_then(|host| zone_label(host.metadata)))
+}
+
+fn zone_label(host: ObjectMeta) -> Option<String> {
+    host.labels?.remove(ZONE).filter(|zone| !zone.is_empty())
 }
 
 #[cfg(test)]

@@ -26,7 +26,9 @@ pub async fn patch(
     });
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.into()), ..PatchParams::default() };
     let what = format!("write the status of {} {name}", resource.kind);
-    request(what, api.patch_status(name, &params, &Patch::Merge(&patch))).await
+    let written = request(what, api.patch_status(name, &params, &Patch::Merge(&patch))).await;
+    ctx.cache.forget(&resource.plural, namespace, &observed.metadata);
+    written
 }
 
 /// The JSON merge patch (RFC 7396) that turns `old` into `new`. None if they are equal.

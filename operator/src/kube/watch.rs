@@ -1,14 +1,20 @@
-//! Watches report which resource to reconcile, not what to do. Only metadata is watched: malformed objects cannot break
-//! a watch, and memory use does not depend on the size of objects.
+//! Watches report which resource to reconcile, and which answers of the cache are outdated. Only metadata is watched:
+//! malformed objects cannot break a watch, and the operator gets no data of Secrets that it does not use.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::{
+    api::{
+        core::v1::{Node, ServiceAccount},
+        storage::v1::StorageClass,
+    },
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
 use kube::{
     Api, Client,
     api::DynamicObject,
-    core::PartialObjectMeta,
+    core::{ApiResource, PartialObjectMeta},
     runtime::{
         WatchStreamExt,
         watcher::{self, watcher},
@@ -16,7 +22,11 @@ use kube::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{accepted, store};
+use super::{
+    accepted,
+    cache::{Cache, Coverage},
+    store,
+};
 use crate::{metrics::Metrics, names, plan::ObjectKind};
 
 /// Maximum number of queued changes. A full queue slows the watch down.
@@ -44,21 +54,69 @@ pub fn watching() -> watcher::Config {
 
 /// Watches children in `scope` (a namespace, or all if empty) until dropped.
 pub fn children(client: &Client, scope: &str, routes: &Routes, metrics: &Arc<Metrics>) -> JoinSet<()> {
+    start(client, scope, routes, metrics, &Cache::default())
+}
+
+/// Like [`children`], and keeps the cache up to date.
+pub(crate) fn start(
+    client: &Client,
+    scope: &str,
+    routes: &Routes,
+    metrics: &Arc<Metrics>,
+    cache: &Cache,
+) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    for kind in ObjectKind::ALL {
-        let (client, resource) = (client.clone(), store::api_resource(*kind));
-        let api = if scope.is_empty() {
-            Api::all_with(client, &resource)
+    let api = |resource: &ApiResource, scope: &str| {
+        if scope.is_empty() {
+            Api::all_with(client.clone(), resource)
         } else {
-            Api::namespaced_with(client, scope, &resource)
-        };
-        tasks.spawn(follow(api, routes.clone(), Arc::clone(metrics)));
+            Api::namespaced_with(client.clone(), scope, resource)
+        }
+    };
+    for kind in ObjectKind::ALL {
+        let api = api(&store::api_resource(*kind), scope);
+        tasks.spawn(follow(api, *kind, routes.clone(), Arc::clone(metrics), cache.clone()));
+    }
+    for (resource, scope) in [
+        (ApiResource::erase::<Node>(&()), ""),
+        (ApiResource::erase::<StorageClass>(&()), ""),
+        (ApiResource::erase::<ServiceAccount>(&()), scope),
+    ] {
+        tasks.spawn(follow_if_allowed(api(&resource, scope), resource.plural, cache.clone()));
     }
     tasks
 }
 
-async fn follow(api: Api<PartialObjectMeta<DynamicObject>>, routes: Routes, metrics: Arc<Metrics>) {
-    let mut touched = watcher(api, watching().labels(SELECTOR))
+/// Only serves the cache, which also works without these watches. So an error is not reported.
+async fn follow_if_allowed(api: Api<PartialObjectMeta<DynamicObject>>, plural: String, cache: Cache) {
+    loop {
+        let mut items = watcher(api.clone(), watching()).boxed();
+        while let Some(item @ Ok(_)) = items.next().await {
+            cache.follow(&plural, Coverage::All, &item);
+        }
+        cache.follow::<DynamicObject>(&plural, Coverage::All, &Ok(watcher::Event::Init));
+        tokio::time::sleep(Duration::from_mins(1)).await;
+    }
+}
+
+/// Users create Secrets and claims for their resources, without the operator's label.
+pub(crate) fn coverage(kind: ObjectKind) -> Coverage {
+    match kind {
+        ObjectKind::Secret | ObjectKind::PersistentVolumeClaim => Coverage::All,
+        _ => Coverage::Managed,
+    }
+}
+
+async fn follow(
+    api: Api<PartialObjectMeta<DynamicObject>>,
+    kind: ObjectKind,
+    routes: Routes,
+    metrics: Arc<Metrics>,
+    cache: Cache,
+) {
+    let config = if coverage(kind) == Coverage::All { watching() } else { watching().labels(SELECTOR) };
+    let mut touched = watcher(api, config)
+        .inspect(|item| cache.follow(kind.resource().1, coverage(kind), item))
         .inspect_err(|error| {
             metrics.watch_failed();
             tracing::warn!(%error, "watch interrupted");

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future, stream};
+use futures::future;
 use k8s_openapi::{
     NamespaceResourceScope,
     api::{
@@ -28,10 +28,10 @@ use super::{
 };
 use crate::{
     children::{Parent, Set},
+    controller::slots,
     failure::Failure,
     kube::{Context, apply, store},
     names,
-    security::Files,
 };
 
 /// Key of the token in the Secret.
@@ -40,7 +40,7 @@ pub const TOKEN: &str = "token";
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// A member on a lost host may still answer. Usually it does not, and delays each step of the others' recovery.
 const TIMEOUT_CUT_OFF: Duration = Duration::from_millis(500);
-/// The maximum number of members of any kind, so that all are queried at once.
+/// The maximum number of members of any kind.
 const MAX_MEMBERS: u16 = 32;
 
 /// The members of one StatefulSet and their reports. `replicas`, `recorded`: the number of members in the spec and in
@@ -221,22 +221,15 @@ where
     F: Future<Output = Result<R, AdminError>>,
 {
     let Ok((client, token)) = access(ctx, members) else { return BTreeMap::new() };
-    let asked: Vec<_> = members
-        .pods
-        .iter()
-        .filter_map(|(ordinal, pod)| Some((*ordinal, address(pod)?, pod.clone())))
-        .collect();
+    let asked: Vec<_> =
+        members.pods.iter().filter_map(|(ordinal, pod)| Some((*ordinal, address(pod)?, pod))).collect();
     let addresses = asked.iter().map(|(ordinal, address, _)| (*ordinal, address.ip())).collect();
-    let (report, addresses) = (&report, &addresses);
-    stream::iter(asked)
-        .map(|(ordinal, address, pod)| {
-            let member = client.member(address, token.clone()).telling(addresses);
-            async move { Some((ordinal, ask(|| report(ordinal, member.clone()), &pod).await?)) }
-        })
-        .buffer_unordered(usize::from(MAX_MEMBERS))
-        .filter_map(future::ready)
-        .collect()
-        .await
+    let (report, mut answers) = (&report, Vec::new());
+    for (ordinal, address, pod) in asked {
+        let member = client.member(address, token.clone()).telling(&addresses);
+        answers.push(async move { Some((ordinal, ask(|| report(ordinal, member.clone()), pod).await?)) });
+    }
+    slots::wait_for_members(future::join_all(answers)).await.into_iter().flatten().collect()
 }
 
 async fn ask<R, F>(report: impl Fn() -> F, pod: &Pod) -> Option<R>
@@ -260,14 +253,10 @@ pub fn member_client(ctx: &Context, members: &Members, ordinal: u16) -> Result<M
     Ok(client.member(address, token))
 }
 
-/// With TLS, the operator shows the members' own certificate.
 fn access(ctx: &Context, members: &Members) -> Result<(AdminClient, String), &'static str> {
     let secret = members.secret.as_ref();
     let (secret, token) = secret.zip(secret.and_then(token)).ok_or("there is no token yet")?;
-    let Some(tls) = Files::of(secret).tls() else { return Ok((ctx.members.clone(), token)) };
-    let (builder, scheme) = tls.map_err(|_| "the members' certificates are invalid")?.http();
-    let client = AdminClient::with(builder, scheme, TIMEOUT).map_err(|_| "cannot create the HTTP client")?;
-    Ok((client, token))
+    Ok((ctx.connections.client(secret)?.unwrap_or_else(|| ctx.members.clone()), token))
 }
 
 /// Address of the member's authenticated port. None before the pod has an IP, and after its processes have ended.

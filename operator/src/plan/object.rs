@@ -125,6 +125,12 @@ macro_rules! objects {
                 }
             }
 
+            pub(crate) fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
+                match self {
+                    $(Self::$kind(object) => serde_json::to_vec(object),)*
+                }
+            }
+
             pub fn to_value(&self) -> Result<Value, serde_json::Error> {
                 match self {
                     $(Self::$kind(object) => serde_json::to_value(object),)*

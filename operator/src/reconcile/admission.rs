@@ -62,8 +62,8 @@ pub(super) async fn guard_restart<Call>(ctx: &Context, plan: &mut Plan<Call>, al
     plan.message = format!("No pod is restarted, because it could not be created again: {}", failure.chain());
 }
 
-/// Fails unless these pods can be replaced by pods of these StatefulSets. A check that the operator's role does not
-/// allow is left out.
+/// Fails unless these pods can be replaced by pods of these StatefulSets. A check that the operator may not make is
+/// left out.
 async fn check(ctx: &Context, sets: &[(&StatefulSet, Vec<&Pod>)]) -> Result<(), Failure> {
     let (mut namespace, mut exceeded) = (None, String::new());
     for (set, pods) in sets {
@@ -74,7 +74,7 @@ async fn check(ctx: &Context, sets: &[(&StatefulSet, Vec<&Pod>)]) -> Result<(), 
         // Quotas are checked last, and count the old pod too. The name is found to be taken only after them.
         if text.contains("exceeded quota") {
             exceeded += &text;
-        } else if failure.class != Class::Conflict && !text.contains("cannot create resource") {
+        } else if failure.class != Class::Conflict && !forbids_the_check(ctx, &text, old).await {
             return Err(failure);
         }
     }
@@ -91,6 +91,21 @@ async fn check(ctx: &Context, sets: &[(&StatefulSet, Vec<&Pod>)]) -> Result<(), 
     lacking.map_or(Ok(()), |why| Err(Failure::new(Class::Blocked, why)))
 }
 
+/// Whether a refusal is for the operator rather than for the new pod. A policy may depend on who asks, so it counts
+/// only if it accepts the running pod from the operator.
+async fn forbids_the_check(ctx: &Context, refusal: &str, old: &Pod) -> bool {
+    let is_of_policy =
+        |text: &str| ["admission webhook", "ValidatingAdmissionPolicy"].iter().any(|it| text.contains(it));
+    if !is_of_policy(refusal) {
+        return refusal.contains("cannot create resource");
+    }
+    let ObjectMeta { labels, annotations, .. } = old.metadata.clone();
+    let spec =
+        PodSpec { node_name: None, ephemeral_containers: None, ..old.spec.clone().unwrap_or_default() };
+    let same = in_place_of(old, ObjectMeta { labels, annotations, ..ObjectMeta::default() }, spec);
+    platform::try_pod(&ctx.client, &same).await.is_err_and(|failure| is_of_policy(&failure.chain()))
+}
+
 /// The pod that the StatefulSet would create in place of this one.
 fn replacement(set: &StatefulSet, old: &Pod) -> Pod {
     let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
@@ -101,12 +116,16 @@ fn replacement(set: &StatefulSet, old: &Pod) -> Pod {
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource { claim_name, read_only: None }),
         ..Volume::default()
     });
+    in_place_of(old, template.metadata.unwrap_or_default(), spec)
+}
+
+fn in_place_of(old: &Pod, metadata: ObjectMeta, spec: PodSpec) -> Pod {
     let ObjectMeta { name, namespace, mut owner_references, .. } = old.metadata.clone();
     for owner in owner_references.iter_mut().flatten() {
         // Setting this needs another permission.
         owner.block_owner_deletion = None;
     }
-    let metadata = ObjectMeta { name, namespace, owner_references, ..template.metadata.unwrap_or_default() };
+    let metadata = ObjectMeta { name, namespace, owner_references, ..metadata };
     Pod { metadata, spec: Some(spec), status: None }
 }
 

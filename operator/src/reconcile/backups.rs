@@ -1,5 +1,7 @@
 //! Connects backups to the control loop.
 
+use futures::future;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use quartet_crds::conditions::{Reason, Status, Type};
@@ -9,9 +11,35 @@ use crate::{
     backup::{ANNOTATION, Decision, View, restored},
     children::Parent,
     kube::Context,
+    members::observe::ask_all,
+    plan::Plan,
 };
 
+/// None for a kind without backups, and while [`examine`] has work to do.
 pub(super) fn view<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<View<'a>> {
+    recorded::<K>(obj, seen).filter(|view| !restored::is_unknown(view, &claims::<K>(obj, seen)))
+}
+
+/// Asks the members whether `spec.restore` has filled their volumes, if neither the status nor the claims tell.
+pub(super) async fn examine<K: Kind>(
+    ctx: &Context,
+    obj: &K::Resource,
+    seen: &K::Observed,
+    plan: &mut Plan<K::Call>,
+    now: Timestamp,
+) {
+    let Some(view) = recorded::<K>(obj, seen).filter(|view| !view.spec.paused) else { return };
+    let mut answers = Vec::new();
+    for members in members_of::<K>(obj, seen) {
+        answers.push(ask_all(ctx, members, |member| async move { member.about().await }));
+    }
+    let records =
+        future::join_all(answers).await.into_iter().flatten().filter_map(|(_, about)| about.restored);
+    let age = now.duration_since(obj.creation_timestamp().map_or(now, |created| created.0));
+    restored::examine(plan, &view, records, age);
+}
+
+fn recorded<'a, K: Kind>(obj: &'a K::Resource, seen: &'a K::Observed) -> Option<View<'a>> {
     let ((members, taker), status) = (K::backup_members(obj, seen)?, status_of::<K>(obj));
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
     let problem = conditions.find(|it| it["type"] == Type::BackedUp.as_str()).and_then(|condition| {

@@ -1,5 +1,6 @@
 //! One reconciliation, for all kinds.
 
+mod decide;
 mod prepare;
 
 use std::{fmt::Write, time::Duration};
@@ -61,12 +62,16 @@ pub struct Situation<K: Kind> {
     backups: Option<Decision>,
     /// The current spec is new, and changes pods.
     changes_pods: bool,
+    /// The plan only stops the pods of a copy, so the spec is not in effect yet.
+    stops_copy: bool,
+    /// For each child of the plan: it is known to need no write. Empty if nothing is known.
+    unchanged: Vec<bool>,
     inputs: Inputs,
 }
 
 /// observe → validate → plan → execute → report.
 pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> Result<Done, Failure> {
-    let mut situation = match Box::pin(prepare::<K>(ctx, namespace, name)).await {
+    let mut situation = match Box::pin(decide::decide::<K>(ctx, namespace, name)).await {
         Ok(Some(situation)) => situation,
         Ok(None) => {
             ctx.metrics.set_backed_up(K::LABEL, namespace, name, None);
@@ -82,7 +87,7 @@ pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> R
         }
     };
     let outcome = Box::pin(execute(ctx, &mut situation)).await;
-    Box::pin(report(ctx, situation, outcome)).await
+    Box::pin(report(ctx, &mut situation, outcome)).await
 }
 
 /// The operator is not allowed to read what it needs, so the reported state may be stale.
@@ -159,7 +164,8 @@ async fn apply_children<K: Kind>(
     situation: &Situation<K>,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    let (parent, children) = (&situation.parent, &situation.plan.apply);
+    let (parent, mut unchanged) = (&situation.parent, situation.unchanged.iter());
+    let children: Vec<_> = situation.plan.apply.iter().filter(|_| unchanged.next() != Some(&true)).collect();
     // Most children are unchanged, and the status waits for this. So read them all at once, then write them in order.
     let found = future::join_all(children.iter().map(|child| apply::find(ctx, parent, child))).await;
     let mut failed: Option<Failure> = None;
@@ -192,7 +198,7 @@ async fn keep<K: Kind>(
     situation: &Situation<K>,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    if !situation.faults.is_empty() || common::<K>(&situation.obj).paused {
+    if !situation.faults.is_empty() || situation.stops_copy || common::<K>(&situation.obj).paused {
         return Ok(());
     }
     let (parent, generation) = (&situation.parent, situation.live.metadata.generation.unwrap_or(0));
@@ -230,10 +236,10 @@ async fn take_steps<K: Kind>(
 /// Writes the status if it has changed, also after a failure.
 async fn report<K: Kind>(
     ctx: &Context,
-    mut situation: Situation<K>,
+    situation: &mut Situation<K>,
     outcome: Outcome,
 ) -> Result<Done, Failure> {
-    publish_events(ctx, &situation, &outcome).await;
+    publish_events(ctx, situation, &outcome).await;
     if outcome.rollout_started {
         situation.plan.mark_rolling_out();
     }
@@ -257,7 +263,7 @@ async fn report<K: Kind>(
     let Parent { namespace, name, .. } = &situation.parent;
     ctx.metrics.set_conditions(K::LABEL, namespace, name, &next["conditions"]);
     let written = match status::merge_patch(&before, &next) {
-        Some(patch) => write_status(ctx, &mut situation, patch).await,
+        Some(patch) => write_status(ctx, situation, patch).await,
         None => Ok(()),
     };
     let refused = !situation.faults.is_empty();

@@ -1,13 +1,13 @@
 //! Asks the API server whether a new spec can take effect.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::{api::core::v1::ServiceAccount, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use quartet_crds::{common::CommonSpec, conditions::Reason};
 
 use super::{Fault, Kind};
 use crate::{
     children::Parent,
     failure::{Class, Failure},
-    kube::{Context, Refusal, apply, platform},
+    kube::{Context, Refusal, apply, platform, store},
     plan::{Child, Plan},
     spec::faults::{fault, priority_class_not_found},
 };
@@ -25,6 +25,7 @@ pub(super) async fn check<K: Kind>(
     let checked = async {
         let mut faults = children::<K>(ctx, parent, plan).await?;
         faults.extend(priority_class(ctx, common).await?);
+        faults.extend(service_account(ctx, parent, common).await?);
         Ok::<_, Failure>(faults)
     };
     match checked.await {
@@ -43,6 +44,20 @@ async fn priority_class(ctx: &Context, common: &CommonSpec) -> Result<Option<Fau
         // The operator's role may lack this permission.
         Err(failure) if failure.class.is_refusal() => Ok(None),
         exists => Ok((!exists?).then(|| priority_class_not_found(name))),
+    }
+}
+
+/// The same holds for an unknown ServiceAccount.
+async fn service_account(
+    ctx: &Context,
+    parent: &Parent,
+    common: &CommonSpec,
+) -> Result<Option<Fault>, Failure> {
+    let Some(name) = common.service_account_name.as_deref() else { return Ok(None) };
+    let message = format!("ServiceAccount \"{name}\" not found in this namespace");
+    match store::get::<ServiceAccount>(ctx, &parent.namespace, name).await {
+        Err(failure) if failure.class.is_refusal() => Ok(None),
+        found => Ok(found?.is_none().then(|| fault("spec.serviceAccountName", Reason::SpecInvalid, message))),
     }
 }
 

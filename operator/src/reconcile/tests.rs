@@ -2,9 +2,11 @@
 //! at every single request. The resource still reaches its desired state, and no operation runs twice.
 
 pub(crate) mod api;
+mod caches;
 mod changes;
 mod common_fields;
 mod convergence;
+mod copies;
 mod foreign_objects;
 mod histories;
 mod namespace;

@@ -106,6 +106,17 @@ fn step(
     {
         return step;
     }
+    if routers.reason == Reason::RollingOut
+        && view.unhealthy().is_empty()
+        && let Some(down) = seen.shards.iter().find_map(|shard| down(valid, shard))
+    {
+        // The new template may be what the instance needs.
+        let repair =
+            of_shards(|valid, seen, number, shard| roll(valid, seen, number, shard).filter(Plan::has_steps));
+        return repair.filter(|_| seen.moves.allows_restarts()).unwrap_or_else(|| {
+            Plan::wait(Reason::RolloutWaiting, format!("Rolling update of the routers: waiting for {down}"))
+        });
+    }
     if routers.reason != Reason::Settled {
         return routers;
     }

@@ -79,7 +79,7 @@ async fn galera_needs_ca(ctx: &Context, namespace: &str, obj: &StorageCluster) -
 async fn zones(ctx: &Context, pods: &BTreeMap<u16, Pod>) -> BTreeMap<u16, String> {
     let hosts: BTreeSet<&str> = pods.values().filter_map(host).collect();
     let reads = hosts.into_iter().map(|host| async move {
-        let zone = platform::zone(&ctx.client, host).await;
+        let zone = platform::cached_zone(ctx, host).await;
         let zone =
             zone.inspect_err(|failure| tracing::debug!(error = failure.chain(), "the zone is unknown"));
         Some((host, zone.ok()??))

@@ -124,6 +124,7 @@ fn needed() -> BTreeMap<(String, String), BTreeSet<String>> {
         add("quartet.dev", &format!("{kind}/finalizers"), &["update"]);
     }
     add("events.k8s.io", "events", &["create", "list"]);
+    add("", "serviceaccounts", &["get", "list", "watch"]);
     add("", "resourcequotas", &["list"]);
     needed
 }
@@ -148,10 +149,10 @@ fn the_operator_has_exactly_the_permissions_that_it_needs() {
     let mut needed = needed();
     assert_eq!(granted(&rules(&render(&[r#"watchNamespace="apps""#]), "Role", "quartet-operator")), needed);
     let classes = ("storage.k8s.io".to_owned(), "storageclasses".to_owned());
-    needed.insert(classes, BTreeSet::from(["list".to_owned()]));
+    needed.insert(classes, ["list", "watch"].map(str::to_owned).into());
     let priorities = ("scheduling.k8s.io".to_owned(), "priorityclasses".to_owned());
     needed.insert(priorities, BTreeSet::from(["get".to_owned()]));
-    needed.insert((String::new(), "nodes".to_owned()), BTreeSet::from(["get".to_owned()]));
+    needed.insert((String::new(), "nodes".to_owned()), ["get", "list", "watch"].map(str::to_owned).into());
     assert_eq!(granted(&rules(&render(&[]), "ClusterRole", "quartet-operator")), needed);
 }
 

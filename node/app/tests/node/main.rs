@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends where its setting does not hold")]
 
 mod cluster;
+mod copies;
 mod lock_run;
 mod managed;
 mod queues;

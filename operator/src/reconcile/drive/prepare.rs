@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use kube::{Resource, core::ApiResource};
-use quartet_crds::conditions::Reason;
+use quartet_crds::{common::CommonSpec, conditions::Reason};
+use serde_json::json;
 use uuid::Uuid;
 
 use super::{Situation, last_accepted, parse, publish_fault, spec_of};
@@ -14,8 +15,8 @@ use crate::{
     members::resize,
     plan::{ObjectKind, Plan},
     reconcile::{
-        Inputs, Kind, admission, backups, causes, common, copies, dry_run, effective_spec, members_of, plan,
-        updates,
+        Inputs, Kind, admission, backups, causes, common, copies, dry_run, effective_spec, levels,
+        members_of, plan, updates,
     },
     security,
     spec::faults::fault,
@@ -90,28 +91,62 @@ pub async fn prepare<K: Kind>(
             decided = Some((valid, plan, backups));
         }
     }
-    let (valid, mut plan, backups) = if let Some((valid, plan, backups)) = decided {
+    let (valid, mut plan, mut backups) = if let Some((valid, plan, backups)) = decided {
         (Some(valid), plan, backups)
     } else {
         let reason = faults.first().map_or(Reason::SpecInvalid, |fault| fault.reason);
         (None, Plan::idle(reason, describe(&faults)), None)
     };
-    let members = members_of::<K>(&obj, &seen);
+    let is_new = kept.is_empty() && !in_effect.paused;
+    let stop = if is_new { Box::pin(copies::stop_unguarded(ctx, &parent)).await? } else { None };
+    let stops_copy = stop.is_some();
+    if let Some(stop) = stop {
+        (plan, backups) = (stop, None);
+    }
+    let unchanged = Vec::new();
+    let mut situation = Situation {
+        live,
+        parent,
+        obj,
+        seen,
+        kept,
+        faults,
+        valid,
+        plan,
+        backups,
+        changes_pods,
+        stops_copy,
+        unchanged,
+        inputs,
+    };
+    Box::pin(adjust(ctx, &mut situation, &in_effect)).await?;
+    Ok(Some(situation))
+}
+
+/// Takes the restarts that must wait out of the plan, and completes its deletions and its message.
+async fn adjust<K: Kind>(
+    ctx: &Context,
+    situation: &mut Situation<K>,
+    in_effect: &CommonSpec,
+) -> Result<(), Failure> {
+    let Situation { parent, obj, seen, kept, faults, plan, changes_pods, inputs, .. } = situation;
+    let members = members_of::<K>(obj, seen);
     // An adopted template may be that of another spec.
-    let by_user = changes_pods || kept.is_empty();
-    if !Box::pin(updates::postpone(ctx, (&parent, &in_effect), &mut plan, &members, by_user, inputs.now))
-        .await?
-    {
+    let by_user = *changes_pods || kept.is_empty();
+    if !Box::pin(updates::postpone(ctx, (parent, in_effect), plan, &members, by_user, inputs.now)).await? {
         for members in &members {
-            resize::complete(&mut plan, &parent, members, inputs.now);
+            resize::complete(plan, parent, members, inputs.now);
         }
     }
-    Box::pin(admission::guard_restart(ctx, &mut plan, &members)).await;
-    Box::pin(causes::add(ctx, &mut plan, &members, inputs.now)).await;
-    for child in std::mem::take(&mut plan.unwanted) {
-        plan.delete.extend(apply::find(ctx, &parent, &child).await?.obsolete());
+    Box::pin(admission::guard_restart(ctx, plan, &members)).await;
+    Box::pin(causes::add(ctx, plan, &members, inputs.now)).await;
+    if faults.is_empty() && plan.reason == Reason::Settled {
+        Box::pin(levels::check(ctx, plan, &json!(obj)["spec"], &members)).await;
     }
-    Ok(Some(Situation { live, parent, obj, seen, kept, faults, valid, plan, backups, changes_pods, inputs }))
+    for child in std::mem::take(&mut plan.unwanted) {
+        plan.delete.extend(apply::find(ctx, parent, &child).await?.obsolete());
+    }
+    Ok(())
 }
 
 /// The names of the objects whose pod templates would be different with the spec of `before`.
@@ -168,7 +203,11 @@ async fn whole_plan<K: Kind>(
     for child in plan.apply.iter_mut().filter(|child| child.object.kind() != ObjectKind::Pod) {
         inherit(child.object.metadata_mut(), common::<K>(obj).inherited_metadata.as_ref());
     }
-    let Some(view) = backups::view::<K>(obj, seen) else { return Ok((plan, None)) };
+    let Some(view) = backups::view::<K>(obj, seen) else {
+        Box::pin(backups::examine::<K>(ctx, obj, seen, &mut plan, inputs.now)).await;
+        return Ok((plan, None));
+    };
+    Box::pin(copies::admit_account(ctx, &mut plan, &view)).await?;
     buckets.ask(ctx, &view, &plan).await;
     let decision = backup::complete(&mut plan, &view, buckets, inputs.now);
     backup::restored::record(&mut plan, &view, &backups::claims::<K>(obj, seen));

@@ -37,7 +37,7 @@ pub(crate) enum Interference {
 pub(crate) struct State {
     objects: BTreeMap<String, Value>,
     version: u64,
-    requests: usize,
+    pub(crate) requests: usize,
     /// All requests that may change something. `writes` contains those that did.
     pub(crate) attempts: Vec<String>,
     writes: Vec<String>,
@@ -46,7 +46,7 @@ pub(crate) struct State {
     /// Operations that the member has executed, in order. A repetition of the last one is not added.
     operations: Vec<Value>,
     pub(crate) unrecorded: Vec<Value>,
-    /// Objects with this text in their JSON are rejected with this response.
+    /// Writes with this text in `PATH JSON` are rejected with this response.
     rejected: Option<(String, (u16, Value))>,
     /// How a webhook changes an object: its path, the field and the value.
     pub(crate) webhook: Option<(String, &'static str, Value)>,
@@ -75,6 +75,13 @@ impl Api {
             }
         });
         Client::new(service, "default")
+    }
+
+    /// Another API server with the same objects.
+    pub(crate) fn fork(&self) -> Self {
+        let state = self.state();
+        let copy = State { objects: state.objects.clone(), version: state.version, ..State::default() };
+        Self { state: Arc::new(Mutex::new(copy)) }
     }
 
     pub(crate) fn put(&self, path: &str, mut object: Value) {
@@ -219,7 +226,7 @@ impl State {
         body: &Value,
     ) -> (u16, Value) {
         let rejected = self.rejected.as_ref().filter(|(part, _)| {
-            *method != Method::GET && !path.ends_with("/status") && body.to_string().contains(part)
+            *method != Method::GET && !path.ends_with("/status") && format!("{path} {body}").contains(part)
         });
         if let Some((_, answer)) = rejected {
             return answer.clone();

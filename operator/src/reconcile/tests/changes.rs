@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use quartet_crds::conditions::Reason;
+use quartet_crds::{conditions::Reason, sharded_database::ShardedDatabaseSpec};
 use serde_json::{Value, json};
 
 use super::namespace::{CORE, Namespace};
@@ -14,6 +14,7 @@ use crate::{
     reconcile::{
         Kind,
         admission::guard_restart,
+        levels,
         updates::{Turns, opens},
     },
     sync_cluster::SyncClusters,
@@ -54,6 +55,9 @@ async fn a_spec_is_refused_if_its_pods_would_be() {
         tries("2Gi", "SpecAccepted").await;
         namespace.api.deny("claimName");
         tries("1500Mi", "admission webhook denied").await;
+        // This policy refuses all pods from the operator.
+        namespace.api.deny("pods {");
+        tries("1600Mi", "SpecAccepted").await;
     }
 }
 
@@ -132,6 +136,29 @@ async fn a_new_operator_waits_for_the_window_and_its_turn_but_the_user_does_not(
         namespace.settle().await;
         assert!(!templates(&namespace).to_string().contains("quartet/node:1"));
         assert!(!namespace.ctx.turns.take("third", Timestamp::now()));
+    }
+}
+
+#[tokio::test]
+async fn a_field_that_old_members_ignore_is_named() {
+    let namespace = Namespace::new::<SyncClusters>(json!({"replicas": 1})).await;
+    namespace.settle().await;
+    namespace.connect();
+    let members = members(&namespace).await;
+    let keys = json!({"cache": {"durableKeys": ["a:*"]}});
+    let database =
+        json!({"users": [{"name": "a", "database": "a", "access": "owner"}], "moves": {"preview": false}});
+    for (spec, level, ignored) in [
+        (keys.clone(), 0, Some("spec.cache.durableKeys")),
+        (keys, 1, None),
+        (json!({"users": [{}, {"replication": true}]}), 0, Some("spec.users.replication")),
+        (json!(serde_json::from_value::<ShardedDatabaseSpec>(database).unwrap()), 0, None),
+    ] {
+        namespace.about.lock().unwrap().level = level;
+        let mut plan = Plan::<()>::settled();
+        levels::check(&namespace.ctx, &mut plan, &spec, &[&members]).await;
+        assert_eq!(plan.reason == Reason::ImageTooOld, ignored.is_some(), "{spec}");
+        assert!(ignored.is_none_or(|field| plan.message.contains(field)), "{}", plan.message);
     }
 }
 

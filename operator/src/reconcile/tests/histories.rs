@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::Secret;
-use quartet_client::moves::Contents;
+use quartet_client::{
+    about::{EXPECTED_RESTORE_FILE, RESTORED_FILE},
+    moves::Contents,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -12,7 +14,6 @@ use super::{
 };
 use crate::{
     fixture::{random, seeds},
-    security::Files,
     sharded_database::ShardedDatabases,
 };
 
@@ -91,12 +92,14 @@ async fn routers_get_only_the_newest_shards_whatever_is_lost_or_changed() {
             namespace.change(&json!({"spec": spec}));
             for _ in 0..random(5) {
                 namespace.api.fail(usize::try_from(random(200)).unwrap(), Fault::After);
+                namespace.watches.delay(random(u64::MAX));
                 namespace.round().await;
                 let now = served(&namespace);
                 assert!(now.is_none() || now == expected, "seed {seed}: {now:?}, not {expected:?}");
             }
         }
         namespace.api.state().fault = None;
+        namespace.connect();
         namespace.change(&json!({"spec": truth}));
         namespace.settle().await;
         let context = format!("seed {seed}: {}", namespace.condition("Ready"));
@@ -172,6 +175,8 @@ async fn restored_objects_are_adopted_with_their_secrets_but_not_their_folder_fo
                 history == 0 || path.contains("/secrets/") || path.contains("/data-") || random(2) == 0
             });
             namespace.api.fail(usize::try_from(random(100)).unwrap(), Fault::After);
+            namespace.watches.delay(random(u64::MAX));
+            namespace.round().await;
             namespace.settle().await;
             let uid = namespace.api.get(&namespace.path).unwrap()["metadata"]["uid"].take();
             assert_eq!(secrets(), before);
@@ -182,10 +187,10 @@ async fn restored_objects_are_adopted_with_their_secrets_but_not_their_folder_fo
                     assert_eq!(owners, [&uid; 2], "{path}");
                 }
             }
-            let admin = namespace.api.get(&format!("{CORE}/secrets/demo-admin")).unwrap();
-            let files = Files::of(&serde_json::from_value::<Secret>(admin).unwrap());
-            assert!(files.get("backup.json").unwrap().contains(&format!("demo-{}\"", uid.as_str().unwrap())));
-            assert_eq!(files.get("quartet.namespace"), Some("default"));
+            assert!(
+                namespace.file("backup.json").unwrap().contains(&format!("demo-{}\"", uid.as_str().unwrap()))
+            );
+            assert_eq!(namespace.file("quartet.namespace").as_deref(), Some("default"));
         }
     }
 }
@@ -213,5 +218,39 @@ async fn a_restored_resource_continues_on_its_volumes_unless_it_asks_for_another
             namespace.api.get(&format!("{CORE}/secrets/demo-admin")).unwrap()["data"]["restore.json"]
                 .is_null()
         );
+    }
+}
+
+#[tokio::test]
+async fn the_volumes_prove_a_restore_that_their_claims_have_forgotten() {
+    let restore = json!({"restore": {"s3": {"bucket": "backups", "secretRef": {"name": "s3"}}}});
+    for namespace in Namespace::of_each_kind(&restore).await {
+        let done = json!({"startedAt": "2026-01-01T00:00:00Z", "completedAt": "2026-01-01T00:01:00Z"});
+        namespace.round().await;
+        namespace.change(&json!({"status": {"restore": done}}));
+        fill(&namespace, "15").await;
+        let record = namespace.file(RESTORED_FILE).unwrap();
+        namespace.about.lock().unwrap().restored = Some(record.clone());
+        for (backup, fits) in [("other", false), ("latest", true)] {
+            namespace.restore(only_claims);
+            namespace.change(&json!({"spec": {"restore": {"backup": backup}}}));
+            let claims = namespace.all("/data-");
+            namespace.round().await;
+            assert_eq!(record.contains(&namespace.file(EXPECTED_RESTORE_FILE).unwrap()), fits);
+            namespace.connect();
+            namespace.settle().await;
+            let ready = namespace.condition("Ready");
+            assert_eq!(
+                namespace.api.get(&namespace.path).unwrap()["status"]["restore"] == done,
+                fits,
+                "{ready}"
+            );
+            assert_eq!(
+                [ready.contains("remove spec.restore"), namespace.all("/data-") == claims],
+                [!fits; 2],
+                "{ready}"
+            );
+            assert_eq!(namespace.file("restore.json"), None);
+        }
     }
 }

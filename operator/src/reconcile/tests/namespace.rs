@@ -15,20 +15,22 @@ use axum::{
 use futures::{FutureExt, future::LocalBoxFuture};
 use kube::Resource;
 use quartet_client::{
+    about::{self, About},
     admin::AdminClient,
     moves::{CONTENTS_PATH, Contents},
 };
 use serde_json::{Value, json};
 
-use super::api::Api;
+use super::{api::Api, caches::Watches};
 use crate::{
     children::hash,
     failure::Failure,
     fixture,
     galera_cluster::GaleraClusters,
-    kube::Context,
+    kube::{Context, cache::Cache},
     names,
     reconcile::{Done, Kind, reconcile},
+    security::Files,
     sharded_database::ShardedDatabases,
     storage_cluster::StorageClusters,
     sync_cluster::SyncClusters,
@@ -43,7 +45,10 @@ pub(super) struct Namespace {
     pub(super) path: String,
     /// By the name of the pod.
     pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
-    reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
+    /// What all members with an address say about themselves.
+    pub(super) about: Arc<Mutex<About>>,
+    pub(super) watches: Watches,
+    pub(super) reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
 }
 
 impl Namespace {
@@ -82,11 +87,17 @@ impl Namespace {
         // All requests to members go to this server.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        tokio::spawn(axum::serve(listener, Router::new().route(CONTENTS_PATH, get(contents))).into_future());
+        let about = Arc::<Mutex<About>>::default();
+        let shared = about.clone();
+        let describe = move || std::future::ready(Json(shared.lock().unwrap().clone()));
+        let routes = Router::new().route(CONTENTS_PATH, get(contents)).route(about::PATH, get(describe));
+        tokio::spawn(axum::serve(listener, routes).into_future());
         let members =
             AdminClient::with(quartet_client::http().proxy(proxy), "http", Duration::from_mins(1)).unwrap();
-        let ctx = Context { members, ..fixture::context(api.client()) };
+        let ctx = Context { members, cache: Cache::enabled(), ..fixture::context(api.client()) };
         Self {
+            watches: Watches::start(&ctx.cache),
+            about,
             api,
             ctx,
             path,
@@ -97,6 +108,7 @@ impl Namespace {
 
     /// Returns whether the operator has written nothing, and met no error.
     pub(super) async fn operate(&self) -> bool {
+        self.watches.deliver(self);
         let is_done = (self.reconcile)(&self.ctx).await.is_ok_and(|done| done.failure.is_none());
         self.api.take_writes().iter().all(|write| write.contains("/events")) && is_done
     }
@@ -106,10 +118,12 @@ impl Namespace {
         for (path, set) in self.all("/statefulsets/") {
             self.control(&path, &set);
         }
+        self.watches.deliver(self);
         is_idle
     }
 
     pub(super) async fn settle(&self) {
+        self.watches.delay(0);
         for _ in 0..30 {
             if self.round().await {
                 return;
@@ -117,6 +131,20 @@ impl Namespace {
         }
         let failure = (self.reconcile)(&self.ctx).await;
         panic!("never settles: {failure:?} {:?} {}", self.api.take_writes(), self.condition("Ready"));
+    }
+
+    /// Gives all pods an address.
+    pub(super) fn connect(&self) {
+        for path in self.api.paths("/pods/") {
+            self.api
+                .edit(&path, |pod| pod["status"]["podIP"] = json!(address(path.rsplit('/').next().unwrap())));
+        }
+    }
+
+    /// A file of the members' Secret.
+    pub(super) fn file(&self, name: &str) -> Option<String> {
+        let admin = self.api.get(&format!("{CORE}/secrets/demo-admin"))?;
+        Files::of(&serde_json::from_value(admin).unwrap()).get(name).map(str::to_owned)
     }
 
     pub(super) fn all(&self, part: &str) -> BTreeMap<String, Value> {

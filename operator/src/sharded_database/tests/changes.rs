@@ -32,6 +32,19 @@ fn a_working_instance_is_restarted_only_while_all_others_work() {
 }
 
 #[test]
+fn a_working_router_is_restarted_only_while_all_instances_work() {
+    let (store, mut seen) = running();
+    for pod in seen.routers.members.pods.values_mut() {
+        pod.metadata.labels.get_or_insert_default().insert(names::REVISION.into(), "old".into());
+    }
+    assert_eq!(deleted(&store, &seen).len(), 1);
+    seen.shards[1] = shard("store-shard-1", ["new"; 2], false);
+    assert!(!planned(&store, &seen).has_steps());
+    seen.shards[1] = shard("store-shard-1", ["old"; 2], false);
+    assert_eq!(deleted(&store, &seen), ["store-shard-1-0"]);
+}
+
+#[test]
 fn the_claim_of_a_removed_replica_is_deleted_when_its_pod_is_gone_and_the_others_serve() {
     let (store, mut seen) = running();
     let claim = json!({"metadata": {"name": "data-store-shard-0-2", "uid": "a", "resourceVersion": "1"}});

@@ -1,0 +1,47 @@
+//! A plan is made from the cache. If it changes more than the status, all that it depends on is read again live.
+
+use futures::future;
+
+use super::{Situation, prepare, spec_of};
+use crate::{
+    controller::slots,
+    failure::Failure,
+    kube::{Context, accepted, store, unchanged::is_unchanged},
+    reconcile::{Kind, common},
+};
+
+pub(super) async fn decide<K: Kind>(
+    ctx: &Context,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Box<Situation<K>>>, Failure> {
+    if let Some(cached) = ctx.cached() {
+        let Some(mut situation) = Box::pin(prepare::<K>(&cached, namespace, name)).await?.map(Box::new)
+        else {
+            return Ok(None);
+        };
+        let checks = situation.plan.apply.iter().map(|child| is_unchanged(&cached, &situation.parent, child));
+        situation.unchanged = future::join_all(checks).await;
+        if only_reports(&situation) {
+            return Ok(Some(situation));
+        }
+        slots::begin_changes().await;
+        if store::confirm(&cached).await? {
+            return Ok(Some(situation));
+        }
+    }
+    Ok(Box::pin(prepare::<K>(ctx, namespace, name)).await?.map(Box::new))
+}
+
+/// Whether at most the status is written, for a spec that was accepted before. That write has the resourceVersion as
+/// its precondition.
+fn only_reports<K: Kind>(situation: &Situation<K>) -> bool {
+    let Situation { live, obj, kept, faults, plan, backups, unchanged, .. } = situation;
+    let is_stored = common::<K>(obj).paused || (kept.len() == 1 && accepted::is_kept(kept, spec_of(live)));
+    is_stored
+        && faults.is_empty()
+        && live.data["status"]["observedGeneration"].as_i64() == live.metadata.generation
+        && !plan.has_steps()
+        && !unchanged.contains(&false)
+        && backups.as_ref().is_none_or(|backups| backups.start.is_none())
+}

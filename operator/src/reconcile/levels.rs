@@ -1,0 +1,59 @@
+//! Members of an older version ignore settings that they do not know. A resource that needs one of them is not Ready.
+
+use kube::ResourceExt;
+use quartet_crds::conditions::Reason;
+use serde_json::Value;
+
+use crate::{
+    kube::Context,
+    members::{Members, observe::ask_all},
+    plan::{Plan, list},
+};
+
+/// The fields that members apply, each with the first [level](quartet_client::about::About::level) that does.
+const FIELDS: &[(&str, u32)] = &[
+    ("cache.durableKeys", 1),
+    ("cache.evictableKeys", 1),
+    ("failover", 1),
+    ("import", 1),
+    ("moves.allowRefusedCode", 1),
+    ("moves.giveUpAfter", 1),
+    ("moves.maxPause", 1),
+    ("moves.preview", 1),
+    ("users.access", 1),
+    ("users.replication", 1),
+];
+
+/// `spec`: as its type serializes it, which leaves these fields out while they have their defaults.
+pub(super) async fn check<Call>(ctx: &Context, plan: &mut Plan<Call>, spec: &Value, all: &[&Members]) {
+    let used: Vec<_> = FIELDS.iter().filter(|(path, _)| is_set(spec, path)).collect();
+    if used.is_empty() {
+        return;
+    }
+    for members in all {
+        for (ordinal, about) in ask_all(ctx, members, |member| async move { member.about().await }).await {
+            let ignored = used.iter().filter(|(_, level)| *level > about.level);
+            let ignored = list(ignored.map(|(path, _)| format!("spec.{path}")));
+            if let Some(pod) = members.pods.get(&ordinal).filter(|_| !ignored.is_empty()) {
+                plan.reason = Reason::ImageTooOld;
+                plan.message = format!(
+                    "{} runs an older version of Quartet, which ignores {ignored}. Update its image.",
+                    pod.name_any()
+                );
+                return;
+            }
+        }
+    }
+}
+
+fn is_set(value: &Value, path: &str) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Array(items) => items.iter().any(|item| is_set(item, path)),
+        _ if path.is_empty() => true,
+        _ => {
+            let (field, rest) = path.split_once('.').unwrap_or((path, ""));
+            is_set(&value[field], rest)
+        }
+    }
+}
