@@ -13,7 +13,7 @@ const USERS: [&str; 3] = ["app", "second-user", "cdc"];
 pub(super) const TABLES: &str = "CREATE TABLE data (id bigserial PRIMARY KEY, n int); \
     CREATE SCHEMA other; CREATE TABLE other.notes (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY); CREATE VIEW other.seen AS TABLE other.notes";
 /// With the levels that may run them.
-const STATEMENTS: [(&str, &[Level]); 13] = [
+const STATEMENTS: [(&str, &[Level]); 14] = [
     ("SELECT count(*) FROM data a JOIN data b ON a.n = b.id, other.seen", &[Owner, ReadWrite, ReadOnly]),
     ("SELECT last_value FROM data_id_seq", &[Owner, ReadWrite, ReadOnly]),
     ("INSERT INTO data (n) VALUES (1), (2), (3)", &[Owner, ReadWrite]),
@@ -25,6 +25,7 @@ const STATEMENTS: [(&str, &[Level]); 13] = [
     ("CREATE TABLE more (); DROP TABLE more", &[Owner]),
     ("CREATE TABLE other.more (); DROP TABLE other.more", &[Owner]),
     ("CREATE SCHEMA more; DROP SCHEMA more", &[Owner]),
+    ("CREATE PUBLICATION more FOR TABLE data; DROP PUBLICATION more", &[Owner]),
     ("SELECT rolpassword FROM pg_authid", &[]),
     ("SET ROLE quartet", &[]),
 ];

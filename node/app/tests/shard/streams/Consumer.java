@@ -18,6 +18,7 @@ public class Consumer {
             database.user=cdc
             database.password=secret
             database.dbname=app
+            schema.exclude.list=quartet
             plugin.name=pgoutput
             publication.name=changes
             """));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quartet_test_support::installed::{installed, run, tests_folder};
-use quartet_test_support::{PATIENCE, Process, until_true, within};
+use quartet_test_support::{PATIENCE, Process, free_ports, until_true, within};
 
 use super::{GAP, create_slot, publish, replicate};
 use crate::shard::cluster::{Cluster, Layout};
@@ -13,7 +13,7 @@ use crate::shard::space::Small;
 
 const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
-fn debezium(cluster: &Cluster) -> Process {
+fn debezium(cluster: &Cluster, port: u16) -> Process {
     let folder = tests_folder("shard/streams");
     let jars = installed(&folder.join("pom.xml"), |list, into| {
         std::fs::copy(list, into.join("pom.xml")).unwrap();
@@ -21,7 +21,7 @@ fn debezium(cluster: &Cluster) -> Process {
     });
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*")).arg(folder.join("Consumer.java"));
-    java.arg(cluster.ports()[0].to_string()).current_dir(cluster.folder.path());
+    java.arg(port.to_string()).current_dir(cluster.folder.path());
     Process::logged(java, cluster.folder.path().join("log-debezium"))
 }
 
@@ -36,9 +36,12 @@ async fn logs(consumer: &Process, holds: impl Fn(&str) -> bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debezium_continues_after_its_crash_and_gets_an_error_after_a_failover() {
-    let mut cluster = Cluster::start(Layout::default()).await;
+    let mut cluster = Cluster::new(&Layout { shards: vec![2, 1], ..Layout::default() });
+    let port = free_ports(20).windows(2).find(|pair| pair[0] + 1 == pair[1]).unwrap()[0];
+    cluster.routers[0].process.command.env("QUARTET_SHARD_BASE", port.to_string());
+    cluster.start_all().await;
     publish(&cluster).await;
-    let mut consumer = debezium(&cluster);
+    let mut consumer = debezium(&cluster, port);
     for first in [0, 20] {
         insert(&cluster.session().await, first..first + 10).await;
         consumer.start();

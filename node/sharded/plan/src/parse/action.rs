@@ -71,7 +71,7 @@ const DEFINITIONS: &str = "AlterCollationStmt AlterDefaultPrivilegesStmt AlterDo
     CreateStatsStmt CreateStmt CreateTrigStmt DefineStmt DropOwnedStmt DropRoleStmt DropStmt GrantRoleStmt GrantStmt IndexStmt \
     ReassignOwnedStmt RenameStmt ViewStmt AlterDatabaseSetStmt AlterDatabaseRefreshCollStmt AlterObjectDependsStmt \
     AlterOperatorStmt AlterTsconfigurationStmt AlterTsdictionaryStmt CreateConversionStmt CreateTableAsStmt RefreshMatViewStmt \
-    RuleStmt SelectStmt DoStmt";
+    RuleStmt SelectStmt DoStmt CreatePublicationStmt AlterPublicationStmt";
 
 pub(crate) fn action(node: &NodeEnum) -> Result<Action, SqlError> {
     Ok(match node {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::{Action, Statement};
 
 use super::shared::Shared;
 use crate::instance::{Credentials, QueryError};
@@ -52,6 +53,12 @@ impl Context {
     pub(super) fn any_shard(&self) -> u16 {
         let (topology, count) = (&self.router.shards.topology, self.router.shards.count());
         self.direct.or_else(|| (0..count).find(|shard| topology.primary(*shard).is_some())).unwrap_or(0)
+    }
+
+    /// Rejects statements that this session cannot run. With direct access, `SET TRANSACTION SNAPSHOT` concerns one shard.
+    pub(super) fn check_support(&self, statement: &Statement) -> Result<(), SqlError> {
+        let is_local = self.direct.is_some() && matches!(statement.action, Action::Set(_));
+        statement.check_support(if is_local { 1 } else { self.router.shards.count() })
     }
 
     /// For a statement that adds data: fails if the volume of one of the shards is nearly full.

@@ -48,7 +48,7 @@ impl Session {
         let Some(statement) = &prepared.statement else { return Ok(String::new()) };
         let execution = Execution { prepared, statement, bind, describe };
         let shards = self.context.router.shards.count();
-        statement.check_support(shards)?;
+        self.context.check_support(statement)?;
         if let Some(name) = statement.needs_block().filter(|_| self.transaction.is_pipeline()) {
             let why = format!("{name} can only be used in transaction blocks");
             if matches!(statement.action, Action::AllShards(_)) {

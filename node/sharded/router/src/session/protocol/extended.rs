@@ -169,7 +169,7 @@ impl Session {
         let mut prepared = Prepared::new(statement, types, !name.is_empty());
         self.check_not_failed(&prepared)?;
         if let Some(statement) = &prepared.statement {
-            statement.check_support(self.context.router.shards.count())?;
+            self.context.check_support(statement)?;
             if matches!(statement.action, Action::Query | Action::Explain) {
                 self.transaction.note_query();
             }
