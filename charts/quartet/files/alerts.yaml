@@ -156,6 +156,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: writes are paused {{ $value | humanizePercentage }} of the time"
+      - alert: QuartetGaleraConnections
+        expr: mariadb_connections / mariadb_connections_max > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: {{ $value | humanizePercentage }} of the connections are in use"
+      - alert: QuartetGaleraLongTransaction
+        expr: mariadb_oldest_transaction_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: a transaction has been open for {{ $value | humanizeDuration }}"
+      - alert: QuartetGaleraLockWaits
+        expr: mariadb_row_lock_waiters + mariadb_table_lock_waiters > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }}: statements have been waiting for locks for 15 minutes"
+      - alert: QuartetGaleraAutoIncrement
+        expr: max by (namespace, resource) (mariadb_auto_increment_used_ratio) > 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.resource }}: an AUTO_INCREMENT column has used {{ $value | humanizePercentage }} of its values"
       - alert: QuartetProxySettingsRefused
         expr: galera_proxy_settings_refused == 1
         for: 10m

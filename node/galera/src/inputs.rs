@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quartet_client::galera::{Consistency, Settings, passwords};
 use quartet_supervise::files::{self, FileError};
+use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
@@ -52,12 +53,15 @@ pub fn follow(settings: PathBuf, passwords: PathBuf) -> Result<watch::Receiver<I
 /// The file is beside the settings. An older operator does not write it.
 pub(crate) fn follow_consistency(settings: &Path) -> Result<watch::Receiver<Consistency>, FileError> {
     let path = settings.with_file_name(Consistency::FILE);
-    files::follow(move || match files::json(&path) {
-        Err(FileError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-            Ok(Consistency::default())
-        }
-        read => read,
-    })
+    files::follow(move || optional_json(&path).map(Option::unwrap_or_default))
+}
+
+/// None if the file does not exist.
+pub(crate) fn optional_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
+    match files::json(path) {
+        Err(FileError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 fn read(settings: &Path, folder: &Path) -> Result<Inputs, FileError> {

@@ -16,6 +16,8 @@
 //! | [`proxies`] | the proxies that poll this member |
 //! | [`schema`] | databases and users |
 //! | `backup` | backups with `mariadb-backup`, the archive of binary logs, and the restore |
+//! | `import` | fills a database from a running server |
+//! | `streams` | the binary log for replicas and other consumers |
 //! | [`manager`] | the task that owns the state |
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |
@@ -26,6 +28,7 @@ pub mod compare;
 pub mod decide;
 mod error;
 pub mod examine;
+mod import;
 pub mod inputs;
 pub mod manager;
 mod metrics;
@@ -37,6 +40,8 @@ mod run;
 pub mod schema;
 pub mod server;
 pub mod service;
+mod statistics;
+mod streams;
 mod tls;
 mod unreplicated;
 pub mod volume;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
+use quartet_client::galera::Privileges;
 use quartet_security::Port;
 use quartet_serve::access::OperatorPort;
 use quartet_serve::server::{Bounded, ListenError, Server};
@@ -12,19 +14,20 @@ use tokio::sync::{mpsc, watch};
 use crate::backup::Databases;
 use crate::backup::archive::{Archiver, logs};
 use crate::compare::{self, Comparison};
+use crate::import::{self, Importer};
 use crate::inputs;
 use crate::manager::{Manager, Parts};
 use crate::options::Options;
 use crate::peers::Peers;
 use crate::peers::requests::PeerClient;
 use crate::proxies::Proxies;
-use crate::server::Children;
 use crate::server::config::SOCKET;
 use crate::server::installed::{Installed, Version, refusal};
 use crate::server::sql::Sql;
+use crate::server::{Children, provider};
 use crate::unreplicated::Unreplicated;
 use crate::volume::{Volume, VolumeError};
-use crate::{admin, service, tls};
+use crate::{admin, service, statistics, streams, tls};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -57,26 +60,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let (identity, history) = (volume.identity()?, volume.history()?);
     let children = Children::default();
     children.adopt();
-    let refused = refusal(&children, &options.run_dir, &options.server_config).await;
-    let installed = Installed {
-        version: Version::installed(&children).await,
-        refusal: refused.map_err(RunError::Config)?,
-    };
-    if let Some(why) = &installed.refusal {
-        tracing::error!(why, "the server rejects spec.config and starts without it");
-        options.server_config.clear();
-    }
-    if let Some(setting) = logs::conflict(&options.server_config)
-        && options.restore_point_interval.take().is_some()
-    {
-        tracing::warn!(setting, "with this setting in spec.config, backups cannot be restored to a time");
-    }
-    if !installed.version.as_ref().is_ok_and(|version| version.quotes_names()) {
-        tracing::warn!(
-            "update MariaDB: this version does not close connections when the member leaves the cluster"
-        );
-        options.program = None;
-    }
+    let installed = fit_to_server(&children, &mut options).await?;
     let peers = Peers::new(options.ordinal, security.clone()).map_err(RunError::Client)?;
     peers.watch(&inputs.borrow().settings);
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
@@ -101,7 +85,13 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let client = PeerClient::new(&options, peers.clone()).map_err(RunError::Client)?;
     let manager = manager.with_repairs(consistency.clone(), client.clone());
     let sql = Sql::new(&options.run_dir.join(SOCKET));
-    let members = Unreplicated { options: Arc::clone(&options), sql, client, published: published.clone() };
+    let members = Unreplicated {
+        options: Arc::clone(&options),
+        sql,
+        volume: Arc::clone(&volume),
+        client,
+        published: published.clone(),
+    };
     let Unreplicated { sql, client, .. } = members.clone();
     let comparison = Comparison {
         sql,
@@ -112,10 +102,12 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     };
     let (comparing, repairing) =
         (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run()));
-    let for_members =
-        members.router(Arc::clone(&volume)).merge(compare::router(&options, Arc::clone(&volume)));
+    let for_members = members.router().merge(compare::router(&options, Arc::clone(&volume)));
+    let (measured, samples) = watch::channel(statistics::Samples::default());
+    let measuring = tokio::spawn(statistics::collect(members.sql.clone(), measured));
     let (applied, revision) = watch::channel(String::new());
-    let archiver = Archiver::new(members.clone(), volume);
+    let importer = Importer::new(members.clone(), children.clone())?;
+    let archiver = Archiver::new(members.clone());
     let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
     let backups = options.backups.routes(Databases {
         archiver,
@@ -126,17 +118,53 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         published: published.clone(),
         commands: commands.clone(),
     });
+    let backups = backups.merge(importer.router());
+    let importing = tokio::spawn(importer.run());
     let admin = admin::router(options.admin_token_file.clone(), published.clone(), commands, peers, backups);
-    let service = service::router(published, proxies, security.clone()).merge(for_members);
+    let service =
+        service::router(published, proxies, security.clone()).layer(Extension(samples)).merge(for_members);
     let serving =
         [operators.serve_with(admin, move || revision.borrow().clone()), Server::start(http, service)];
     let certificates = tokio::spawn(tls::keep(options.run_dir.clone(), security, applied));
     let reaping = tokio::spawn(children.reap());
     manager.run().await;
-    for task in [reaping, certificates, comparing, repairing].into_iter().chain(archiving) {
+    for task in
+        [reaping, certificates, comparing, repairing, measuring, importing].into_iter().chain(archiving)
+    {
         task.abort();
     }
     futures::future::join_all(serving.map(|server| server.stop(LAST_ANSWERS))).await;
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Removes the options that the installed server cannot follow.
+async fn fit_to_server(children: &Children, options: &mut Options) -> Result<Installed, RunError> {
+    let refused = refusal(children, &options.run_dir, &options.server_config).await;
+    let installed = Installed {
+        version: Version::installed(children).await,
+        refusal: refused.map_err(RunError::Config)?,
+    };
+    if let Some(why) = &installed.refusal {
+        tracing::error!(why, "the server rejects spec.config and starts without it");
+        options.server_config =
+            if streams::are_on(options) { Privileges::REPLICATION_CONFIG } else { "" }.into();
+    }
+    provider::install(children, options).await;
+    // Without a binary log, a replica does not pass `CREATE TABLE … SELECT` on to the other members.
+    if streams::are_on(options) || import::is_requested(options) {
+        options.restore_point_interval.get_or_insert(streams::POINT_INTERVAL);
+    }
+    if let Some(setting) = logs::conflict(&options.server_config)
+        && options.restore_point_interval.take().is_some()
+    {
+        tracing::warn!(setting, "with this setting in spec.config, backups cannot be restored to a time");
+    }
+    if !installed.version.as_ref().is_ok_and(|version| version.quotes_names()) {
+        tracing::warn!(
+            "update MariaDB: this version does not close connections when the member leaves the cluster"
+        );
+        options.program = None;
+    }
+    Ok(installed)
 }

@@ -9,7 +9,7 @@ use axum::extract::{ConnectInfo, FromRef, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use quartet_client::galera::{MemberReport, PeerReport};
 use quartet_security::Security;
 use quartet_serve::{Refusal, metrics, routes};
@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::manager::{Published, Route};
 use crate::metrics::registry;
 use crate::proxies::Proxies;
+use crate::statistics::Samples;
 
 type Latest = watch::Receiver<Arc<Published>>;
 type Shared = State<Latest>;
@@ -157,8 +158,14 @@ async fn status(State(published): Shared) -> Json<MemberReport> {
     })
 }
 
-async fn metrics_text(State(known): State<Known>) -> Result<Response, Refusal> {
+async fn metrics_text(
+    State(known): State<Known>,
+    samples: Option<Extension<watch::Receiver<Samples>>>,
+) -> Result<Response, Refusal> {
     let mut registry = registry(&now(&known.published));
+    if let Some(Extension(samples)) = samples {
+        samples.borrow().register(&mut registry);
+    }
     metrics::register_tls(&mut registry, &known.security);
     metrics::answer(&[&registry])
 }

@@ -321,7 +321,7 @@ impl Volume {
         write_atomically(&self.manager, name, &text)
     }
 
-    fn remove(&self, name: &str) -> Result<(), VolumeError> {
+    pub(crate) fn remove(&self, name: &str) -> Result<(), VolumeError> {
         remove(&self.manager, name)
     }
 }

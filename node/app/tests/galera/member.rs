@@ -10,9 +10,12 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use quartet_client::admin::{self, AdminClient, MemberClient};
-use quartet_client::galera::{Bootstrap, CHECK_PORT, MemberReport, MemberState, passwords};
+use quartet_client::galera::{
+    Bootstrap, CHECK_PORT, MemberReport, MemberState, Privileges, Settings, UserPrivileges, passwords,
+};
 use quartet_client::manager::ManagerClient;
 use quartet_galera::server::config::SOCKET;
 use quartet_security::{Mode, Security, Sources};
@@ -47,6 +50,8 @@ pub(super) struct Cluster {
     admin: AdminClient,
     /// Members that start from now on archive their transactions.
     pub(super) archives: bool,
+    /// Further settings of members that start from now on.
+    pub(super) config: &'static str,
     root: tempfile::TempDir,
 }
 
@@ -57,7 +62,10 @@ impl Cluster {
         let [own, ..] = std::process::id().to_le_bytes();
         let address = |_| Ipv4Addr::new(127, 77, own, NEXT.fetch_add(1, Ordering::Relaxed));
         let addresses: Vec<_> = (0..shape.members).map(address).collect();
-        let root = server_folder();
+        // The server loads a library from this folder.
+        let mounts = fs::read_to_string("/proc/mounts").unwrap();
+        let is_noexec = mounts.lines().any(|mount| mount.contains(" /dev/shm ") && mount.contains("noexec"));
+        let root = if is_noexec { tempfile::tempdir().unwrap() } else { server_folder() };
         let users: Vec<_> = spec.users.iter().map(|name| json!({"name": name, "database": "shop"})).collect();
         let settings = json!({
             "name": "shop", "namespace": "default", "clusterName": Uuid::new_v4().simple().to_string(),
@@ -82,7 +90,8 @@ impl Cluster {
         let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
         let (http, scheme) = Security::follow(sources).unwrap().now().http();
         let admin = AdminClient::with(http, scheme, PATIENCE).unwrap();
-        let mut cluster = Self { shape, processes: Vec::new(), addresses, admin, archives: false, root };
+        let mut cluster =
+            Self { shape, processes: Vec::new(), addresses, admin, archives: false, config: "", root };
         cluster.processes = (0..shape.members).map(|member| cluster.process(member)).collect();
         cluster
     }
@@ -98,15 +107,14 @@ impl Cluster {
 
     pub(super) fn start(&mut self, member: usize) {
         const INTERVAL: &str = "QUARTET_RESTORE_POINT_INTERVAL";
-        let command = &mut self.processes[member].command;
+        let config = self.server_config(member);
+        let command = self.processes[member].command.env("QUARTET_SERVER_CONFIG", config);
         command.env_remove(INTERVAL).envs(self.archives.then_some((INTERVAL, "1s")));
         self.processes[member].start();
     }
 
-    fn process(&self, member: usize) -> Process {
-        let (address, root) = (self.addresses[member], self.folder());
-        let run = root.join(format!("{member}.run"));
-        fs::create_dir_all(&run).unwrap();
+    fn server_config(&self, member: usize) -> String {
+        let (address, run) = (self.addresses[member], self.folder().join(format!("{member}.run")));
         // Replaces the manager's options of Galera, with which it would listen on all addresses.
         let listen = if self.shape.tls == Mode::Off {
             format!("tcp://{address}:4567")
@@ -115,10 +123,17 @@ impl Cluster {
                 "socket.ssl_ca=RUN/ca.crt;socket.ssl_cert=RUN/member.pem;socket.ssl_key=RUN/member.pem";
             format!("ssl://{address}:4567;socket.ssl=YES;{}", files.replace("RUN", run.to_str().unwrap()))
         };
-        let config = format!(
-            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
-             ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n"
-        );
+        format!(
+            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcs.vote_policy=1;gcache.size=16M;\
+             ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n{}",
+            self.config
+        )
+    }
+
+    fn process(&self, member: usize) -> Process {
+        let (address, root) = (self.addresses[member], self.folder());
+        let run = root.join(format!("{member}.run"));
+        fs::create_dir_all(&run).unwrap();
         let mut command = Command::new("unshare");
         command
             .args([
@@ -129,7 +144,7 @@ impl Cluster {
                 "--mount-proc",
                 "--kill-child",
             ])
-            .args([env!("CARGO_BIN_EXE_quartet-node"), "galera", "--server-config", &config])
+            .args([env!("CARGO_BIN_EXE_quartet-node"), "galera"])
             .args([format!("--id={member}"), format!("--pod-ip={address}")])
             .args([format!("--http={address}:{CHECK_PORT}"), format!("--admin={address}:{}", admin::PORT)])
             .envs([
@@ -205,6 +220,92 @@ impl Cluster {
         }
         let schema = until("the schema is applied", async || self.report(0).await?.schema).await;
         assert_eq!(schema.faults, []);
+    }
+
+    /// Waits until all members are Synced. If all others leave at once, the last member can need a permission.
+    #[cfg(feature = "long")]
+    pub(super) async fn recover(&self) {
+        let look = async || {
+            let mut states = Vec::new();
+            for member in 0..self.shape.members {
+                states.push(self.report(member).await?.state);
+            }
+            if states.iter().filter(|state| **state != MemberState::Unusable).eq([&MemberState::NonPrimary]) {
+                let last = states.iter().position(|state| *state == MemberState::NonPrimary)?;
+                self.report(last).await?.position?;
+                self.grant_to(last, MemberState::NonPrimary).await;
+                until("it is Primary", async || {
+                    self.report(last).await.filter(|it| it.state != MemberState::NonPrimary)
+                })
+                .await;
+            }
+            states.iter().all(|state| *state == MemberState::Synced).then_some(())
+        };
+        within(START_PATIENCE, look).await.expect("the members do not become Synced");
+    }
+
+    /// Creates the cluster.
+    pub(super) async fn start_all(&mut self) {
+        for member in 0..self.shape.members {
+            self.start(member);
+            if member == 0 {
+                self.grant(MemberState::Empty).await;
+            }
+            self.reaches(member, MemberState::Synced).await;
+        }
+        self.settle().await;
+    }
+
+    /// Each entry is a name, `writes` and `replication`. All other users become owners.
+    pub(super) async fn limit_users(&self, limited: &[(&str, bool, bool)]) {
+        let read = |name: &str| fs::read_to_string(self.folder().join(name)).unwrap();
+        let mut settings: Settings = serde_json::from_str(&read("settings.json")).unwrap();
+        let schema = (read(passwords::REVISION).parse::<u64>().unwrap() + 1).to_string();
+        settings.schema.clone_from(&schema);
+        for user in &mut settings.users {
+            user.database = limited.iter().all(|(name, ..)| *name != user.name).then(|| "shop".into());
+        }
+        let users = limited.iter().map(|&(name, writes, replication)| UserPrivileges {
+            name: name.into(),
+            database: Some("shop".into()),
+            writes,
+            replication,
+        });
+        self.write("settings.json", &json!(settings).to_string());
+        self.write(
+            Privileges::FILE,
+            &json!(Privileges { schema: schema.clone(), users: users.collect() }).to_string(),
+        );
+        self.write(passwords::REVISION, &schema);
+        self.write(passwords::SCHEMA, &schema);
+        let applied = async || self.report(0).await?.schema.filter(|it| it.settings == schema);
+        assert_eq!(until("the users are applied", applied).await.faults, []);
+        for member in 1..self.shape.members {
+            self.rows(member, "SELECT COUNT(*) FROM quartet.grants").await;
+        }
+    }
+
+    /// Replaces a file that the members read.
+    pub(super) fn write(&self, name: &str, text: &str) {
+        fs::write(self.folder().join("next"), text).unwrap();
+        fs::rename(self.folder().join("next"), self.folder().join(name)).unwrap();
+    }
+
+    /// Reads one column, after all that any member has committed.
+    pub(super) async fn rows(&self, member: usize, query: &str) -> Vec<String> {
+        let mut connection = self.connect_as_manager(member).await;
+        connection.query_drop("SET wsrep_sync_wait = 15").await.unwrap();
+        connection.query(query).await.unwrap()
+    }
+
+    /// Requests a path on the port for probes and metrics.
+    pub(super) async fn get(&self, member: usize, path: &str) -> String {
+        let url = format!("http://{}:{CHECK_PORT}{path}", self.addresses[member]);
+        quartet_client::http().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
+    }
+
+    pub(super) fn expulsions(&self) -> usize {
+        (0..self.shape.members).map(|member| self.log(member).matches("Inconsistency detected").count()).sum()
     }
 
     /// Connects with all privileges.

@@ -2,8 +2,7 @@
 //! and that of the restores.
 
 use mysql_async::prelude::Queryable;
-use quartet_client::galera::MemberState;
-use quartet_test_support::until;
+use quartet_test_support::{PATIENCE, within};
 
 use super::OLD;
 use super::to_a_time::{Life, state};
@@ -31,7 +30,7 @@ const SETTINGS: [&str; 16] = [
     "NAMES latin1",
 ];
 /// `#` is a small random number, so many statements fail. `WIDE` is 40 columns.
-const MIGRATIONS: [&str; 16] = [
+const MIGRATIONS: [&str; 17] = [
     "ALTER TABLE big ADD name# VARCHAR(40) AFTER id, ADD KEY (name#)",
     "CREATE TABLE wide# (id INT PRIMARY KEY, WIDE)",
     "ALTER TABLE versioned ADD c# INT",
@@ -48,6 +47,7 @@ const MIGRATIONS: [&str; 16] = [
     "DROP TABLE renamed, m#",
     "CREATE VIEW v# AS SELECT id FROM big",
     "CREATE TEMPORARY TABLE scratch (id INT); RENAME TABLE scratch TO scratch#",
+    "SET @n = 5; CREATE EVENT e# ON SCHEDULE EVERY @n DAY DO DO 1",
 ];
 /// These fail in the same way on all members.
 const MISTAKES: [&str; 8] = [
@@ -71,11 +71,12 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
         life.connect(member).await.query_drop(mistake).await.expect_err(mistake);
     }
     confirmed.extend(write_everywhere(&life, 1).await);
-    assert_eq!(expulsions(&life), 0);
+    assert_eq!(life.cluster.expulsions(), 0);
 
+    life.backs_up_after_gaps = true;
     let wide = (0..40).map(|column| format!("c{column} VARCHAR(60)")).collect::<Vec<_>>().join(", ");
     // The first of these fails only on the writer, and the last succeeds only there.
-    let mut known = [(0, 0), (1, 1), (3, 2), (1, 3), (1, 15)].into_iter();
+    let mut known = [(0, 0), (1, 1), (3, 2), (1, 3), (1, 15), (1, 16)].into_iter();
     for round in 1..=3 {
         let load = life.load().await;
         for step in 0..10 {
@@ -109,8 +110,8 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
         }
         life.record(0).await;
     }
-    assert!(expulsions(&life) > 0);
-    println!("{} members were expelled", expulsions(&life));
+    assert!(life.cluster.expulsions() > 0);
+    println!("{} members were expelled", life.cluster.expulsions());
     Box::pin(life.restore_all()).await;
 }
 
@@ -120,18 +121,14 @@ async fn write_everywhere(life: &Life, step: u64) -> Vec<u64> {
     let ids: Vec<u64> = (0..6).map(|write| 100_000 + step * 6 + write).collect();
     for (member, id) in (0..3).cycle().zip(&ids) {
         let write = async || {
-            life.cluster.reaches(member, MemberState::Synced).await;
+            life.cluster.recover().await;
             let mut connection = life.cluster.connect(member, "app", OLD.password).await.ok()?;
             connection
                 .query_drop(format!("REPLACE INTO big (id, phone, mail) VALUES ({id}, 'phone', 'mail')"))
                 .await
                 .ok()
         };
-        until("the member accepts a write", write).await;
+        within(5 * PATIENCE, write).await.expect("the member accepts no write");
     }
     ids
-}
-
-fn expulsions(life: &Life) -> usize {
-    (0..3).map(|member| life.cluster.log(member).matches("marked this data as inconsistent").count()).sum()
 }

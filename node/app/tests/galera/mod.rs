@@ -4,13 +4,18 @@
 
 #[cfg(feature = "long")]
 mod compared;
+mod import;
 #[cfg(feature = "long")]
 mod listed;
 mod member;
 #[cfg(feature = "long")]
 mod migrations;
+mod plain;
+mod privileges;
 #[cfg(feature = "long")]
 mod repairs;
+#[cfg(feature = "long")]
+mod streams;
 #[cfg(feature = "long")]
 mod to_a_time;
 #[cfg(feature = "long")]

@@ -1,15 +1,16 @@
 //! What Galera alone does not keep equal: computed rows, events, sequences, and statements that fail partly.
 
 use std::collections::BTreeSet;
+use std::process::{Command, Stdio};
 
 use mysql_async::prelude::Queryable;
-use quartet_client::galera::{CHECK_PORT, Consistency, MemberState, ResyncOrder};
+use quartet_client::galera::{Consistency, MemberState, ResyncOrder};
 use quartet_client::manager::ManagerClient;
 use quartet_test_support::{until, until_true};
 
-use super::NEW;
 use super::member::Cluster;
 use super::to_a_time::{Life, state};
+use super::{NEW, OLD};
 use crate::bucket;
 
 /// Each run of an event adds a row.
@@ -29,6 +30,11 @@ async fn a_resync_keeps_the_rows_of_its_source_and_runs_each_event_on_one_member
         ALTER TABLE tokens ADD id UUID DEFAULT UUID() PRIMARY KEY, ADD at DATETIME(6) DEFAULT NOW(6); \
         SET old_mode = ''; CREATE TABLE typed (id SERIAL, name TEXT CHARSET utf8)";
     life.connect(0).await.query_drop(migration).await.unwrap();
+    differ(&life.cluster, &["shop.tokens", "shop.typed"]).await;
+    configure(&life.cluster, &Consistency { skip_comparison: true, resync: None });
+    differ(&life.cluster, &[]).await;
+    assert!(!life.cluster.get(1, "/metrics").await.contains("galera_tables_unverified"));
+    configure(&life.cluster, &Consistency::default());
     differ(&life.cluster, &["shop.tokens", "shop.typed"]).await;
     for member in 0..3 {
         life.connect(member).await.query_drop(EVENTS.replace('#', &member.to_string())).await.unwrap();
@@ -76,14 +82,22 @@ async fn a_member_keeps_its_dump_and_its_values_of_sequences_and_misses_no_faile
     admin.query_drop(setup).await.unwrap();
     bucket::back_up(&life.cluster.admin(1), &life.target).await.unwrap();
 
-    let mut dump = life.connect(2).await;
-    dump.query_drop("FLUSH LOCAL TABLES; FLUSH TABLES WITH READ LOCK").await.unwrap();
-    let writing = admin.query_drop("INSERT INTO items SELECT seq, 0 FROM seq_1_to_20000");
-    tokio::try_join!(writing, dump.query_drop("SELECT SLEEP(3), COUNT(*) FROM items")).unwrap();
+    let mut client = life.connect(2).await;
+    client.query_drop("INSERT INTO keyless SELECT seq, REPEAT('x', 999) FROM seq_1_to_2000").await.unwrap();
+    // The dump keeps its lock until its output is read.
+    let dump = Command::new("mariadb-dump")
+        .args(["--no-defaults", "--lock-all-tables", "--user=app", "shop"])
+        .args([format!("--host={}", life.cluster.addresses[2]), format!("--password={}", OLD.password)])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     until_true("only new clients go elsewhere", async || route(&life.cluster, 2).await == "drain\n").await;
-    dump.query_drop("UNLOCK TABLES").await.unwrap();
+    let writing = admin.query_drop("INSERT INTO items SELECT seq, 0 FROM seq_1_to_20000");
+    tokio::try_join!(writing, client.query_drop("SELECT SLEEP(3)")).unwrap();
+    let dump = dump.wait_with_output().unwrap();
+    assert!(dump.status.success() && String::from_utf8_lossy(&dump.stdout).contains("(2000,'x"));
     until_true("the member serves", async || route(&life.cluster, 2).await == "serve\n").await;
-    dump.ping().await.unwrap();
+    client.ping().await.unwrap();
 
     life.cluster.kill(2);
     admin.query_drop("DROP USER gone, missing").await.unwrap_err();
@@ -109,6 +123,27 @@ async fn a_member_keeps_its_dump_and_its_values_of_sequences_and_misses_no_faile
     client.query_drop("INSERT INTO numbered SELECT NEXTVAL(`s é`) FROM seq_1_to_20000").await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_time_is_offered_after_rows_that_a_slow_member_cannot_apply() {
+    let mut life = Box::pin(Life::begin(3)).await;
+    let (mut writer, mut odd) =
+        (life.cluster.connect_as_manager(0).await, life.cluster.connect_as_manager(1).await);
+    odd.query_drop("CREATE TABLE other.odd (id INT PRIMARY KEY); INSERT INTO other.odd VALUES (1)")
+        .await
+        .unwrap();
+    odd.query_drop("SET wsrep_on = OFF, sql_log_bin = OFF; DELETE FROM other.odd").await.unwrap();
+    bucket::back_up(&life.cluster.admin(1), &life.target).await.unwrap();
+    life.record(0).await;
+    // The member stays Synced, but applies nothing for the time of several restore points.
+    odd.query_drop("SET wsrep_on = ON; FLUSH TABLES other.odd WITH READ LOCK").await.unwrap();
+    writer.query_drop("UPDATE other.odd SET id = 2; DO SLEEP(4)").await.unwrap();
+    assert_eq!(life.cluster.expulsions(), 0);
+    odd.disconnect().await.unwrap();
+    until("a backup is asked for", async || life.archive().await?.needs_backup_after).await;
+    let restored = Box::pin(life.restore_all()).await;
+    assert_eq!(restored.rows(0, "SELECT COUNT(*) FROM other.odd").await, ["0"]);
+}
+
 fn configure(cluster: &Cluster, consistency: &Consistency) {
     std::fs::write(cluster.folder().join(Consistency::FILE), serde_json::to_vec(consistency).unwrap())
         .unwrap();
@@ -116,8 +151,7 @@ fn configure(cluster: &Cluster, consistency: &Consistency) {
 
 /// The member's answer to proxies.
 async fn route(cluster: &Cluster, member: usize) -> String {
-    let url = format!("http://{}:{CHECK_PORT}/proxy", cluster.addresses[member]);
-    quartet_client::http().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
+    cluster.get(member, "/proxy").await
 }
 
 async fn differ(cluster: &Cluster, tables: &[&str]) {

@@ -25,6 +25,8 @@ const SPEC: Spec = Spec {
         CREATE TRIGGER noted AFTER DELETE ON items FOR EACH ROW INSERT INTO journal (body) VALUES (UUID())",
     ..OLD
 };
+/// Logs for consumers have other names and GTIDs.
+const CONSUMERS: &str = "binlog_expire_logs_seconds = 1\nwsrep_gtid_mode = ON\n";
 /// `#` is a random number.
 const WRITES: [&str; 7] = [
     "REPLACE INTO items VALUES (#, RAND() * 1000)",
@@ -88,9 +90,13 @@ async fn times_are_restored_through_a_new_writer_a_state_transfer_and_a_crash_of
     let load = life.load().await;
     life.remember(load).await;
     for member in 0..3 {
-        let logs = || std::fs::read_dir(life.cluster.data(member)).unwrap().flatten();
-        let count =
-            || logs().filter(|it| it.file_name().to_string_lossy().starts_with("quartet-binlog.0")).count();
+        let logs = || {
+            std::fs::read_dir(life.cluster.data(member))
+                .unwrap()
+                .flatten()
+                .filter(|it| it.file_name().to_string_lossy().starts_with("quartet-binlog"))
+        };
+        let count = || logs().filter(|it| it.file_name().to_string_lossy().contains(".0000")).count();
         until_true("archived logs are removed", async || count() <= 2).await;
     }
     Box::pin(life.restore_all()).await;
@@ -136,6 +142,7 @@ pub(super) struct Life {
     server: Server,
     pub(super) target: Target,
     pub(super) random: fastrand::Rng,
+    pub(super) backs_up_after_gaps: bool,
     states: Vec<(Timestamp, State)>,
 }
 
@@ -165,15 +172,10 @@ impl Life {
         let target = Target { s3: proxy.s3.clone(), ..server.target(KIND, "shop-1") };
         bucket::set_target(cluster.folder(), &target);
         cluster.archives = true;
-        for member in 0..members {
-            cluster.start(member);
-            if member == 0 {
-                cluster.grant(MemberState::Empty).await;
-            }
-            cluster.reaches(member, MemberState::Synced).await;
-        }
-        cluster.settle().await;
-        Self { shape, cluster, proxy, server, target, random, states: Vec::new() }
+        cluster.config = if random.bool() { CONSUMERS } else { "" };
+        println!("{:?}", cluster.config);
+        cluster.start_all().await;
+        Self { shape, cluster, proxy, server, target, random, states: Vec::new(), backs_up_after_gaps: false }
     }
 
     pub(super) async fn connect(&self, member: usize) -> Conn {
@@ -268,6 +270,13 @@ impl Life {
         for _ in 0..2 {
             let later = async || {
                 manager.query_drop(format!("INSERT INTO other.t{number} () VALUES ()")).await.ok()?;
+                if self.backs_up_after_gaps && self.archive().await?.needs_backup_after.is_some() {
+                    bucket::back_up(&self.cluster.admin(member), &self.target).await.ok()?;
+                    until("the backup is found", async || {
+                        self.archive().await.filter(|it| it.needs_backup_after.is_none())
+                    })
+                    .await;
+                }
                 let archive = self.archive().await.filter(|it| it.problem.is_none())?;
                 archive.until.filter(|until| *until > time + SignedDuration::from_secs(1))
             };

@@ -2,7 +2,7 @@
 //! transactions from its end to the next restore point.
 
 pub(crate) mod archive;
-mod program;
+pub(crate) mod program;
 mod pump;
 mod restore;
 

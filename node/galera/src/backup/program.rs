@@ -20,14 +20,14 @@ const PLACE: &str = " binlog position: filename '";
 const REDO_LOST: &str = "increasing the innodb_log_file_size";
 
 /// Dropping it kills the process.
-pub(super) struct Program<'a> {
+pub(crate) struct Program<'a> {
     name: String,
     children: &'a Children,
-    pub(super) child: Child,
+    pub(crate) child: Child,
 }
 
 impl<'a> Program<'a> {
-    pub(super) fn spawn(children: &'a Children, command: &mut Command) -> Result<Self, Error> {
+    pub(crate) fn spawn(children: &'a Children, command: &mut Command) -> Result<Self, Error> {
         let name = command.as_std().get_program().display().to_string();
         match children.spawn(command.stderr(Stdio::piped())) {
             Ok(child) => Ok(Self { name, children, child }),
@@ -36,7 +36,7 @@ impl<'a> Program<'a> {
     }
 
     /// Waits for its exit. Returns the position of a backup, and its place in the binary log, if it reported them.
-    pub(super) async fn wait(mut self) -> Result<(Option<Position>, Option<LogPosition>), Error> {
+    pub(crate) async fn wait(mut self) -> Result<(Option<Position>, Option<LogPosition>), Error> {
         let messages = Messages::read(self.child.stderr.take()).await;
         match self.children.wait(&mut self.child).await {
             Ok(status) if status.success() => Ok((messages.position, messages.place)),

@@ -7,7 +7,9 @@ use super::running_server::{HUNG_AFTER, StartCleanup};
 use super::{Event, Manager, Mark, step};
 use crate::server::CatchUp;
 use crate::server::config::SOCKET;
+use crate::server::sql::Sql;
 use crate::server::upgrade::upgrade;
+use crate::streams;
 
 /// A server that does not stop in time is killed. That does not damage its data.
 const STOP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -63,8 +65,16 @@ impl Manager {
             let founding = running.founding;
             let (volume, children) = (Arc::clone(&self.volume), self.children.clone());
             let socket = self.options.run_dir.join(SOCKET);
+            let (options, run) = (Arc::clone(&self.options), self.run);
             self.spawn_step(async move {
-                Event::Upgraded(upgrade(&children, volume.data(), &socket, version, founding).await)
+                let upgraded = upgrade(&children, volume.data(), &socket, version, founding).await;
+                match streams::mark_start(&Sql::new(&socket), &options).await {
+                    Ok(()) => Event::Upgraded(upgraded),
+                    Err(error) => {
+                        tracing::error!(%error, "cannot prepare the binary log");
+                        Event::StartFailed(run)
+                    }
+                }
             });
         } else if !running.poller.has_response() && running.transfer.measurement_due(now) {
             let volume = Arc::clone(&self.volume);

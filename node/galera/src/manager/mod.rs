@@ -83,6 +83,8 @@ enum Event {
     ServerEnded(Ended),
     MarkersRemoved(Result<Identity, VolumeError>),
     Upgraded(Result<(), UpgradeError>),
+    /// The server of this run must not serve clients.
+    StartFailed(Uuid),
     /// All peers have been polled to check this grant.
     PeersPolled(Bootstrap, oneshot::Sender<Answer>),
     Promoted {
@@ -279,6 +281,11 @@ impl Manager {
             Event::ServerEnded(ended) => self.server_ended(&ended),
             Event::MarkersRemoved(result) => self.markers_removed(result),
             Event::Upgraded(upgraded) => self.upgraded(upgraded),
+            Event::StartFailed(run) => {
+                if run == self.run {
+                    self.stop_server(Instant::now());
+                }
+            }
             Event::PeersPolled(grant, reply) => self.confirm_grant(&grant, reply),
             Event::Promoted { run, operation, result, reply } => self.promoted(run, operation, result, reply),
             Event::SchemaApplied(part, hash, result) => {

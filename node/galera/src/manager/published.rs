@@ -16,6 +16,7 @@ use crate::compare::Findings;
 use crate::decide::Waiting;
 use crate::inputs::Inputs;
 use crate::options::Options;
+use crate::server::provider;
 use crate::server::status::Status;
 use crate::volume::Identity;
 
@@ -140,7 +141,12 @@ impl Manager {
         published.member = MemberReport {
             run: self.run,
             state,
-            message: self.message(state, published.hung.clone().or(silent.then(|| not_responding(SILENT)))),
+            message: self
+                .message(state, published.hung.clone().or(silent.then(|| not_responding(SILENT))))
+                .or_else(|| {
+                    (state.is_primary() && provider::is_missing(&self.options))
+                        .then(|| provider::MISSING.to_owned())
+                }),
             position,
             torn: matches!(self.state, State::Stopped { torn: true, .. }),
             gone: matches!(self.state, State::Unusable { gone: true, .. }),

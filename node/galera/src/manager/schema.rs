@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use quartet_client::galera::SchemaReport;
+use quartet_client::galera::{Privileges, SchemaReport};
 
 use super::{Event, Manager};
 use crate::error::chain;
+use crate::inputs::optional_json;
 use crate::schema;
 
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -132,13 +133,16 @@ impl Manager {
         let (sql, inputs) = (running.sql.clone(), self.inputs.borrow().clone());
         let Some(hash) = inputs.schema_hash() else { return };
         let Some(part) = self.schema.due(now, Some(hash)) else { return };
-        let run = self.run;
+        let (run, file) = (self.run, self.options.passwords.join(Privileges::FILE));
         self.schema.progress(part).running = true;
         // Publish this before the claim is stored: other members that find the claim check this member's report.
         self.publish();
         self.spawn_step(async move {
             let result = match part {
-                Part::DatabasesAndUsers => schema::make(&sql, &inputs).await,
+                Part::DatabasesAndUsers => match optional_json(&file) {
+                    Ok(privileges) => schema::make_with(&sql, &inputs, privileges).await,
+                    Err(error) => return Event::SchemaApplied(part, hash, Err(chain(&error))),
+                },
                 Part::InitSql => schema::fill(&sql, run, &inputs).await,
             };
             Event::SchemaApplied(part, hash, result.map_err(|error| chain(&error)))

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::Mark;
 use super::running_server::RunningServer;
 use super::status_poller::StatusPoller;
-use crate::backup::archive::logs;
+use crate::backup::archive::logs::{self, Stem};
 use crate::decide::{Join, Start};
 use crate::examine::{self, ExamineError, Found, TRANSFER_FOLDER, saved};
 use crate::inputs::Inputs;
@@ -20,9 +20,9 @@ use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
-use crate::unreplicated::events;
+use crate::unreplicated::{events, gap};
 use crate::volume::{Identity, Volume, VolumeError};
-use crate::{backup, tls};
+use crate::{backup, import, streams, tls};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StepError {
@@ -75,13 +75,13 @@ fn write_config(
     options: &Options,
     inputs: &Inputs,
     group_name: &str,
-    has_logs: bool,
+    logs: Option<Stem>,
 ) -> Result<(), VolumeError> {
     let name = server::server_name(&inputs.settings.name, options.ordinal);
     let run = &options.run_dir;
     let security = std::fs::create_dir_all(run).and_then(|()| tls::write(run, &options.security));
     let security = security.map_err(|source| VolumeError::Write { path: run.join(tls::MEMBER), source })?;
-    let more = [options.server_config.as_str(), if has_logs { logs::CONFIG } else { "" }].concat();
+    let more = options.server_config.clone() + &logs.map(Stem::config).unwrap_or_default();
     let config = Config { more: &more, ..config(volume, options, inputs, &name, group_name, security.mode) };
     let (path, files) = (options.run_dir.join(CONFIG), config.files());
     std::fs::create_dir_all(&files).map_err(|source| VolumeError::Write { path: files, source })?;
@@ -103,8 +103,8 @@ pub(super) async fn examine(
 ) -> Result<(Identity, Found), ExamineError> {
     end_orphans(&children).await?;
     save_mark(volume, mark)?;
-    let has_logs = logs::exist(volume.data()).map_err(unwritten(volume))?;
-    write_config(volume, options, inputs, &inputs.settings.cluster_name, has_logs)?;
+    let stem = logs::existing(volume.data()).map_err(unwritten(volume))?;
+    write_config(volume, options, inputs, &inputs.settings.cluster_name, stem)?;
     let found = examine::examine(volume, &recovery(children, options)).await?;
     save_history(volume, &found)?;
     Ok((volume.identity()?, found))
@@ -145,8 +145,8 @@ pub(super) async fn start(
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
     end_orphans(children).await?;
     let group_name = group_name(&start, inputs);
-    let has_logs = options.restore_point_interval.is_some();
-    write_config(volume, options, inputs, group_name, has_logs)?;
+    let stem = streams::stem(options);
+    write_config(volume, options, inputs, group_name, stem)?;
     let effective = match &start {
         Start::Found => found(volume, children, options, inputs).await?,
         other => other.clone(),
@@ -154,6 +154,8 @@ pub(super) async fn start(
     let (prepared, wanted, sst) = (Arc::clone(volume), effective.clone(), inputs.settings.sst);
     // This syncs several files, so it must not block the async runtime.
     let preparing = move || {
+        let has_logs =
+            stem.is_some() && logs::existing(prepared.data()).map_err(unwritten(&prepared))? == stem;
         let continued = match &wanted {
             Start::Bootstrap(from) | Start::Join(Join { from: Some(from), .. }) if has_logs => {
                 Some(from.seqno)
@@ -168,6 +170,7 @@ pub(super) async fn start(
     };
     tokio::task::spawn_blocking(preparing).await.map_err(|_| StepError::Interrupted)??;
     let mut arguments = [arguments(&effective), more_arguments].concat();
+    arguments.extend(import::arguments(options));
     if events::is_scheduler_configured(&options.server_config) {
         // It is turned on when no other member runs this member's events.
         arguments.push("--event-scheduler=OFF".into());
@@ -262,6 +265,7 @@ pub(super) fn remove_markers(volume: &Volume, history: Option<Uuid>) -> Result<I
     let is_kept = volume.joining()?.map_or(Ok(true), |joining| volume.witnessed(&joining))?;
     if !is_kept {
         volume.note_copy()?;
+        gap::forget(volume)?;
     }
     logs::after_start(volume.data(), !is_kept).map_err(unwritten(volume))?;
     volume.end_joining()?;

@@ -4,6 +4,7 @@
 //! The database `quartet` stores the progress of initial SQL, and which users were created here and may be dropped.
 
 mod initial;
+pub(crate) mod privileges;
 pub(crate) mod repeatable;
 pub(crate) mod restored;
 pub mod split;
@@ -13,7 +14,9 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
-use quartet_client::galera::{Database, SchemaFault, SchemaReport, Settings, User};
+use quartet_client::galera::{
+    Database, Privileges, SchemaFault, SchemaReport, Settings, User, UserPrivileges,
+};
 use uuid::Uuid;
 
 use crate::inputs::{Inputs, Password};
@@ -24,7 +27,7 @@ use statement::{identifier, redact, redact_error};
 /// Timeout of the manager's own statements.
 const LIMIT: Duration = Duration::from_secs(30);
 
-const OWN_TABLES: [&str; 5] = [
+const OWN_TABLES: [&str; 7] = [
     "CREATE DATABASE IF NOT EXISTS quartet",
     // `sha256`: of the whole text. `run`, `connection`: the session that executes it. `ordinal`: of earlier versions.
     "CREATE TABLE IF NOT EXISTS quartet.initialised (`database` VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin \
@@ -38,6 +41,9 @@ const OWN_TABLES: [&str; 5] = [
      PRIMARY KEY (`database`, sha256, nth)) ENGINE=InnoDB",
     "CREATE TABLE IF NOT EXISTS quartet.users (name VARCHAR(128) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY, \
      `database` VARCHAR(64)) ENGINE=InnoDB",
+    "CREATE TABLE IF NOT EXISTS quartet.grants (name VARBINARY(512), what VARBINARY(1024), is_done BOOLEAN NOT NULL, \
+     PRIMARY KEY (name, what)) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
+    "CREATE TABLE IF NOT EXISTS quartet.revoked (name VARBINARY(512) PRIMARY KEY, microseconds BIGINT NOT NULL) ENGINE=InnoDB",
     // A single row with the last applied revision.
     "CREATE TABLE IF NOT EXISTS quartet.revision (id TINYINT UNSIGNED PRIMARY KEY, revision BIGINT UNSIGNED NOT NULL) \
      ENGINE=InnoDB",
@@ -90,6 +96,19 @@ fn is_temporary(code: u16, message: &str) -> bool {
 /// Creates databases and users. Reports each statement that the server rejects, and continues. Executes only what is
 /// needed, because every DDL statement blocks the whole cluster for a moment.
 pub async fn make(sql: &Sql, inputs: &Inputs) -> Result<SchemaReport, Interrupted> {
+    make_with(sql, inputs, None).await
+}
+
+/// Like [`make`], with the privileges that the settings cannot express.
+pub(crate) async fn make_with(
+    sql: &Sql,
+    inputs: &Inputs,
+    privileges: Option<Privileges>,
+) -> Result<SchemaReport, Interrupted> {
+    if privileges.as_ref().is_some_and(|it| it.schema != inputs.settings.schema) {
+        return Err(Interrupted::OldSettings);
+    }
+    let privileges = privileges.unwrap_or_default().users;
     let mut session = Session { connection: sql.connect().await?, faults: Vec::new() };
     if !session.has_own_tables().await? {
         for table in OWN_TABLES {
@@ -106,7 +125,8 @@ pub async fn make(sql: &Sql, inputs: &Inputs) -> Result<SchemaReport, Interrupte
         }
     }
     for (index, (user, password)) in settings.users.iter().zip(&inputs.passwords).enumerate() {
-        session.apply_user(index, user, password.as_ref()).await?;
+        let privileges = privileges.iter().find(|it| it.name == user.name);
+        session.apply_user(index, user, password.as_ref(), privileges).await?;
     }
     session.drop_removed_users(&settings.users).await?;
     Ok(session.finish(settings).await)
@@ -144,9 +164,9 @@ impl Session {
 
     async fn has_own_tables(&mut self) -> Result<bool, Interrupted> {
         let count = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'quartet' \
-                     AND TABLE_NAME IN ('initialised', 'statements', 'users', 'revision')";
+                     AND TABLE_NAME IN ('initialised', 'statements', 'users', 'grants', 'revoked', 'revision')";
         let found: Option<u8> = within(LIMIT, self.connection.query_first(count)).await?;
-        Ok(found == Some(4))
+        Ok(found == Some(6))
     }
 
     /// Fails if another member has applied a newer revision. If two members do this at the same moment, the older
@@ -209,6 +229,7 @@ impl Session {
         index: usize,
         user: &User,
         password: Option<&Password>,
+        privileges: Option<&UserPrivileges>,
     ) -> Result<(), Interrupted> {
         let field = format!("spec.users[{index}]");
         let Some(password) = password else {
@@ -244,10 +265,13 @@ impl Session {
         {
             return Ok(());
         }
-        self.grant(field, user, &name).await
+        self.grant(field.clone(), user, &name).await?;
+        self.apply_privileges(&field, user, privileges).await
     }
 
     async fn forget_user(&mut self, name: &str) -> Result<(), Interrupted> {
+        within(LIMIT, self.connection.exec_drop("DELETE FROM quartet.grants WHERE name = ?", (name,)))
+            .await?;
         let forget = "DELETE FROM quartet.users WHERE name = ?";
         Ok(within(LIMIT, self.connection.exec_drop(forget, (name,))).await?)
     }
@@ -264,6 +288,7 @@ impl Session {
         if let Some((Some(before),)) = known {
             let revoke = format!("REVOKE ALL PRIVILEGES ON {}.* FROM {name}", statement::pattern(&before));
             self.execute(&field, revoke).await?;
+            self.note_revoked(&user.name).await?;
         }
         if let Some(database) = &user.database {
             let grant = format!("GRANT ALL PRIVILEGES ON {}.* TO {name}", statement::pattern(database));

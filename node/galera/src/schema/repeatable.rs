@@ -15,7 +15,7 @@ const BEFORE_NAME: &str = "( , . ADD ALTER AND BY CHANGE COLUMN CONSTRAINT DROP 
 const AFTER_NAME: &str =
     "( . BIGINT BLOB CHAR DECIMAL INT INTEGER MEDIUMINT SMALLINT TEXT TINYINT UUID VARBINARY VARCHAR";
 
-/// False if the statement may fill a column with new values, or depend on the order of rows.
+/// False if the statement may fill a column with new values, depend on the order of rows, or read a user variable.
 pub(crate) fn is_repeatable(statement: &str) -> bool {
     let statement = statement.to_ascii_uppercase();
     // `sql_mode` decides whether a backslash escapes.
@@ -23,12 +23,18 @@ pub(crate) fn is_repeatable(statement: &str) -> bool {
         let tokens = tokens(&statement, escapes);
         let has = |word| tokens.contains(&word);
         let differs = |at: usize| match &tokens[at..] {
-            ["IGNORE", "TABLE" | "ONLINE", ..] => true,
+            ["IGNORE", "TABLE" | "ONLINE", ..] | ["@", ..] => true,
             ["AUTO_INCREMENT", "=", ..] => false,
             ["AUTO_INCREMENT" | "SERIAL", ..] => has("ADD") && !is_name(&tokens, at),
             ["DEFAULT", rest @ ..] => !is_constant(rest) && has("ADD"),
             _ => false,
         };
+        let head = tokens.iter().copied().take_while(|token| *token != "DO");
+        let mut schedule =
+            head.skip_while(|token| *token != "EVENT").skip_while(|token| *token != "SCHEDULE");
+        if schedule.any(|token| token == "@") {
+            return false;
+        }
         // The body of a routine does not run when it is created.
         tokens.first() == Some(&"CREATE") || !(has("ALTER") && has("TABLE") && (0..tokens.len()).any(differs))
     })
@@ -94,6 +100,15 @@ fn tokens(mut rest: &str, escapes: bool) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ddl_that_reads_a_variable_is_not_repeatable() {
+        assert!(!is_repeatable("CREATE EVENT e ON SCHEDULE EVERY @n DAY DO DO 1"));
+        assert!(!is_repeatable("ALTER TABLE t MODIFY n INT AS (@n)"));
+        assert!(is_repeatable(
+            "CREATE DEFINER=`a`@`%` EVENT e ON SCHEDULE EVERY 1 DAY COMMENT '@' DO SET @n = 1"
+        ));
+    }
 
     #[test]
     fn a_new_column_is_repeated_only_with_a_constant() {

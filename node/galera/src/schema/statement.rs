@@ -8,7 +8,7 @@ pub(crate) fn identifier(name: &str) -> String {
 }
 
 /// A database's name for GRANT, which expects a pattern: `_` and `%` are escaped.
-pub(super) fn pattern(database: &str) -> String {
+pub(crate) fn pattern(database: &str) -> String {
     identifier(&database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%"))
 }
 

@@ -60,7 +60,7 @@ const MODE: &str = "STRICT_REPLICATION";
 pub(crate) const IGNORED_ERRORS: u8 = 1;
 
 /// Other members and a restore run DDL with the server's values of these settings, not with the session's. So they must
-/// allow all that a session can allow. Otherwise the majority would undo a statement that the client saw succeed.
+/// allow all that a session can allow. Otherwise they would fail, and need a full copy.
 pub(crate) const PERMISSIVE: [&str; 2] = ["innodb_strict_mode=OFF", "system_versioning_alter_history=KEEP"];
 
 impl Config<'_> {
@@ -88,6 +88,8 @@ impl Config<'_> {
         let provider = [
             // A Primary component is bootstrapped only with the operator's permission, never from a saved view.
             "pc.recovery=no".to_owned(),
+            // One success wins a vote: a client may have seen it.
+            "gcs.vote_policy=1".to_owned(),
             format!("pc.wait_prim_timeout={WAIT_FOR_PRIMARY}"),
             format!("evs.join_retrans_period={ROUND}"),
             format!("evs.inactive_check_period={ROUND}"),
@@ -129,7 +131,7 @@ impl Config<'_> {
              wsrep_ignore_apply_errors = {IGNORED_ERRORS}\n\
              {permissive}\n\
              wsrep_mode = {MODE}\n\
-             wsrep_provider = {PROVIDER}\n\
+             wsrep_provider = {library}\n\
              wsrep_provider_options = \"{provider}\"\n\
              wsrep_cluster_name = \"{cluster_name}\"\n\
              wsrep_node_name = {node_name}\n\
@@ -139,6 +141,7 @@ impl Config<'_> {
              wsrep_sst_auth = \"{SST_USER}:\"\n\
              wsrep_sst_receive_address = {host}:{transfer_port}\n",
             permissive = PERMISSIVE.join("\n"),
+            library = super::provider::path(run).display(),
             data = data.display(),
             run = run.display(),
             files = self.files().display(),
@@ -194,7 +197,6 @@ pub fn transfer_port(now: SystemTime) -> u16 {
 pub const SOCKET: &str = "mysqld.sock";
 /// The operating system user that the server runs as. `unix_socket` authenticates it without a password.
 pub const SST_USER: &str = "mysql";
-const PROVIDER: &str = "/usr/lib/galera/libgalera_smm.so";
 
 /// Formats an address for use before `:PORT`.
 pub fn host(address: IpAddr) -> String {
@@ -266,8 +268,13 @@ mod tests {
             assert!(text.contains(line), "{line} in {text}");
         }
         let options = text.lines().find(|line| line.starts_with("wsrep_provider_options")).unwrap();
-        for option in ["pc.recovery=no", "gcache.size=134217728", "gcache.recover=yes", "tcp://0.0.0.0:4567"]
-        {
+        for option in [
+            "pc.recovery=no",
+            "gcs.vote_policy=1",
+            "gcache.size=134217728",
+            "gcache.recover=yes",
+            "tcp://0.0.0.0:4567",
+        ] {
             assert!(options.contains(option), "{option} in {options}");
         }
     }

@@ -135,6 +135,7 @@ impl Tail {
             log.catch_up = log.catch_up.after(text);
             log.node = node(text).or(log.node);
         }
+        log.votes.read_result(&line);
         if log.lines.len() == LINES_MAX {
             log.lines.pop_front();
         }

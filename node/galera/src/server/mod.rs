@@ -7,6 +7,7 @@ pub mod installed;
 mod logs;
 pub mod notified;
 mod process;
+pub(crate) mod provider;
 mod recovery;
 pub mod scripts;
 pub mod sql;

@@ -128,7 +128,7 @@ impl Sql {
     pub async fn disconnect_idle(&self, idle: Duration, from: Option<&[IpAddr]>) -> Result<usize, SqlError> {
         let mut connection = self.connect().await?;
         let clients = format!(
-            "SELECT ID, QUERY_ID, HOST, COMMAND = 'Sleep' AND TIME_MS >= {} FROM information_schema.PROCESSLIST \
+            "SELECT ID, QUERY_ID, HOST, {IS_IDLE} AND TIME_MS >= {} FROM information_schema.PROCESSLIST \
              WHERE {OF_CLIENTS}",
             idle.as_millis()
         );
@@ -157,7 +157,7 @@ impl Sql {
         let mut connection = self.connect().await?;
         // Outside of a Primary component the server rejects KILL without this.
         within(QUICK, connection.query_drop("SET SESSION wsrep_dirty_reads = ON")).await?;
-        within(ROUND, connection.query_drop(kill_all_clients())).await?;
+        within(ROUND, connection.query_drop(kill_where(OF_CLIENTS))).await?;
         disconnect(connection).await;
         Ok(())
     }
@@ -252,6 +252,8 @@ fn address(host: &str) -> Option<IpAddr> {
 
 /// Clients connect over TCP. Appliers and the manager do not.
 const OF_CLIENTS: &str = "USER <> 'system user' AND HOST <> 'localhost' AND HOST <> ''";
+/// A consumer of the binary log can continue from any point.
+const IS_IDLE: &str = "COMMAND IN ('Sleep', 'Binlog Dump')";
 const TABLES_NOT_REPLICATED: &str = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES \
      WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' \
      AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY 1 LIMIT 8";
@@ -262,10 +264,10 @@ const DEADLOCKED: &str = "WITH waiting AS (SELECT * FROM information_schema.PROC
 const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX";
 
 /// A single statement, because each one waits for its turn on a busy server.
-fn kill_all_clients() -> String {
+pub(crate) fn kill_where(condition: &str) -> String {
     format!(
         "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR {NO_SUCH_THREAD} BEGIN END; \
-         FOR client IN (SELECT ID FROM information_schema.PROCESSLIST WHERE {OF_CLIENTS}) \
+         FOR client IN (SELECT ID FROM information_schema.PROCESSLIST WHERE {condition}) \
          DO KILL CONNECTION client.ID; END FOR; END"
     )
 }
@@ -273,7 +275,7 @@ fn kill_all_clients() -> String {
 fn kill_if_idle(id: u64, last: u64) -> String {
     format!(
         "BEGIN NOT ATOMIC IF EXISTS (SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {id} \
-         AND COMMAND = 'Sleep' AND QUERY_ID = {last}) THEN KILL CONNECTION {id}; END IF; END"
+         AND {IS_IDLE} AND QUERY_ID = {last}) THEN KILL CONNECTION {id}; END IF; END"
     )
 }
 

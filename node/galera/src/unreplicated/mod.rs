@@ -1,6 +1,7 @@
 //! State that Galera does not keep equal on all members. The members ask each other for it.
 
 pub(crate) mod events;
+pub(crate) mod gap;
 pub(crate) mod sequences;
 pub(crate) mod votes;
 
@@ -18,6 +19,7 @@ use crate::Options;
 use crate::error::chain;
 use crate::manager::Published;
 use crate::peers::requests::{Failure, PeerClient};
+use crate::schema::privileges::Revocations;
 use crate::server::sql::Sql;
 use crate::volume::Volume;
 
@@ -35,14 +37,17 @@ const SEQUENCES_PAUSE_MAX: Duration = Duration::from_mins(1);
 pub(crate) struct Unreplicated {
     pub(crate) options: Arc<Options>,
     pub(crate) sql: Sql,
+    pub(crate) volume: Arc<Volume>,
     pub(crate) client: PeerClient,
     pub(crate) published: watch::Receiver<Arc<Published>>,
 }
 
 impl Unreplicated {
-    pub(crate) fn router(&self, volume: Arc<Volume>) -> Router {
+    pub(crate) fn router(&self) -> Router {
         let (sql, own) = (self.sql.clone(), self.clone());
+        let (volume, for_gap) = (Arc::clone(&self.volume), Arc::clone(&self.volume));
         let routes = Router::new()
+            .route(gap::PATH, get(|| async move { answer(gap::required(&for_gap)) }))
             .route(events::PATH, get(|| async move { answer(events::read(&sql).await) }))
             .route(sequences::PATH, get(|| async move { answer(own.own_reservations().await) }))
             .route(votes::PATH, get(|| async move { answer(votes::last_skipped(&volume)) }));
@@ -51,7 +56,13 @@ impl Unreplicated {
 
     /// Never ends.
     pub(crate) async fn run(self) {
-        tokio::join!(self.keep_events(), self.keep_sequences(), self.keep_voting());
+        tokio::join!(
+            self.keep_events(),
+            self.keep_sequences(),
+            self.keep_voting(),
+            self.keep_gaps(),
+            self.keep_sessions()
+        );
     }
 
     /// The writer assigns events all the time, and each member once before it starts its scheduler.
@@ -88,6 +99,23 @@ impl Unreplicated {
             {
                 voting = run;
             }
+        }
+    }
+
+    async fn keep_gaps(&self) {
+        let mut warning = Warning::default();
+        loop {
+            self.next_tick().await;
+            warning.is_ok("make a gap in the archive", self.make_required_gap().await);
+        }
+    }
+
+    async fn keep_sessions(&self) {
+        let (mut revocations, mut warning) = (Revocations::from_now(), Warning::default());
+        loop {
+            self.next_tick().await;
+            let done = revocations.disconnect_users(&self.sql).await;
+            warning.is_ok("check the privileges of sessions", done.map_err(Failure::from));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Galera's votes on statements that fail. Members whose result differs from the majority's leave, and get a full copy.
+//! Galera's votes on statements that fail. If one member has succeeded, those that have failed leave and get a full copy.
 //!
 //! If a statement fails on all members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
 //! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too.
@@ -17,37 +17,58 @@ pub(super) const PATH: &str = "/votes";
 const FILE: &str = "skipped.json";
 /// A member that does not answer must not delay a start. The others know the same votes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Errors of statements that have changed nothing: an object exists or is missing, or the rows do not fit.
-const WITHOUT_EFFECT: [u16; 20] = [
+/// Errors of statements that have changed nothing: an object exists or is missing, the rows do not fit, or
+/// access is denied.
+const WITHOUT_EFFECT: [u16; 24] = [
     1007, 1008, 1050, 1054, 1060, 1061, 1062, 1068, 1072, 1091, 1146, 1265, 1304, 1305, 1359, 1360, 1406,
-    1452, 1537, 1539,
+    1452, 1537, 1539, 1044, 1227, 1370, 1698,
 ];
-/// Errors of rows that cannot be applied: a missing row, a duplicate key, and foreign keys.
-const OTHER_ROWS: [u16; 4] = [1032, 1062, 1451, 1452];
+/// Errors that only a client's session gets, never a replay: `LOCK TABLES`, `KILL` and `max_statement_time`.
+const OF_SESSION: [u16; 4] = [1099, 1100, 1317, 1969];
+/// The last line of the message with the result of a vote, if success has won.
+const SUCCESS_WINS: &str = "Winner: 0000000000000000";
 
 /// What the votes in a server's log mean.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Votes {
     /// The last statement that failed, and may have had an effect.
     pub(crate) skipped: Option<Position>,
-    /// The last transaction that a member could not apply, because it had other rows.
-    pub(crate) other_rows: Option<Position>,
+    /// The last failure, if a replay could repeat it.
+    failed: Option<Position>,
+    /// The last such failure of a change that the cluster has kept.
+    pub(crate) split: Option<Position>,
 }
 
 impl Votes {
     /// Reads `Member 1(NAME) initiates vote on UUID:SEQNO,HASH: MESSAGE, Error_code: 1032;`. DDL has no message.
     pub(crate) fn read(&mut self, text: &str) -> Option<()> {
+        if let Some(late) =
+            text.strip_prefix("Outdated vote ").filter(|vote| !vote.starts_with("0000000000000000"))
+        {
+            // A member that had fallen behind has failed where the others had succeeded.
+            self.split = Some(late.split_once(" for ")?.1.parse().ok()?);
+        }
         let (position, rest) =
             text.strip_prefix("Member ")?.split_once(" initiates vote on ")?.1.split_once(',')?;
         let (position, mut parts) = (position.parse().ok()?, rest.split_once(':')?.1.split("Error_code:"));
         let has_message = !parts.next()?.trim().is_empty();
         let codes: Vec<u16> = parts.filter_map(|part| part.split(';').next()?.trim().parse().ok()).collect();
-        if has_message && codes.iter().any(|code| OTHER_ROWS.contains(code)) {
-            self.other_rows = Some(position);
+        let is_of_session = codes.iter().any(|code| OF_SESSION.contains(code));
+        self.failed = Some(position).filter(|_| !is_of_session || self.failed == Some(position));
+        if has_message && !codes.is_empty() {
+            // Rows have always succeeded on their own member.
+            self.split = Some(position);
         } else if codes.is_empty() || codes.iter().any(|code| !WITHOUT_EFFECT.contains(code)) {
             self.skipped = Some(position);
         }
         Some(())
+    }
+
+    /// Reads any line. A client can forge a success, which causes only an unneeded backup.
+    pub(crate) fn read_result(&mut self, line: &str) {
+        if line == SUCCESS_WINS {
+            self.split = self.failed.or(self.split);
+        }
     }
 }
 
@@ -109,7 +130,7 @@ mod tests {
                 uuid::Uuid::max()
             ));
             assert_eq!(
-                (votes.skipped.is_some(), votes.other_rows.is_some()),
+                (votes.skipped.is_some(), votes.split.is_some()),
                 (is_skipped, has_other_rows),
                 "{error}"
             );

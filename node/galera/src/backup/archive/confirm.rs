@@ -1,39 +1,45 @@
-//! Proves that the cluster keeps the DDL in this member's log.
+//! Proves that the other members could apply all that this member has.
 //!
-//! A member on which DDL succeeds does not wait for the others. If the statement fails on most of them, they expel that
-//! member later. Until then, its log has changes that the cluster never had.
+//! A member on which a change succeeds does not wait for the others. If it fails there, they vote later.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quartet_backup::Error;
+use quartet_client::galera::{MemberState, PeerReport};
 use tokio::time::sleep;
 
-use super::{TICK, TIMEOUT, point};
-use crate::backup::failed;
-use crate::server::sql::{disconnect, within};
+use crate::peers::requests::Failure;
 use crate::server::status::{QUERY, Status};
 use crate::unreplicated::Unreplicated;
 
-/// Once a majority has applied all that this member has, every vote on it is decided. A member that can write after
-/// that has lost none.
-pub(super) async fn confirm(members: &Unreplicated) -> Result<(), Error> {
-    let unconfirmed = || Error::new("the other members have not confirmed the last DDL statement");
-    let mut connection = members.sql.connect().await.map_err(|error| failed(&error))?;
-    let rows = within(TIMEOUT, connection.query::<(String, String), _>(QUERY)).await;
-    disconnect(connection).await;
-    let (status, start) = (Status::new(rows.map_err(|error| failed(&error))?), Instant::now());
-    let (own, size) = status.position().zip(status.group_size()).ok_or_else(unconfirmed)?;
-    let has_majority = || {
-        let positions = members.client.peers.now().into_iter().filter_map(|peer| peer.primary()?.position);
-        2 * (1 + positions.filter(|other| other.cluster == own.cluster && other.seqno >= own.seqno).count())
-            > size
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits until each member of the group has applied everything, or has left. It does not wait for joiners and donors,
+/// which can be hours behind.
+pub(super) async fn confirm(members: &Unreplicated, connection: &mut Conn) -> Result<(), Failure> {
+    let own = status(connection).await?.position().ok_or("the server has no position")?;
+    let is_done = |peer: &PeerReport| {
+        matches!(peer.state, MemberState::Joining | MemberState::Donor)
+            || peer.primary
+                && peer.position.is_some_and(|it| it.cluster == own.cluster && it.seqno >= own.seqno)
     };
-    while !has_majority() {
-        if start.elapsed() > TIMEOUT {
-            return Err(unconfirmed());
+    loop {
+        let (group, peers) = (status(connection).await?, members.client.peers.now());
+        let is_member = |address| group.members().any(|member| Some(member) == address);
+        let done =
+            peers.iter().filter(|peer| is_member(peer.address) && peer.report.as_ref().is_some_and(is_done));
+        if group.group_size().is_some_and(|size| size <= 1 + done.count()) {
+            break;
         }
-        sleep(TICK).await;
+        sleep(POLL_INTERVAL).await;
     }
-    point::test_write(&members.sql).await.map_err(|error| failed(&error))
+    // The manager records the votes in the server's log each time before it publishes.
+    let (mut published, after) = (members.published.clone(), Instant::now() + POLL_INTERVAL);
+    published.wait_for(|published| published.at > after).await.map(drop)?;
+    if members.is_gap_required().await? { Err("a change has failed on a member".into()) } else { Ok(()) }
+}
+
+async fn status(connection: &mut Conn) -> mysql_async::Result<Status> {
+    connection.query::<(String, String), _>(QUERY).await.map(Status::new)
 }

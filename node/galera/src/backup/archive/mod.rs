@@ -32,10 +32,10 @@ pub(super) use store::Store;
 
 use super::failed;
 use super::pump::CHUNK_BYTES;
+use crate::streams;
 use crate::unreplicated::Unreplicated;
 use crate::volume::Volume;
 use chain::Chain;
-use confirm::confirm;
 use logs::Span;
 use scan::{Piece, Scanner};
 use store::Listing;
@@ -55,6 +55,8 @@ const VOLUME_DIVISOR: u64 = 4;
 pub(crate) struct Archiver {
     members: Unreplicated,
     interval: Duration,
+    /// How long logs are kept for consumers.
+    retention: Duration,
     volume: Arc<Volume>,
     state: Mutex<State>,
     /// A running backup holds this lock, so that the logs after its end are kept.
@@ -66,7 +68,7 @@ struct State {
     /// Pieces that are not known to be in the bucket, with the time at which they were found.
     pending: VecDeque<(Span, Piece, Instant)>,
     needs_point: bool,
-    /// The logs have used half of their room.
+    /// Logs that are not archived have used half of their room.
     is_urgent: bool,
     error: Option<String>,
     /// The writer's report, and the time of its last progress. None on other members.
@@ -75,11 +77,13 @@ struct State {
 
 impl Archiver {
     /// None if the archive is turned off.
-    pub(crate) fn new(members: Unreplicated, volume: Arc<Volume>) -> Option<Arc<Self>> {
+    pub(crate) fn new(members: Unreplicated) -> Option<Arc<Self>> {
+        let default = if streams::are_on(&members.options) { streams::RETENTION } else { Duration::ZERO };
         Some(Arc::new(Self {
+            retention: logs::retention(&members.options.server_config).unwrap_or(default),
             interval: members.options.restore_point_interval?,
+            volume: Arc::clone(&members.volume),
             members,
-            volume,
             state: Mutex::default(),
             backup: tokio::sync::Mutex::default(),
         }))
@@ -111,20 +115,26 @@ impl Archiver {
         let span = logs::span(&self.volume).ok_or_else(lost)?;
         let (mut scanner, began) = (Scanner::after(end, series), Instant::now());
         let piece = loop {
-            let made = point::make(&self.members.sql).await;
+            let made = self.make_point().await;
             let pieces = self.scan(span, &mut scanner).await.map_err(|error| failed(&error))?;
             if let Some(piece) = pieces.into_iter().next() {
                 break Some(piece).filter(|piece| piece.start == end).ok_or_else(lost)?;
             }
             if began.elapsed() > TIMEOUT {
-                return Err(made.map_or_else(|error| failed(&error), |()| lost()));
+                return Err(made.err().unwrap_or_else(lost));
             }
             sleep(TICK).await;
         };
-        confirm(&self.members).await?;
         let (to, from) = duplex(CHUNK_BYTES);
         tokio::try_join!(self.copy(span, &piece, to), backup.part(PART, from))?;
         Ok(piece.to)
+    }
+
+    async fn make_point(&self) -> Result<(), Error> {
+        let made = point::make(&self.members).await;
+        made.map_err(|error| {
+            Error::new(format!("cannot make a restore point: {}", crate::error::chain(&*error)))
+        })
     }
 
     async fn make_points(&self) {
@@ -140,9 +150,9 @@ impl Archiver {
             self.state().report.get_or_insert_with(|| (Archive::default(), Instant::now()));
             let pause = if self.state().needs_point { self.interval } else { IDLE_INTERVAL };
             if last.is_none_or(|last| last.elapsed() >= pause) {
-                match point::make(&self.members.sql).await {
+                match self.make_point().await {
                     Ok(()) => last = Some(Instant::now()),
-                    Err(error) => self.record_error(&Error::caused("cannot make a restore point", &error)),
+                    Err(error) => self.record_error(&error),
                 }
             }
         }
@@ -176,30 +186,51 @@ impl Archiver {
 
     async fn scan(&self, span: Span, scanner: &mut Scanner) -> io::Result<Vec<Piece>> {
         let (mut owned, data) = (std::mem::take(scanner), self.volume.data().to_owned());
-        let read = move || owned.scan(&data, &logs::files(&data, span)?).map(|pieces| (owned, pieces));
+        let read = move || {
+            owned.scan(&span.stem.within(&data), &logs::files(&data, span)?).map(|pieces| (owned, pieces))
+        };
         let (owned, pieces) = tokio::task::spawn_blocking(read).await??;
         *scanner = owned;
         Ok(pieces)
     }
 
-    /// Removes the logs that are archived. Other logs are removed only if they would fill the volume.
+    /// Removes the logs that are archived and have expired. Other logs are removed only if they would fill the volume.
     async fn purge(&self, span: Span, needed: u32) -> io::Result<()> {
         let (files, room) = (logs::files(self.volume.data(), span)?, self.volume.room()?);
         let Some(&(oldest, _)) = files.first() else { return Ok(()) };
+        let is_recent = |file: &u32| {
+            let written =
+                self.volume.data().join(span.stem.name(*file)).metadata().and_then(|it| it.modified());
+            written.is_ok_and(|written| written.elapsed().unwrap_or_default() < self.retention)
+        };
+        let retained = files.iter().map(|(file, _)| *file).find(is_recent).unwrap_or(u32::MAX);
         let kept = {
             let mut state = self.state();
             state.pending.retain(|(_, piece, _)| piece.start.file >= oldest);
-            state.is_urgent = files.iter().map(|(_, bytes)| bytes).sum::<u64>() > room.1 / VOLUME_DIVISOR / 2;
             let needed = state.pending.front().map_or(needed, |(_, piece, _)| piece.start.file);
-            oldest_kept(&files, if self.backup.try_lock().is_ok() { needed } else { oldest }, room)
+            let unsent = files.iter().filter(|(file, _)| *file >= needed);
+            state.is_urgent = unsent.map(|(_, bytes)| bytes).sum::<u64>() > room.1 / VOLUME_DIVISOR / 2;
+            oldest_kept(
+                &files,
+                if self.backup.try_lock().is_ok() { needed.min(retained) } else { oldest },
+                room,
+            )
         };
         let Some(kept) =
             kept.filter(|kept| *kept > oldest && self.members.published.borrow().status.is_some())
         else {
             return Ok(());
         };
-        let purge = format!("PURGE BINARY LOGS TO '{}'", logs::name(kept));
-        self.members.sql.execute(TIMEOUT, &purge).await.map_err(io::Error::other)
+        let purge = format!("PURGE BINARY LOGS TO '{}'", span.stem.name(kept));
+        self.members.sql.execute(TIMEOUT, &purge).await.map_err(io::Error::other)?;
+        // The server keeps a log that a consumer reads, and all later ones.
+        if oldest_kept(&files, oldest, room) > Some(oldest + 1)
+            && self.volume.data().join(span.stem.name(oldest)).try_exists()?
+        {
+            streams::disconnect_consumers(&self.members.sql).await.map_err(io::Error::other)?;
+            self.members.sql.execute(TIMEOUT, &purge).await.map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     async fn send_pieces(&self) {
@@ -225,7 +256,7 @@ impl Archiver {
         // The writer sends a single new piece without a listing: no other member has sent it yet.
         let (must_list, mut listed, mut stored) = (!is_writer || due.len() > 1, None, Listing::default());
         let (mut listed_at, mut sent) = (Instant::now(), None);
-        let (mut is_confirmed, mut reserved) = (false, Vec::new());
+        let mut reserved = Vec::new();
         // Each member waits for a different time, so that they do not all send the same piece.
         let takeover_delay = self.interval * (2 + u32::from(self.members.options.ordinal));
         for (span, piece) in due {
@@ -239,9 +270,6 @@ impl Archiver {
                 if !is_writer && stored.is_being_sent(piece.from, sent, takeover_delay) {
                     sleep(self.interval).await;
                     break;
-                }
-                if piece.has_ddl && !std::mem::replace(&mut is_confirmed, true) {
-                    confirm(&self.members).await?;
                 }
                 if sent.replace(piece.from).is_none() {
                     reserved = self.members.all_reservations().await;
@@ -283,7 +311,7 @@ impl Archiver {
 
     /// After an error, the reader of `to` must not go on: it would store an incomplete piece.
     async fn copy(&self, span: Span, piece: &Piece, mut to: DuplexStream) -> Result<(), Error> {
-        let copied = piece.copy(self.volume.data(), &mut to).await;
+        let copied = piece.copy(&span.stem.within(self.volume.data()), &mut to).await;
         copied.map_err(|error| Error::caused("cannot read the binary log", &error))?;
         if logs::span(&self.volume) == Some(span) {
             Ok(())

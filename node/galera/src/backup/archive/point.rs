@@ -1,5 +1,6 @@
 //! A restore point is two updates of one row. The first is the *cut*: a negative number, at which a replay stops. The
-//! second gives it a time after its commit, so that a point never contains a transaction of a later time.
+//! second gives it a time after its commit, so that a point never contains a transaction of a later time. It is
+//! written only when the other members have applied the cut.
 
 use std::time::Duration;
 
@@ -8,7 +9,11 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use serde::{Deserialize, Serialize};
 
+use super::TIMEOUT;
+use super::confirm::confirm;
+use crate::peers::requests::Failure;
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
+use crate::unreplicated::Unreplicated;
 
 pub(super) const READ: &str = "SELECT microseconds FROM quartet.points WHERE id = 1";
 const CREATE: [&str; 3] = [
@@ -19,13 +24,6 @@ const CREATE: [&str; 3] = [
 
 /// DDL that no release archives, because `IGNORE` can give other rows in a replay.
 const GAP: &str = "ALTER IGNORE TABLE IF EXISTS quartet.points COMMENT ''";
-/// A transaction that is replicated, and leaves the table as it was.
-const TEST_WRITE: [&str; 4] = [
-    "BEGIN",
-    "INSERT INTO quartet.points VALUES (2, 0)",
-    "DELETE FROM quartet.points WHERE id = 2",
-    "COMMIT",
-];
 
 /// DDL holds up all commits. After a timeout, the statement would still wait in the server.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(30);
@@ -39,11 +37,15 @@ pub(crate) struct Point {
 }
 
 /// Makes a restore point, unless another member makes one at the same time.
-pub(super) async fn make(sql: &Sql) -> Result<(), SqlError> {
-    let mut connection = sql.connect().await?;
-    let made = within(WRITE_TIMEOUT, write(&mut connection)).await;
+pub(super) async fn make(members: &Unreplicated) -> Result<(), Failure> {
+    let mut connection = members.sql.connect().await?;
+    let cut = within(WRITE_TIMEOUT, write_cut(&mut connection)).await?;
+    let time = Timestamp::now().as_microsecond().max(cut);
+    let confirmed = tokio::time::timeout(TIMEOUT, confirm(members, &mut connection)).await;
+    confirmed.map_err(|_| "another member has not applied the last changes")??;
+    within(WRITE_TIMEOUT, connection.query_drop(update(-cut, time))).await?;
     disconnect(connection).await;
-    made
+    Ok(())
 }
 
 /// Makes a gap in the archive, so that later times are restored only from a new backup.
@@ -51,17 +53,7 @@ pub(crate) async fn make_gap(sql: &Sql) -> Result<(), SqlError> {
     sql.execute(WRITE_TIMEOUT, GAP).await
 }
 
-/// Fails if this member has lost a vote.
-pub(super) async fn test_write(sql: &Sql) -> Result<(), SqlError> {
-    let mut connection = sql.connect().await?;
-    for statement in TEST_WRITE {
-        within(WRITE_TIMEOUT, connection.query_drop(statement)).await?;
-    }
-    disconnect(connection).await;
-    Ok(())
-}
-
-async fn write(connection: &mut Conn) -> Result<(), Error> {
+async fn write_cut(connection: &mut Conn) -> Result<i64, Error> {
     let old = match connection.query_first::<i64, _>(READ).await {
         Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => None,
         read => read?,
@@ -71,11 +63,12 @@ async fn write(connection: &mut Conn) -> Result<(), Error> {
             connection.query_drop(statement).await?;
         }
     }
-    let update = |old, new| {
-        format!("UPDATE quartet.points SET microseconds = {new} WHERE id = 1 AND microseconds = {old}")
-    };
     let old = old.unwrap_or(0);
     let cut = Timestamp::now().as_microsecond().max(old.saturating_abs().saturating_add(1));
     connection.query_drop(update(old, -cut)).await?;
-    connection.query_drop(update(-cut, Timestamp::now().as_microsecond().max(cut))).await
+    Ok(cut)
+}
+
+fn update(old: i64, new: i64) -> String {
+    format!("UPDATE quartet.points SET microseconds = {new} WHERE id = 1 AND microseconds = {old}")
 }

@@ -25,8 +25,6 @@ pub(super) struct Piece {
     pub(super) to: Point,
     pub(super) start: LogPosition,
     pub(super) end: LogPosition,
-    /// The piece may contain DDL.
-    pub(super) has_ddl: bool,
 }
 
 /// Reads the logs in order. No piece contains a part of them that is damaged, incomplete or unrepeatable.
@@ -41,8 +39,6 @@ pub(super) struct Scanner {
     last: Option<(Timestamp, LogPosition)>,
     /// Something was written after the last cut.
     is_changed: bool,
-    /// Where the last DDL statement ends.
-    last_ddl: LogPosition,
 }
 
 #[derive(Default)]
@@ -77,14 +73,14 @@ impl Scanner {
     }
 
     /// Reads the new events, and returns the pieces that they complete. Blocks. `files`: see [`logs::files`].
-    pub(super) fn scan(&mut self, data: &Path, files: &[(u32, u64)]) -> io::Result<Vec<Piece>> {
+    pub(super) fn scan(&mut self, stem: &Path, files: &[(u32, u64)]) -> io::Result<Vec<Piece>> {
         let (mut pieces, first) = (Vec::new(), self.next.file);
         let mut files = files.iter().map(|(file, _)| *file).filter(|file| *file >= first).peekable();
         while let Some(file) = files.next() {
             if file != self.next.file {
                 *self = Self::at_file(file);
             }
-            let mut events = Events::open(&logs::path(data, file), self.next.offset)?;
+            let mut events = Events::open(&logs::path(stem, file), self.next.offset)?;
             while let Some(event) = events.read()? {
                 if self.next.offset == FIRST_OFFSET && !matches!(event, Event::Format(_)) {
                     // A piece needs the format event of its file.
@@ -104,9 +100,6 @@ impl Scanner {
     }
 
     fn follow(&mut self, event: Event) -> Option<Piece> {
-        if matches!(event, Event::Statement) {
-            self.last_ddl = self.next;
-        }
         match (event, &mut self.open) {
             (Event::Format(series), _) if series != self.series => {
                 self.discard_piece();
@@ -142,14 +135,7 @@ impl Scanner {
         }
         let ((cut, end), at) = (self.cut.take()?, Timestamp::from_microsecond(value).ok()?);
         let (from, start) = self.last.replace((at, end))?;
-        let piece = Piece {
-            series: self.series.clone(),
-            from,
-            to: Point { at, cut },
-            start,
-            end,
-            has_ddl: self.last_ddl > start,
-        };
+        let piece = Piece { series: self.series.clone(), from, to: Point { at, cut }, start, end };
         (from < at && !self.series.is_empty()).then_some(piece)
     }
 
@@ -160,9 +146,9 @@ impl Scanner {
 
 impl Piece {
     /// Writes the piece's events, after the description of their format.
-    pub(super) async fn copy(&self, data: &Path, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    pub(super) async fn copy(&self, stem: &Path, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let Self { start, end, .. } = *self;
-        let mut format = Events::open(&logs::path(data, start.file), FIRST_OFFSET)?;
+        let mut format = Events::open(&logs::path(stem, start.file), FIRST_OFFSET)?;
         format.read()?;
         let range = |file| {
             (
@@ -174,7 +160,7 @@ impl Piece {
         let mut ranges = vec![(start.file, FIRST_OFFSET, Some(format.offset))];
         ranges.extend((start.file..=end.file).map(range));
         for (file, from, until) in ranges {
-            let mut file = tokio::fs::File::open(logs::path(data, file)).await?;
+            let mut file = tokio::fs::File::open(logs::path(stem, file)).await?;
             let bytes = until.unwrap_or(file.metadata().await?.len()).saturating_sub(from);
             file.seek(SeekFrom::Start(from)).await?;
             if tokio::io::copy_buf(&mut BufReader::with_capacity(256 << 10, file.take(bytes)), to).await?

@@ -30,7 +30,7 @@ fn at(second: i64) -> Timestamp {
 
 fn piece(from: i64, to: i64) -> Piece {
     let (start, to) = (LogPosition::default(), Point { at: at(to), cut: -to });
-    Piece { series: "10.11".into(), from: at(from), to, start, end: start, has_ddl: false }
+    Piece { series: "10.11".into(), from: at(from), to, start, end: start }
 }
 
 #[tokio::test]
@@ -38,6 +38,7 @@ async fn a_piece_has_exactly_the_transactions_between_its_points_whatever_happen
     let mut random = random();
     for fault in (0..4).cycle().take(60) {
         let (data, mut contents) = (tempfile::tempdir().unwrap(), vec![empty_log()]);
+        let stem = logs::Stem(Some(2)).within(data.path());
         // Transactions between a cut and its time belong to the next point.
         let writes = |point: i64| [update(b"early", point), update(b"late", -point)];
         for point in 1..=10 {
@@ -58,14 +59,14 @@ async fn a_piece_has_exactly_the_transactions_between_its_points_whatever_happen
         for (file, content) in (0..).zip(&contents).filter(|(file, _)| fault != 3 || *file as usize != hit) {
             files.push((file, 0));
             for written in [random.usize(..content.len()), content.len()] {
-                fs::write(logs::path(data.path(), file), &content[..written]).unwrap();
-                pieces.extend(scanner.scan(data.path(), &files).unwrap());
+                fs::write(logs::path(&stem, file), &content[..written]).unwrap();
+                pieces.extend(scanner.scan(&stem, &files).unwrap());
             }
         }
         assert!(fault != 0 || pieces.len() == 9, "{pieces:?}");
         for piece in pieces {
             let (mut bytes, point) = (Vec::new(), piece.to.at.as_microsecond());
-            piece.copy(data.path(), &mut bytes).await.unwrap();
+            piece.copy(&stem, &mut bytes).await.unwrap();
             assert_eq!((piece.from.as_microsecond(), piece.to.cut), (point - 1, -point));
             for (other, write) in
                 (point - 1..=point + 1).flat_map(|other| writes(other).map(|it| (other, it)))
@@ -93,7 +94,7 @@ fn logs_continue_only_after_a_start_that_has_changed_nothing_behind_them() {
         let volume = Volume::open(root.path()).unwrap();
         let data = volume.data();
         fs::write(data.join("quartet-binlog.index"), "").unwrap();
-        fs::write(logs::path(data, 1), [empty_log(), update(b"any", 1)].concat()).unwrap();
+        fs::write(data.join("quartet-binlog.000001"), [empty_log(), update(b"any", 1)].concat()).unwrap();
         logs::after_start(data, false).unwrap();
         let span = logs::span(&volume).unwrap();
         if by_earlier_release {
@@ -102,6 +103,18 @@ fn logs_continue_only_after_a_start_that_has_changed_nothing_behind_them() {
         logs::keep(data, logs::before_start(data, seqno).unwrap()).unwrap();
         logs::after_start(data, is_replaced).unwrap();
         assert_eq!(logs::span(&volume) == Some(span), continues, "{seqno:?} {is_replaced}");
+    }
+}
+
+#[test]
+fn the_last_setting_for_the_expiry_of_logs_counts() {
+    for (config, seconds) in [
+        ("max_connections = 50", None),
+        ("expire_logs_days = 9\nBinlog-Expire-Logs-Seconds='60' # a minute", Some(60)),
+        ("loose_expire_logs_days = 0.5", Some(43_200)),
+        ("binlog_expire_logs_seconds = 0", Some(u64::MAX)),
+    ] {
+        assert_eq!(logs::retention(config).map(|it| it.as_secs()), seconds, "{config}");
     }
 }
 

@@ -1,0 +1,160 @@
+//! Imports from a server that is being written to. The oracle is the source's own `CHECKSUM TABLE`.
+
+use mysql_async::prelude::Queryable;
+use quartet_client::import::{FILE, Phase, Request, Source};
+use quartet_security::Mode;
+use quartet_test_support::{PATIENCE, random, within};
+use serde_json::json;
+
+use super::member::{Cluster, Shape, Spec};
+use super::plain::Plain;
+use super::{OLD, checksums};
+
+const SETUP: &str = r"CREATE DATABASE private; CREATE TABLE private.t (id SERIAL); CREATE TABLE legacy (id INT) ENGINE=MyISAM;
+    CREATE TABLE items (id INT PRIMARY KEY, text TEXT CHARSET utf8mb4, bytes BLOB, wide DOUBLE, small FLOAT, bits BIT(9),
+        at TIMESTAMP(6) DEFAULT NOW(6));
+    CREATE TABLE `log é` (id SERIAL PRIMARY KEY, item INT REFERENCES items (id) ON DELETE CASCADE); CREATE TABLE keyless (n INT);
+    CREATE USER old@'10.%', app@localhost, copier IDENTIFIED BY 'p''\\é'; GRANT ALL ON shop.* TO old@'10.%', app@localhost;
+    CREATE DEFINER = app@localhost TRIGGER logged AFTER INSERT ON items FOR EACH ROW INSERT INTO `log é` (item) VALUES (NEW.id);
+    CREATE DEFINER = old@'10.%' VIEW seen AS SELECT id FROM items;
+    CREATE EVENT tick ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO DELETE FROM keyless;
+    INSERT INTO items (id, small) SELECT seq, 1.2345678 FROM seq_1_to_3000; GRANT SELECT ON shop.* TO copier";
+/// What the import reports, and what removes it.
+const OBSTACLES: [(&str, &str); 3] = [
+    ("legacy (MyISAM)", "DROP TABLE legacy"),
+    (
+        "SHOW VIEW, TRIGGER, EVENT, REPLICATION SLAVE, BINLOG MONITOR, SELECT on mysql.proc",
+        "GRANT SHOW VIEW, TRIGGER, EVENT ON shop.* TO copier; GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO copier; \
+         GRANT SELECT ON mysql.proc TO copier",
+    ),
+    ("`items`.`small`", "UPDATE items SET small = 0.1"),
+];
+/// `#` is a random number.
+const WRITES: [&str; 5] = [
+    "REPLACE INTO items VALUES (#, '😀\\\\\n''', RANDOM_BYTES(99), RAND(), 0.1, #, DEFAULT)",
+    "DELETE FROM items WHERE id = #",
+    "INSERT INTO keyless VALUES (#)",
+    "BEGIN; UPDATE items SET wide = RAND() WHERE id < #; INSERT INTO private.t VALUES (); COMMIT",
+    "INSERT INTO private.t VALUES ()",
+];
+const DDL: &str = "ALTER TABLE keyless ADD KEY (n); CREATE TABLE later (PRIMARY KEY (id)) SELECT id FROM items; \
+    CREATE PROCEDURE p() DO 1; CREATE USER intruder; GRANT ALL ON *.* TO intruder; GRANT ALL ON shop.* TO intruder; \
+    CREATE TABLE private.u (id INT); CREATE DATABASE more; USE private; CREATE PROCEDURE q() DO 1; USE shop";
+const TABLES: &str = "shop.items, shop.`log é`, shop.keyless, shop.later";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_is_equal_to_its_source() {
+    let mut it = Import::new(1).await;
+    for (_, remedy) in OBSTACLES {
+        it.on_source(remedy).await;
+    }
+    it.cluster.start_all().await;
+    it.reaches(Phase::Following, "set import.finish", true).await;
+    it.source.process.start();
+    Box::pin(it.finish()).await;
+    assert!(!it.cluster.log(0).contains("the replication has stopped"));
+}
+
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_names_obstacles_survives_kills_and_finds_differences() {
+    let mut it = Import::new(3).await;
+    it.cluster.start_all().await;
+    for (obstacle, remedy) in OBSTACLES {
+        it.reaches(Phase::Blocked, obstacle, false).await;
+        it.on_source(remedy).await;
+    }
+    let restart = async |cluster: &mut Cluster| {
+        cluster.kill(0);
+        cluster.start(0);
+        cluster.reaches(0, quartet_client::galera::MemberState::Synced).await;
+    };
+    it.on_source("INSERT INTO keyless SELECT seq FROM seq_1_to_50000").await;
+    for phase in [Phase::Copying, Phase::Following] {
+        it.reaches(phase, "", true).await;
+        restart(&mut it.cluster).await;
+        it.reaches(phase, "", true).await;
+        it.source.process.start();
+    }
+    it.reaches(Phase::Following, "set import.finish", true).await;
+    it.on_source("SET sql_log_bin = OFF; UPDATE items SET bits = 1 WHERE id = 2999").await;
+    it.request(true);
+    it.reaches(Phase::Failed, "differs from the source in table items", false).await;
+    it.request(false);
+    restart(&mut it.cluster).await;
+    Box::pin(it.finish()).await;
+    restart(&mut it.cluster).await;
+    it.reaches(Phase::Done, "", false).await;
+    assert_eq!(it.cluster.rows(0, "SELECT MIN(id) FROM shop.items").await, ["-1"]);
+}
+
+struct Import {
+    cluster: Cluster,
+    source: Plain,
+    random: fastrand::Rng,
+}
+
+impl Import {
+    async fn new(members: usize) -> Self {
+        let cluster =
+            Cluster::new(Shape { members, sst: "rsync", tls: Mode::Off }, &Spec { init_sql: "DO 1", ..OLD })
+                .await;
+        let it = Self { cluster, source: Plain::start(), random: random() };
+        it.source.connect().await.query_drop("CREATE DATABASE shop CHARACTER SET latin1").await.unwrap();
+        it.on_source(SETUP).await;
+        it.request(false);
+        it
+    }
+
+    async fn finish(&mut self) {
+        self.reaches(Phase::Following, "set import.finish", true).await;
+        self.on_source(DDL).await;
+        self.request(true);
+        self.reaches(Phase::Following, "until nobody writes", true).await;
+        self.reaches(Phase::Done, "", false).await;
+        let (wanted, cluster) = (checksums(&mut self.source.connect().await, TABLES).await, &self.cluster);
+        for member in 0..cluster.addresses.len() {
+            let objects = "SELECT BINARY name FROM mysql.event UNION SELECT name FROM mysql.proc WHERE db NOT IN ('sys', 'mysql') \
+                UNION SELECT User FROM mysql.user WHERE User IN ('intruder', 'copier')";
+            assert_eq!(cluster.rows(member, objects).await, ["tick", "p"]);
+            assert_eq!(checksums(&mut cluster.connect_as_manager(member).await, TABLES).await, wanted);
+        }
+        let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
+        client.query_drop("INSERT INTO items (id) VALUES (-1); CALL p()").await.unwrap();
+        assert_eq!(cluster.rows(0, "SELECT MIN(id) FROM shop.seen").await, ["-1"]);
+        assert!(!cluster.data(0).join("master.info").exists());
+    }
+
+    fn request(&self, finish: bool) {
+        let uri = format!("mysql://copier:p'%5C%C3%A9@127.0.0.1:{}", self.source.port);
+        let source = Source::parse(&uri, Some(&self.source.ca), &["mysql"], 0).unwrap();
+        let request =
+            Request { id: "one".into(), source, database: "shop".into(), finish, ..Request::default() };
+        self.cluster.write(FILE, &json!(request).to_string());
+    }
+
+    async fn on_source(&self, statements: &str) {
+        let mut connection = self.source.connect().await;
+        connection.query_drop(format!("SET NAMES utf8mb4; USE shop; {statements}")).await.unwrap();
+        connection.disconnect().await.unwrap();
+    }
+
+    /// With `writes`, the source is written to meanwhile. None of these writes may fail.
+    async fn reaches(&mut self, phase: Phase, text: &str, writes: bool) {
+        let mut last = None;
+        let look = async || {
+            if writes {
+                let write = self.random.choice(WRITES)?.replace('#', &self.random.u8(..).to_string());
+                self.on_source(&write).await;
+            }
+            last = self.cluster.admin(0).import().await.ok()?;
+            last.clone()
+                .filter(|it| it.phase == Phase::Failed || it.phase == phase && it.message.contains(text))
+        };
+        let found = within(2 * PATIENCE, look).await;
+        assert!(
+            found.is_some_and(|it| it.phase == phase && it.message.contains(text)),
+            "not {phase:?}, {text:?}: {last:?}"
+        );
+    }
+}

@@ -1,0 +1,151 @@
+//! Real consumers of the binary log change their member. They get every row, or an error.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
+use quartet_client::galera::Privileges;
+use quartet_security::Mode;
+use quartet_test_support::installed::{installed, run, tests_folder};
+use quartet_test_support::{PATIENCE, Process, random, until, within};
+
+use super::OLD;
+use super::member::{Cluster, Shape, Spec};
+use super::plain::Plain;
+
+const TABLE: &str = "CREATE TABLE shop.t (id INT PRIMARY KEY)";
+const SPEC: Spec = Spec { init_sql: TABLE, users: &["app", "cdc"], ..OLD };
+const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_continues_on_any_member_or_gets_an_error() {
+    let (mut random, outside) = (random(), Plain::start());
+    let shape =
+        Shape { members: 3, sst: if random.bool() { "rsync" } else { "mariabackup" }, tls: Mode::Off };
+    let mut cluster = Cluster::new(shape, &SPEC).await;
+    // The members begin with logs whose GTIDs differ.
+    cluster.archives = true;
+    cluster.start_all().await;
+    cluster.config = Privileges::REPLICATION_CONFIG;
+    for member in (0..3).rev() {
+        cluster.kill(member);
+        cluster.start(member);
+        cluster.settle().await;
+    }
+    cluster.limit_users(&[("cdc", false, true)]).await;
+    let (mut replica, start) =
+        (outside.connect().await, cluster.rows(1, "SELECT @@gtid_binlog_pos").await.concat());
+    let setup = format!(
+        "CREATE DATABASE shop; {TABLE}; SET GLOBAL server_id = 9; SET GLOBAL replicate_wild_do_table = 'shop.%'; \
+         SET GLOBAL gtid_slave_pos = '{start}'"
+    );
+    replica.query_drop(setup).await.unwrap();
+    let (mut rows, by_gtid) = (0, "MASTER_USE_GTID = slave_pos");
+    for step in 0..9 {
+        if step == 2 {
+            // An IST leaves out failed statements, which the others have counted.
+            cluster.kill(2);
+            cluster.connect_as_manager(0).await.query_drop(TABLE).await.unwrap_err();
+            insert(&cluster, 0, &mut rows).await;
+            cluster.start(2);
+            cluster.settle().await;
+        }
+        insert(&cluster, random.usize(..3), &mut rows).await;
+        assert_eq!(follow(&mut replica, &cluster, step % 3, by_gtid, rows).await, Ok(()));
+    }
+
+    // After a full copy, the member has no log of the rows that the replica lacks.
+    insert(&cluster, 0, &mut rows).await;
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).unwrap();
+    cluster.start(1);
+    cluster.settle().await;
+    insert(&cluster, 1, &mut rows).await;
+    assert_eq!(follow(&mut replica, &cluster, 1, by_gtid, rows).await, Err(1236));
+    for member in [2, 1] {
+        assert_eq!(follow(&mut replica, &cluster, member, by_gtid, rows).await, Ok(()));
+        insert(&cluster, member, &mut rows).await;
+    }
+    let logs: Vec<(String, u64)> =
+        cluster.connect_as_manager(0).await.query("SHOW BINARY LOGS").await.unwrap();
+    let by_file = format!("MASTER_USE_GTID = no, MASTER_LOG_FILE = '{}', MASTER_LOG_POS = 4", logs[0].0);
+    assert_eq!(follow(&mut replica, &cluster, 2, &by_file, rows).await, Err(1236));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn debezium_continues_on_another_member() {
+    let folder = tests_folder("galera/debezium");
+    let jars = installed(&folder.join("pom.xml"), |list, into| {
+        std::fs::copy(list, into.join("pom.xml")).unwrap();
+        run(Command::new("mvn").args(["--batch-mode", MAVEN_COPY, "-DoutputDirectory=."]).current_dir(into));
+    });
+    let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    cluster.config = Privileges::REPLICATION_CONFIG;
+    cluster.start_all().await;
+    cluster.limit_users(&[("cdc", false, true)]).await;
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-cp"])
+        .arg(jars.join("*"))
+        .arg(folder.join("Consumer.java"))
+        .current_dir(cluster.folder());
+    let (mut consumer, mut rows) = (Process::logged(java, cluster.folder().join("debezium.log")), 0);
+    for member in [0, 1, 0] {
+        insert(&cluster, 0, &mut rows).await;
+        cluster.rows(member, "FLUSH LOCAL BINARY LOGS").await;
+        consumer.command.env("MEMBER", cluster.addresses[member].to_string());
+        consumer.start();
+        for _ in 0..3 {
+            insert(&cluster, 1, &mut rows).await;
+            let look = async || {
+                assert!(consumer.runs(), "{}", consumer.output());
+                let seen: BTreeSet<u32> = consumer
+                    .output()
+                    .lines()
+                    .filter_map(|line| line.split_once("row ")?.1.parse().ok())
+                    .collect();
+                seen.into_iter().eq(0..rows).then_some(())
+            };
+            within(5 * PATIENCE, look).await.expect("rows are missing");
+        }
+        consumer.kill();
+    }
+    assert_eq!(consumer.output().matches("r row 0\n").count(), 1, "only the first start reads the table");
+}
+
+async fn insert(cluster: &Cluster, member: usize, rows: &mut u32) {
+    for id in *rows..*rows + 5 {
+        cluster.rows(member, &format!("INSERT INTO shop.t VALUES ({id})")).await;
+    }
+    *rows += 5;
+}
+
+/// Waits for the last row, and stops the replica. Returns the member's error.
+async fn follow(
+    replica: &mut Conn,
+    cluster: &Cluster,
+    member: usize,
+    from: &str,
+    rows: u32,
+) -> Result<(), u16> {
+    cluster.rows(member, "SELECT COUNT(*) FROM shop.t").await;
+    let (host, password) = (cluster.addresses[member], SPEC.password);
+    let change = format!(
+        "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_USER = 'cdc', MASTER_PASSWORD = '{password}', {from}; START SLAVE"
+    );
+    replica.query_drop(change).await.unwrap();
+    let look = async || {
+        let status: Row = replica.query_first("SHOW SLAVE STATUS").await.unwrap()?;
+        assert_eq!(status.get::<String, _>("Last_SQL_Error")?, "");
+        let (count, end): (u32, u32) =
+            replica.query_first("SELECT COUNT(*), IFNULL(MAX(id) + 1, 0) FROM shop.t").await.unwrap()?;
+        assert_eq!(count, end, "rows are missing");
+        match status.get::<String, _>("Slave_IO_Running")?.as_str() {
+            "No" => status.get::<u16, _>("Last_IO_Errno").map(Err),
+            _ => (end == rows).then_some(Ok(())),
+        }
+    };
+    let result = until("the replica has all rows or an error", look).await;
+    replica.query_drop("STOP SLAVE").await.unwrap();
+    result
+}

@@ -1,0 +1,30 @@
+//! Compiles `src/server/provider.c`. MariaDB loads it as a shared library, so it cannot be linked into our program.
+
+use std::error::Error;
+use std::process::Command;
+use std::{env, fs};
+
+const SOURCE: &str = "src/server/provider.c";
+const GALERA: &str = "/usr/lib/galera/libgalera_smm.so";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={SOURCE}");
+    let out = env::var("OUT_DIR")?;
+    let (stub, library) = (format!("{out}/galera.so"), format!("{out}/provider.so"));
+    if env::var("CARGO_CFG_TARGET_OS")? != "linux" {
+        // Members run only on Linux.
+        return Ok(fs::write(library, "")?);
+    }
+    // The stub makes the library depend on Galera, which need not be installed here.
+    compile(&["-xc", "/dev/null", &format!("-Wl,-soname,{GALERA}"), "-o", &stub])?;
+    compile(&[SOURCE, "-Wl,--no-as-needed,-z,now", &stub, "-o", &library])
+}
+
+/// Links no C library: the server brings its own. The target's linker is a C compiler.
+fn compile(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
+    let compiler = env::var("RUSTC_LINKER").unwrap_or_else(|_| "cc".into());
+    let flags =
+        ["-shared", "-fPIC", "-O1", "-fexceptions", "-nostdlib", "-ffreestanding", "-fno-stack-protector"];
+    let status = Command::new(&compiler).args(flags).args(arguments).status()?;
+    if status.success() { Ok(()) } else { Err(format!("{compiler} failed ({status})").into()) }
+}

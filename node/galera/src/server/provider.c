@@ -1,0 +1,267 @@
+// The server's `wsrep_provider`: it passes all calls on to Galera, and corrects four faults of MariaDB 10.11 to 11.8.
+//
+// 1. MariaDB sends DDL to the other members before it has checked all privileges, and they run it without any checks.
+//    Here the statement carries its session's privileges, so all members refuse what its own member refuses.
+// 2. `RENAME TABLE` of a temporary table is replicated, and renames a real table of that name on the other members.
+// 3. With `wsrep_gtid_mode`, each member counts GTIDs by itself, and the counters drift. Here a GTID is Galera's position.
+// 4. A replica passes on statements on accounts that its filter leaves out. An import must not bring the source's accounts.
+//
+// If the server lacks a symbol or has another layout, the probe at the end fails, and the manager uses plain Galera.
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+// The parts of wsrep_api.h, version 26, that are used here.
+
+enum { OK = 0, CONN_FAIL = 6, FLAG_ISOLATION = 4 };
+typedef struct { const void *bytes; size_t length; } Buffer;
+typedef struct { const Buffer *parts; size_t count; } Key;
+typedef struct { uint32_t uuid[4]; int64_t seqno; } Position;
+typedef int Apply(void *, const void *, uint32_t, const Buffer *, const Position *, bool *);
+typedef struct { void *before[14]; Apply *apply; void *after[3]; } InitArguments;
+typedef struct {
+    const char *version;
+    int (*init)(void *, const InitArguments *);
+    void *before[9];
+    int (*commit_order_enter)(void *, const void *, const Position *);
+    void *between[10];
+    int (*to_execute_start)(void *, uint64_t, const Key *, size_t, const Buffer *, size_t, uint32_t, Position *);
+} Provider;
+
+// What the server exports: see sql_class.h, privilege.h and wsrep_mysqld.h in its source.
+
+enum { RENAME_TABLE = 61, CREATE_OR_ALTER_VIEW = 99 };
+// If the provider refuses a statement, the server replaces any other error by its own.
+enum { ERROR_DURING_COMMIT = 1180 };
+// SET, GRANT, REVOKE, and the statements on users and roles.
+static const int ACCOUNT_COMMANDS[] = {31, 34, 44, 81, 82, 83, 84, 138, 139, 140, 141, 144};
+enum { NAME_BYTES = 384, HOST_BYTES = 256 };
+static const uint64_t SUPER = 1 << 15, SET_USER = 1 << 30, READ_ONLY_ADMIN = 1ULL << 33;
+typedef struct Session Session;
+typedef struct { char user[NAME_BYTES], proxy[NAME_BYTES + HOST_BYTES + 5], host[HOST_BYTES], role[NAME_BYTES]; } Account;
+typedef struct {
+    const char *host, *user, *ip;
+    Account account;
+    const char *external_user, *host_or_ip;
+    uint64_t global_privileges, database_privileges;
+} SecurityContext;
+
+Session *_current_thd(void);
+int thd_sql_command(Session *);
+char *thd_priv_user(Session *, size_t *);
+Buffer *thd_query_string(Session *);
+void init_context(SecurityContext *) __asm__("_ZN16Security_context4initEv");
+void allow_everything(SecurityContext *) __asm__("_ZN16Security_context11skip_grantsEv");
+bool choose_definer(Session *) __asm__("_Z18sp_process_definerP3THD");
+void *find_temporary(Session *, const char *, unsigned) __asm__("_ZN3THD31find_tmp_table_share_w_base_keyEPKcj");
+int encode_query(Session *, const char *, unsigned, const void **, size_t *) __asm__("_Z19wsrep_to_buf_helperP3THDPKcjPPhPm");
+void my_message(unsigned, const char *, unsigned long);
+uint32_t my_checksum(uint32_t, const void *, size_t);
+void my_free(const void *);
+extern bool wsrep_gtid_mode;
+extern struct { uint32_t domain, server; uint64_t unused[9], seqno, committed; } wsrep_gtid_server;
+
+// The C library.
+
+#define RTLD_NEXT ((void *)-1)
+enum { RTLD_DL_SYMENT = 1, EINVAL = 22 };
+typedef struct { uint64_t unused[2], size; } Symbol;
+int access(const char *, int);
+void *dlsym(void *, const char *);
+int dladdr1(const void *, void *, const Symbol **, int);
+char *getenv(const char *);
+void _exit(int);
+int memcmp(const void *, const void *, size_t);
+void *memcpy(void *, const void *, size_t);
+void *memmem(const void *, size_t, const void *, size_t);
+void *memset(void *, int, size_t);
+char *strncpy(char *, const char *, size_t);
+
+// Precedes each replicated statement. It is a binary log event of the type "ignorable", so a member without this
+// library skips it. Members of different releases exchange it: never change its layout.
+typedef struct __attribute__((packed)) {
+    struct __attribute__((packed)) Header { uint32_t time; uint8_t type; uint32_t server, length, end; uint16_t flags; } header;
+    char user[NAME_BYTES], account_host[HOST_BYTES], role[NAME_BYTES], host[HOST_BYTES], ip[HOST_BYTES];
+    uint64_t global_privileges, database_privileges, known_privileges;
+    uint32_t checksum;
+} Sender;
+static const struct Header HEADER = {.type = 28, .length = sizeof(Sender), .flags = 0x80};
+
+static Provider galera;
+static Apply *server_apply;
+// All privileges that this version of the server has.
+static uint64_t known_privileges;
+
+static SecurityContext *context_of(Session *session) {
+    size_t length;
+    return (SecurityContext *)(thd_priv_user(session, &length) - offsetof(SecurityContext, account));
+}
+
+// The server increments the counter next. Another history gets another domain, so that its GTIDs are not mistaken.
+static void prepare_gtid(const Position *position) {
+    if (!wsrep_gtid_mode || position->seqno <= 0) return;
+    wsrep_gtid_server.domain = wsrep_gtid_server.server = position->uuid[0] % INT32_MAX + 1;
+    __atomic_store_n(&wsrep_gtid_server.seqno, position->seqno - 1, __ATOMIC_RELAXED);
+}
+
+static int commit_order_enter(void *provider, const void *handle, const Position *position) {
+    int status = galera.commit_order_enter(provider, handle, position);
+    if (status == OK && position) prepare_gtid(position);
+    return status;
+}
+
+static int apply(void *applier, const void *handle, uint32_t flags, const Buffer *data, const Position *position, bool *stop) {
+    if (flags & FLAG_ISOLATION) prepare_gtid(position);
+    if (!(flags & FLAG_ISOLATION) || data->length < sizeof(Sender) || memcmp(data->bytes, &HEADER, sizeof HEADER))
+        return server_apply(applier, handle, flags, data, position, stop);
+    // Static, because other threads read a session's host without a lock. Only one such statement runs at a time.
+    static Sender sender;
+    memcpy(&sender, data->bytes, sizeof sender);
+    SecurityContext *context = context_of(_current_thd()), own = *context;
+    // The process list shows the same name as before. But the server exempts only its own pointer from checks.
+    context->user = "system user";
+    context->host = *sender.host ? sender.host : NULL;
+    context->ip = *sender.ip ? sender.ip : NULL;
+    memcpy(context->account.user, sender.user, NAME_BYTES);
+    memcpy(context->account.host, sender.account_host, HOST_BYTES);
+    memcpy(context->account.role, sender.role, NAME_BYTES);
+    // Neither this member's `read_only` nor a privilege of a newer version may refuse what the sender has allowed.
+    context->global_privileges = sender.global_privileges | READ_ONLY_ADMIN | (known_privileges & ~sender.known_privileges);
+    context->database_privileges = sender.database_privileges;
+    Buffer statement = {(const char *)data->bytes + sizeof sender, data->length - sizeof sender};
+    int status = server_apply(applier, handle, flags, &statement, position, stop);
+    *context = own;
+    return status;
+}
+
+static void describe(const SecurityContext *context, Sender *sender) {
+    *sender = (Sender){HEADER, .global_privileges = context->global_privileges,
+                       .database_privileges = context->database_privileges, .known_privileges = known_privileges};
+    strncpy(sender->user, context->account.user, NAME_BYTES - 1);
+    strncpy(sender->account_host, context->account.host, HOST_BYTES - 1);
+    strncpy(sender->role, context->account.role, NAME_BYTES - 1);
+    if (context->host) strncpy(sender->host, context->host, HOST_BYTES - 1);
+    if (context->ip) strncpy(sender->ip, context->ip, HOST_BYTES - 1);
+    sender->checksum = my_checksum(0, sender, offsetof(Sender, checksum));
+}
+
+// Writes "DATABASE\0TABLE\0", and returns its length.
+static unsigned table_name(const Key *key, char name[2 * NAME_BYTES]) {
+    unsigned length = 0;
+    for (size_t part = 0; part < key->count && part < 2 && key->parts[part].length < NAME_BYTES; part++) {
+        memcpy(name + length, key->parts[part].bytes, key->parts[part].length);
+        length += key->parts[part].length;
+        name[length++] = 0;
+    }
+    return length;
+}
+
+// The keys of `RENAME TABLE` are pairs of an old and a new name. The first `renamed` keys have renamed temporary tables.
+static bool is_temporary(Session *session, const Key *key, const Key *keys, size_t renamed) {
+    char name[2 * NAME_BYTES], earlier[2 * NAME_BYTES];
+    unsigned length = table_name(key, name);
+    while (renamed--)
+        if (table_name(&keys[renamed], earlier) == length && !memcmp(name, earlier, length)) return renamed % 2;
+    return find_temporary(session, name, length);
+}
+
+typedef enum { REAL, TEMPORARY, REFUSED } Renamed;
+
+static Renamed renamed_tables(Session *session, const Key *keys, size_t count) {
+    bool temporary = count && is_temporary(session, keys, keys, 0);
+    for (size_t at = 0; at + 1 < count; at += 2) {
+        if (is_temporary(session, &keys[at], keys, temporary ? at : 0) != temporary) {
+            my_message(ERROR_DURING_COMMIT, "Rename temporary tables and other tables in separate statements", 0);
+            return REFUSED;
+        }
+        if (temporary && is_temporary(session, &keys[at + 1], keys, at)) {
+            my_message(ERROR_DURING_COMMIT, "A temporary table with the new name already exists", 0);
+            return REFUSED;
+        }
+    }
+    return temporary ? TEMPORARY : REAL;
+}
+
+// Without `DEFINER`, the server has told the others that it is this user. Here `ALTER VIEW` would keep the old definer,
+// and then refuse it. The server checks a named definer later.
+static void set_definer(Session *session) {
+    SecurityContext *context = context_of(session);
+    if (context->global_privileges & (SUPER | SET_USER)) return;
+    context->global_privileges |= SET_USER;
+    choose_definer(session);
+    context->global_privileges &= ~SET_USER;
+}
+
+// import/replica.rs keeps this file in the data directory while the server follows the source.
+static bool is_left_out_by_import(int command) {
+    for (size_t at = 0; at < sizeof ACCOUNT_COMMANDS / sizeof(int); at++)
+        if (command == ACCOUNT_COMMANDS[at]) return !access("quartet-import", 0);
+    return false;
+}
+
+static int to_execute_start(void *provider, uint64_t connection, const Key *keys, size_t key_count, const Buffer *statement,
+                            size_t count, uint32_t flags, Position *position) {
+    static const char NO_EFFECT[] = "DROP VIEW IF EXISTS quartet.nothing";
+    Session *session = _current_thd();
+    const SecurityContext *context = context_of(session);
+    int command = thd_sql_command(session);
+    if (command == CREATE_OR_ALTER_VIEW && memmem(statement->bytes, statement->length, "\0ALTER ", 7)) set_definer(session);
+    Renamed renamed = command == RENAME_TABLE ? renamed_tables(session, keys, key_count) : REAL;
+    if (renamed == REFUSED || count != 1) return CONN_FAIL;
+
+    Sender sender;
+    describe(context, &sender);
+    // The server's own threads, such as that of a replica, have no account.
+    bool has_account = *sender.user || *sender.account_host || *sender.role;
+    bool is_local = renamed == TEMPORARY || (!has_account && is_left_out_by_import(command));
+    Buffer parts[2] = {{&sender, sizeof sender}, *statement};
+    if (is_local && encode_query(session, NO_EFFECT, sizeof NO_EFFECT - 1, &parts[1].bytes, &parts[1].length)) return CONN_FAIL;
+    size_t first = has_account && !is_local ? 0 : 1;
+    int status = galera.to_execute_start(provider, connection, keys, key_count, parts + first, 2 - first, flags, position);
+    if (is_local) my_free(parts[1].bytes);
+    if (status != OK) return status;
+    prepare_gtid(position);
+    // The statement is parsed already. Its text goes into the binary log.
+    if (renamed == TEMPORARY) *thd_query_string(session) = (Buffer){NO_EFFECT, sizeof NO_EFFECT - 1};
+    return OK;
+}
+
+static int init(void *provider, const InitArguments *arguments) {
+    InitArguments changed = *arguments;
+    server_apply = arguments->apply;
+    changed.apply = apply;
+    return galera.init(provider, &changed);
+}
+
+// Lets the server initialize a context, and checks where it has written.
+static bool is_layout_known(void) {
+    SecurityContext room[4], *probe = memset(room, 0xff, sizeof room);
+    init_context(probe);
+    if (probe->host || probe->user || probe->ip || *probe->account.user || *probe->account.host || *probe->account.role ||
+        probe->global_privileges || probe->database_privileges)
+        return false;
+    allow_everything(probe);
+    known_privileges = probe->global_privileges;
+    void *info[4];
+    const Symbol *counter = NULL;
+    dladdr1(&wsrep_gtid_server, info, &counter, RTLD_DL_SYMENT);
+    return (known_privileges & READ_ONLY_ADMIN) && counter && counter->size == sizeof wsrep_gtid_server;
+}
+
+int wsrep_loader(Provider *provider) {
+    int (*load_galera)(Provider *) = dlsym(RTLD_NEXT, "wsrep_loader");
+    if (!load_galera || load_galera(provider) || !is_layout_known()) return EINVAL;
+    galera = *provider;
+    provider->init = init;
+    provider->commit_order_enter = commit_order_enter;
+    provider->to_execute_start = to_execute_start;
+    return OK;
+}
+
+// provider.rs preloads the library into the server's program, and expects this exit code.
+__attribute__((constructor)) static void probe(void) {
+    if (!getenv("QUARTET_PROBE_PROVIDER")) return;
+    const char **version = dlsym(RTLD_NEXT, "wsrep_interface_version");
+    _exit(version && !memcmp(*version, "26", 3) && is_layout_known() ? 42 : 1);
+}
