@@ -1,6 +1,6 @@
 //! Decides which shards run a statement, and how their results are combined. Pure.
 //!
-//! Only known functions and clauses run on multiple shards, so that no result is wrong. For all others, the needed rows
+//! Only portable functions and known clauses run on multiple shards, so that no result is wrong. For all others, the needed rows
 //! are fetched, and one PostgreSQL instance runs the statement.
 //!
 //! A statement passes through `parse`, `bind`, `route` and `build`. A folder imports only those above it:
@@ -31,16 +31,17 @@ mod tests;
 
 pub use build::creation::Creation;
 pub use build::evaluation::Evaluation;
+pub use build::fetch::schedule::Schedule;
 pub use build::fetch::{Fetch, Site, inline};
 pub use build::insert::Insert;
 pub use build::merge::Merge;
-pub use build::moved::{Carrier, Column, MOVED_SQL, Stored, WEIGHT_BYTES};
+pub use build::transfer::{Carrier, Column, MOVED_SQL, Stored, WEIGHT_BYTES};
 pub use code::body::Body;
 pub use code::tenant::{effects_for_key, plan_for_key, shard_of_key};
 pub use parse::action::{Action, Command, Step};
 pub use parse::clock::{is_now_input, now_literals, shared_time};
 pub use parse::effects::Effects;
-pub use parse::explain::explain_options;
+pub use parse::explain::{explain_options, explained};
 pub use parse::expression::only_reads;
 pub use parse::outline::{Outline, read_part};
 pub use parse::statement::{Lookup, Statement, read, read_one};

@@ -1,12 +1,14 @@
 //! The result of binding: a statement's queries and relations, and what each name refers to.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use pg_query::protobuf::{JoinExpr, JoinType, RangeVar, SelectStmt, SubLinkType};
 use pg_query::{Node, NodeEnum, NodeRef};
 
 use crate::parse::node::{as_reference, name_node, parts_mut};
 use crate::schema::database::Location;
+use crate::schema::functions::Functions;
 use crate::schema::shape::Shape;
 
 /// An index into [`Bound::queries`].
@@ -20,6 +22,7 @@ pub(crate) struct Bound<'a> {
     pub(crate) queries: Vec<Query<'a>>,
     pub(crate) relations: Vec<Relation<'a>>,
     pub(crate) references: References,
+    pub(crate) functions: Arc<Functions>,
 }
 
 /// What names refer to, by their position in the text. So it also answers for a copy of the syntax tree.

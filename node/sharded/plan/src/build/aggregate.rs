@@ -4,7 +4,7 @@ use pg_query::protobuf::FuncCall;
 use pg_query::{Node, NodeEnum};
 use quartet_pgwire::{SqlError, Type};
 
-use crate::build::moved::Column;
+use crate::build::transfer::Column;
 use crate::parse::expression::multi_shard_error;
 use crate::parse::node::{function_name, name_node};
 use crate::parse::print::sql;

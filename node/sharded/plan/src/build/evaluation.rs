@@ -7,7 +7,7 @@ use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
-use crate::build::moved::{Carrier, Stored, weighted};
+use crate::build::transfer::{Carrier, Stored, weighted};
 use crate::parse::expression::multi_shard_error;
 use crate::parse::node::{expands, values};
 use crate::parse::print::{parse, sql, statement_sql};

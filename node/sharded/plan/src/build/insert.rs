@@ -5,7 +5,7 @@ use pg_query::protobuf::InsertStmt;
 use quartet_pgwire::SqlError;
 
 use crate::bind::bound::Bound;
-use crate::parse::expression::{check, multi_shard_error};
+use crate::parse::expression::multi_shard_error;
 use crate::parse::print::{is_printable, parse, sql, statement_sql};
 use crate::route::local::{Proof, Rest};
 use crate::route::pruning::key_position;
@@ -40,7 +40,8 @@ pub(crate) fn on_each_shard(schema: &Schema, bound: &Bound<'_>, statement: &Inse
         .on_conflict_clause
         .iter()
         .flat_map(|it| it.target_list.iter().chain(it.where_clause.as_deref()));
-    conflict.try_for_each(check).ok().filter(|()| statement.returning_clause.is_none())?;
+    (conflict.all(|it| bound.functions.is_portable(it)) && statement.returning_clause.is_none())
+        .then_some(())?;
     let (at, mut statement) = (key_position(schema, statement, table)?, statement.clone());
     let NodeEnum::SelectStmt(select) = statement.select_stmt.as_mut()?.node.as_mut()? else { return None };
     let (output, Rest::Nothing) = Proof::new(schema, bound).query(*bound.queries.first()?.inputs.first()?)?

@@ -14,7 +14,7 @@ use quartet_pgwire::SqlError;
 
 use crate::bind::bound::{Bound, Query, QueryId, References, Term};
 use crate::build::aggregate::{counts_distinct, final_call, partial_calls};
-use crate::build::moved::{Column, Stored};
+use crate::build::transfer::{Column, Stored};
 use crate::parse::expression::{is_aggregate, multi_shard_error};
 use crate::parse::node::{function_name, parts, parts_mut, value};
 use crate::parse::print::{is_printable, parse, sql, statement_sql};
@@ -69,6 +69,20 @@ impl Merge {
             sorted: sorted_outputs(bound, query),
             aggregated,
         })
+    }
+
+    /// The same query with another WHERE.
+    pub(crate) fn with_condition(&self, condition: Node) -> Self {
+        let mut copy = self.clone();
+        copy.select.where_clause = Some(Box::new(condition));
+        copy
+    }
+
+    /// The same query without LIMIT and OFFSET.
+    pub(crate) fn without_limit(&self) -> Self {
+        let mut copy = self.clone();
+        (copy.select.limit_count, copy.select.limit_offset) = (None, None);
+        copy
     }
 
     /// The shards have applied DISTINCT ON themselves.

@@ -9,4 +9,4 @@ pub(crate) mod evaluation;
 pub(crate) mod fetch;
 pub(crate) mod insert;
 pub(crate) mod merge;
-pub(crate) mod moved;
+pub(crate) mod transfer;

@@ -9,9 +9,12 @@ use pg_query::protobuf::AStar;
 use super::snapshot::{Part, Snapshot, Use};
 use crate::code::body::Body;
 use crate::parse::effects::Effects;
+use crate::parse::expression::{is_random, is_standard};
+use crate::parse::tokens::called_names;
 use crate::parse::words::{own_effects, words};
 use crate::plan::template::Recent;
 use crate::schema::database::{RelationEffects, Schema};
+use crate::schema::functions::Functions;
 
 const WRITES: [&str; 5] = ["insert", "update", "delete", "merge", "truncate"];
 
@@ -28,6 +31,8 @@ pub(super) struct Code {
 /// What the text of a function says, whatever else the database has.
 struct Reading {
     words: BTreeSet<String>,
+    /// The names that a parenthesis follows, except key words.
+    calls: Vec<String>,
     relations: BTreeSet<String>,
     settings: BTreeSet<String>,
     effects: Effects,
@@ -50,6 +55,7 @@ impl Reading {
                 text,
                 Arc::new(Self {
                     words: BTreeSet::from_iter(words(text)),
+                    calls: called_names(text),
                     relations,
                     settings,
                     effects,
@@ -115,6 +121,31 @@ impl Code {
             }
             if code == before {
                 return code;
+            }
+        }
+    }
+
+    /// The catalog says what a function declares. It counts only if the body uses no table, and calls only such functions.
+    pub(super) fn reading_functions(&self, snapshot: &Snapshot) -> Functions {
+        let mut known =
+            Functions::parse(snapshot.settings.get("quartet.functions").map_or("", String::as_str));
+        for name in self.functions.keys().filter(|name| self.of_function(name) != Effects::default()) {
+            known.0.remove(name);
+        }
+        let declared = snapshot.functions.iter().filter(|it| known.0.contains_key(&it.name));
+        let bodies: Vec<_> = declared.map(|it| (&it.name, Reading::of(&it.body))).collect();
+        loop {
+            let before = known.0.len();
+            for (name, body) in &bodies {
+                let own = body.words.iter().filter(|word| self.functions.contains_key(*word));
+                let only_reads =
+                    |it: &String| known.0.contains_key(it) || (is_standard(it) && !is_random(it));
+                if !body.relations.is_empty() || !body.calls.iter().chain(own).all(only_reads) {
+                    known.0.remove(*name);
+                }
+            }
+            if known.0.len() == before {
+                return known;
             }
         }
     }

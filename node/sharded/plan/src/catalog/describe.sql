@@ -60,8 +60,10 @@ SELECT 0::oid, 0::int8, false, json_build_object(
   'hash', (SELECT hash FROM quartet.state),
   'guarded', (SELECT guarded FROM quartet.state),
   'settings', (SELECT coalesce(json_object_agg(split_part(setting, '=', 1), substr(setting, strpos(setting, '=') + 1)), '{}')
-    FROM pg_db_role_setting, unnest(setconfig) AS setting
-    WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())),
+    FROM (SELECT unnest(setconfig) FROM pg_db_role_setting
+    WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
+    UNION ALL SELECT concat('quartet.functions=', quartet.builtin_functions(), ' ', quartet.reading_functions(
+      ARRAY(SELECT proname FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (TABLE schemas))))) AS settings (setting)),
   'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8,
       'arguments', ARRAY(SELECT coalesce(proargnames[at], '') FROM generate_series(1, coalesce(cardinality(proargmodes), pronargs)) AS at
         WHERE prokind = 'p' OR coalesce(proargmodes[at], 'i') IN ('i', 'b', 'v')),

@@ -28,6 +28,7 @@ pub const DESCRIBE_SQL: &str = concat!(
     include_str!("trees.sql"),
     include_str!("stamps.sql"),
     include_str!("relations.sql"),
+    include_str!("functions.sql"),
     include_str!("describe.sql"),
     include_str!("identity.sql")
 );
@@ -104,6 +105,7 @@ impl Catalog {
                 faults.push(fault);
             }
         }
+        let portable = Arc::new(code.reading_functions(&snapshot));
         let Code { functions, implied, relations, settings } = code;
         let timed = reads_time(&snapshot);
         let with_rows = snapshot.functions.iter().filter(|it| functions[&it.name].has_any(Effects::SHARDED));
@@ -113,7 +115,7 @@ impl Catalog {
             defaults: it.defaults,
             body: &it.body,
         });
-        let routines = Arc::new(Routines::new(&tables, routines));
+        let routines = Arc::new(Routines(Routines::new(&tables, routines).0, portable));
         let oids = (0..shards).map(|_| OnceLock::new()).collect();
         Self {
             snapshot,

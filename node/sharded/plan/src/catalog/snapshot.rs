@@ -18,7 +18,7 @@ pub struct Snapshot {
     pub hash: Option<Hash>,
     /// Every distributed table has its constraint. Until then, the spec says which tables are distributed.
     pub guarded: bool,
-    /// Set with ALTER DATABASE.
+    /// Set with ALTER DATABASE. The entry `quartet.functions` is computed by `functions.sql`.
     pub settings: HashMap<String, String>,
     #[serde(default)]
     pub relations: Vec<Relation>,

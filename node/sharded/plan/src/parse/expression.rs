@@ -1,11 +1,9 @@
-//! Checks that expressions have the same value on all shards.
+//! What the names of PostgreSQL's own functions, columns and types say. `schema/functions.rs` adds what the catalog says.
 
-use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
-use crate::parse::node::{function_name, kind, names, parts};
-
-/// Functions without side effects whose result depends only on their arguments and the session's settings.
+/// Functions without side effects whose result depends only on their arguments and the session's settings. They count
+/// where there is no catalog, and also if a user has overloaded their name.
 const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat array_length array_position array_prepend array_remove \
     array_replace array_to_string array_upper array_lower ascii asin atan atan2 bit_length btrim cardinality cbrt ceil \
     ceiling char_length character_length chr concat concat_ws convert_from convert_to cos cot date_bin date_part date_trunc decode \
@@ -71,43 +69,17 @@ pub fn only_reads(function: &str) -> bool {
         || is_one_of(OTHER_READS, function)
 }
 
-/// Rejects expressions that may have different values on different shards.
-pub(crate) fn check(node: &Node) -> Result<(), SqlError> {
-    check_outermost(node)?;
-    let Some(parts) = parts(node) else {
-        let kind = node.node.as_ref().map(kind).unwrap_or_default();
-        return Err(multi_shard_error(&format!("this expression ({kind})")));
-    };
-    parts.into_iter().try_for_each(check)
+/// Whether a shard can run the function, whatever the catalog says.
+pub(crate) fn is_standard(function: &str) -> bool {
+    is_aggregate(function) || is_now(function) || is_random(function) || is_one_of(FUNCTIONS, function)
 }
 
-/// Like [`check`], without the parts of the expression.
-pub(crate) fn check_outermost(node: &Node) -> Result<(), SqlError> {
-    match &node.node {
-        Some(NodeEnum::FuncCall(call)) => {
-            let name = function_name(call);
-            let known =
-                is_one_of(FUNCTIONS, &name) || is_one_of(RANDOM_FUNCTIONS, &name) || is_aggregate(&name);
-            if !known && !is_now(&name) {
-                return Err(multi_shard_error(&format!("function {name}()")));
-            }
-        }
-        Some(NodeEnum::ColumnRef(column)) => {
-            if let [.., last] = &names(&column.fields)[..]
-                && is_one_of(SYSTEM_COLUMNS, last)
-            {
-                return Err(multi_shard_error(&format!("column {last}")));
-            }
-        }
-        Some(NodeEnum::TypeCast(cast)) => {
-            let name = cast.type_name.as_ref().and_then(|name| names(&name.names).pop()).unwrap_or_default();
-            if is_one_of(LOCAL_TYPES, &name) {
-                return Err(multi_shard_error(&format!("type {name}")));
-            }
-        }
-        _ => {}
-    }
-    Ok(())
+/// Whether `shared_time` has put the function in the place of one of PostgreSQL.
+pub(crate) fn is_shared_clock(function: &str) -> bool {
+    function.strip_prefix("quartet.").is_some_and(|name| {
+        is_now(name)
+            || is_one_of("current_timestamp current_date current_time localtimestamp localtime", name)
+    })
 }
 
 pub(crate) fn multi_shard_error(what: &str) -> SqlError {
@@ -127,12 +99,4 @@ pub(crate) fn is_aggregate(name: &str) -> bool {
         name,
         "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
     )
-}
-
-pub(crate) fn is_constant(node: &Node) -> bool {
-    matches!(
-        node.node,
-        Some(NodeEnum::AConst(_) | NodeEnum::ParamRef(_) | NodeEnum::TypeCast(_) | NodeEnum::AExpr(_))
-    ) && check(node).is_ok()
-        && parts(node).into_iter().flatten().all(is_constant)
 }

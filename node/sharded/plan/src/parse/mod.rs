@@ -13,6 +13,7 @@ pub(crate) mod outline;
 pub(crate) mod print;
 pub(crate) mod scan;
 pub(crate) mod statement;
+pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod tree;
 pub(crate) mod words;

@@ -24,6 +24,7 @@ macro_rules! parts {
                 NodeEnum::NullTest(it) => parts.extend(it.arg.$part()),
                 NodeEnum::BooleanTest(it) => parts.extend(it.arg.$part()),
                 NodeEnum::TypeCast(it) => parts.extend(it.arg.$part()),
+                NodeEnum::NamedArgExpr(it) => parts.extend(it.arg.$part()),
                 NodeEnum::CollateClause(it) => parts.extend(it.arg.$part()),
                 NodeEnum::FuncCall(it) => {
                     parts.extend(it.args.$iter());

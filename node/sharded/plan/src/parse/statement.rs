@@ -12,6 +12,7 @@ use crate::parse::depth::Depth;
 use crate::parse::expression::{is_one_of, is_random, only_reads};
 use crate::parse::node::{items, names};
 use crate::parse::scan::Scan;
+use crate::parse::statistics::{STATISTICS, is_statistics, with_calls};
 use crate::parse::tokens::with_quoted_setting;
 
 #[derive(Clone, Debug)]
@@ -39,7 +40,15 @@ pub struct Lookup {
 
 /// Parses the statements of a text, in order.
 pub fn read(text: &str) -> Result<Vec<Statement>, SqlError> {
-    parse(text).or_else(|error| with_quoted_setting(text).map_or(Err(error), |quoted| parse(&quoted)))
+    let statements = match parse(text) {
+        Ok(statements) => statements,
+        Err(error) => return with_quoted_setting(text).map_or(Err(error), |quoted| parse(&quoted)),
+    };
+    let names_statistics =
+        |it: &&Statement| it.scan.relations.iter().any(|(schema, name)| is_statistics(schema, name));
+    let Some(first) = statements.iter().find(names_statistics) else { return Ok(statements) };
+    parse(&first.depth.with_stack(|| with_calls(text, statements.iter().map(|it| &it.node))))
+        .or(Ok(statements))
 }
 
 fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
@@ -106,6 +115,11 @@ impl Statement {
     /// Rejects what is never supported, and what is supported only if there is one shard.
     pub fn check_support(&self, shards: u16) -> Result<(), SqlError> {
         check_support(&self.action, &self.node, self.scan.temporary.is_some(), shards)
+    }
+
+    /// Whether it reads `quartet.activity` or `quartet.tables`.
+    pub fn reads_statistics(&self) -> bool {
+        STATISTICS.iter().any(|name| self.scan.functions.contains(*name)) && self.scan.has_queries
     }
 
     /// Whether it has AND CHAIN.

@@ -19,6 +19,20 @@ pub(crate) fn spelled(text: &str) -> Vec<&str> {
         .collect()
 }
 
+/// The identifiers that a parenthesis follows.
+pub(crate) fn called_names(text: &str) -> Vec<String> {
+    use pg_query::protobuf::Token::{Ascii40, CComment, Ident, SqlComment};
+    let mut all = tokens(text);
+    all.retain(|token| !matches!(token.token(), CComment | SqlComment));
+    let calls = all.windows(2).filter(|pair| (pair[0].token(), pair[1].token()) == (Ident, Ascii40));
+    calls
+        .filter_map(|pair| {
+            text.get(pair[0].start.unsigned_abs() as usize..pair[0].end.unsigned_abs() as usize)
+        })
+        .map(name_of)
+        .collect()
+}
+
 pub(crate) fn is(word: &str, keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword)
 }

@@ -4,6 +4,7 @@ pub(crate) mod copy;
 mod definition;
 mod foreign_key;
 mod lookup;
+mod statistics;
 pub(crate) mod strategy;
 pub(crate) mod template;
 pub(crate) mod view;

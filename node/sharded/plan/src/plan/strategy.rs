@@ -9,9 +9,10 @@ use crate::build::insert::{Insert, on_each_shard};
 use crate::build::merge::Merge;
 use crate::parse::action::Action;
 use crate::parse::effects::Effects;
-use crate::parse::expression::{check, is_random, multi_shard_error, only_reads};
+use crate::parse::expression::{is_random, multi_shard_error};
 use crate::parse::node::values;
 use crate::parse::statement::Statement;
+use crate::plan::statistics::runs_on_each_shard;
 use crate::route::keys::Keys;
 use crate::route::local::{Proof, Rest};
 use crate::route::pruning::{inserted_keys, table_references};
@@ -74,7 +75,7 @@ pub fn plan(schema: &Schema, statement: &Statement) -> Result<Plan, SqlError> {
         && !matches!(statement.action, Action::AllShards(_))
         && effects == Effects::default()
         && !locations.contains(&Location::Catalog)
-        && scan.functions.iter().all(|it| only_reads(it));
+        && scan.functions.iter().all(|it| schema.only_reads(it));
     let route = statement.depth.with_stack(|| route(schema, statement, &locations))?;
     Ok(Plan { route, reads, effects })
 }
@@ -89,6 +90,10 @@ fn route(schema: &Schema, statement: &Statement, locations: &[Location]) -> Resu
         return Err(multi_shard_error(
             "a change of a reference table in WITH, or together with another change,",
         ));
+    }
+    if statement.reads_statistics() && schema.shards > 1 && copied == 0 {
+        check_guards(schema, statement)?;
+        return Ok(Route::Sharded { keys: Keys::All, needs_first: true });
     }
     if sharded + copied == 0 {
         return Ok(Route::FirstShard);
@@ -126,6 +131,9 @@ pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Res
     let distributed = statement.scan.targets.iter().filter(|name| schema.table(name).is_some());
     if distributed.count() > usize::from(target.is_some()) {
         return Err(multi_shard_error("INSERT, UPDATE or DELETE of a sharded table in WITH"));
+    }
+    if statement.reads_statistics() && runs_on_each_shard(schema, statement)? {
+        return Ok(Strategy::Rows);
     }
     let bound = &statement.depth.with_stack(|| bind(schema, statement, None));
     let proof = Proof::new(schema, bound);
@@ -195,7 +203,7 @@ fn check_broadcast(schema: &Schema, statement: &Statement) -> Result<(), SqlErro
     let scan = &statement.scan;
     let is_per_shard = |name: &&String| {
         if scan.has_queries {
-            !only_reads(name) || is_random(name)
+            !schema.only_reads(name) || is_random(name)
         } else {
             name.starts_with("pg_") || name.starts_with("txid_")
         }
@@ -224,9 +232,9 @@ fn plan_copies(schema: &Schema, statement: &Statement, needs_others: bool) -> Re
     if let NodeEnum::InsertStmt(insert) = &statement.node {
         let conflict = insert.on_conflict_clause.iter();
         let conflict = conflict.flat_map(|it| it.target_list.iter().chain(it.where_clause.as_deref()));
-        let is_known = values(insert)
-            .filter(|_| insert.with_clause.is_none())
-            .is_some_and(|rows| rows.into_iter().flatten().chain(conflict).all(|value| check(value).is_ok()));
+        let is_known = values(insert).filter(|_| insert.with_clause.is_none()).is_some_and(|rows| {
+            rows.into_iter().flatten().chain(conflict).all(|value| schema.portable().is_portable(value))
+        });
         let is_equal = is_known && !needs_others && random.is_none();
         return Ok(if is_equal { Strategy::Identical } else { Strategy::Evaluated });
     }

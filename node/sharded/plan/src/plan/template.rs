@@ -11,7 +11,6 @@ use pg_query::protobuf::AStar;
 use quartet_pgwire::SqlError;
 
 use crate::parse::action::Action;
-use crate::parse::expression::only_reads;
 use crate::parse::literals::without_literals;
 use crate::parse::statement::{Lookup, Statement, read};
 use crate::plan::lookup::lookup_types;
@@ -131,7 +130,7 @@ fn plan_template(schema: &Schema, template: &str) -> Option<Template> {
     let is_plain = statement.action == Action::Query
         && scan.changes <= 1
         && !scan.says_now
-        && scan.functions.iter().all(|name| only_reads(name))
+        && scan.functions.iter().all(|name| schema.only_reads(name))
         && scan.relations.iter().all(|(space, name)| schema.location(space, name) != Location::Catalog)
         && schema.knows(scan);
     let plan = is_plain.then(|| plan(schema, &statement).ok()).flatten();

@@ -12,11 +12,11 @@ pub(crate) enum Condition<'a> {
     Using([ColumnId; 2]),
 }
 
-/// The tables of a query, each with the conditions that its rows must meet to count for the result.
+/// The tables and subqueries in the FROM of a query, each with the conditions that its rows must meet to count for the result.
 ///
 /// An outer join may put NULLs in the place of a row that is left out. So only a part of a condition that is not true
 /// for NULL, such as an equality, can be used to leave rows out.
-pub(crate) fn table_conditions<'a>(
+pub(crate) fn relation_conditions<'a>(
     bound: &Bound<'a>,
     query: &Query<'a>,
 ) -> Vec<(RelationId, Vec<Condition<'a>>)> {
@@ -34,7 +34,7 @@ pub(crate) fn table_conditions<'a>(
     let mut found = Vec::new();
     while let Some((relation, above)) = open.pop() {
         match &bound.relations[relation].origin {
-            Origin::Table(_) => found.push((relation, above)),
+            Origin::Table(_) | Origin::Subquery(_) | Origin::With(_) => found.push((relation, above)),
             Origin::Join(join) => {
                 let using = join
                     .using
@@ -49,7 +49,7 @@ pub(crate) fn table_conditions<'a>(
                     ));
                 }
             }
-            _ => {}
+            Origin::Other => {}
         }
     }
     found

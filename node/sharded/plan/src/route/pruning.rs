@@ -7,7 +7,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 
 use crate::bind::bound::{Bound, BoundTable, ColumnId, Origin, Query, QueryId, RelationId};
 use crate::parse::node::{expands, items, names, values};
-use crate::route::conditions::{Condition, table_conditions};
+use crate::route::conditions::{Condition, relation_conditions};
 use crate::schema::database::{Location, Schema};
 use crate::schema::key::Key;
 use crate::schema::placement::KeyType;
@@ -73,7 +73,7 @@ struct Pruning<'a> {
 impl Pruning<'_> {
     /// Each round passes keys on through one more join.
     fn restrict_tables(&mut self) {
-        let tables = table_conditions(self.bound, &self.bound.queries[self.query]);
+        let tables = relation_conditions(self.bound, &self.bound.queries[self.query]);
         loop {
             let keys = |(table, conditions): &(RelationId, Vec<Condition<'_>>)| {
                 let key = self.key_column(*table).filter(|_| self.keys[*table].is_none())?;

@@ -9,6 +9,7 @@ use quartet_pgwire::{SqlError, SqlState};
 use crate::parse::effects::Effects;
 use crate::parse::expression::multi_shard_error;
 use crate::parse::scan::{Given, Scan};
+use crate::schema::functions::Functions;
 use crate::schema::placement::{Placement, Sharding};
 use crate::schema::routines::Routines;
 use crate::schema::shape::Shape;
@@ -103,6 +104,15 @@ impl Schema {
             None if schema.is_empty() && name.starts_with("pg_") => Location::Catalog,
             None => Location::FirstShard,
         }
+    }
+
+    pub(crate) fn portable(&self) -> &Arc<Functions> {
+        &self.routines.1
+    }
+
+    /// Whether a function changes nothing and reads no table.
+    pub fn only_reads(&self, function: &str) -> bool {
+        self.portable().only_reads(function)
     }
 
     /// Whether it is a view of a sharded table.

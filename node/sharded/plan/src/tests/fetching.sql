@@ -1,18 +1,18 @@
 -- Only the needed rows and columns move
 SELECT h.b FROM orders o JOIN home h ON h.k = o.a WHERE o.b > 5
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "o"."a", "o"."b" FROM "orders" AS "o" WHERE (o.b > 5)
-  -- from one: SELECT "h"."k", "h"."b" FROM "home" AS "h"
+  -- from each, restricted by {1}: SELECT "o"."a", "o"."b" FROM "orders" AS "o" WHERE (o.b > 5)
+  -- from one, restricted by {0}: SELECT "h"."k", "h"."b" FROM "home" AS "h"
   -- Fetched: SELECT h.b FROM  (SELECT "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o JOIN  (SELECT "k", "b" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b"))  h ON h.k = o.a WHERE o.b > 5
 SELECT 1 FROM orders o JOIN home h ON h.k = o.a WHERE h.k = 7
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "o"."a" FROM "orders" AS "o" WHERE ("o"."a" = 7)
-  -- from one: SELECT "h"."k" FROM "home" AS "h" WHERE (h.k = 7)
+  -- from each, restricted by {1}: SELECT "o"."a" FROM "orders" AS "o" WHERE ("o"."a" = 7)
+  -- from one, restricted by {0}: SELECT "h"."k" FROM "home" AS "h" WHERE (h.k = 7)
   -- Fetched: SELECT 1 FROM  (SELECT "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o JOIN  (SELECT "k" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b"))  h ON h.k = o.a WHERE h.k = 7
 SELECT 1 FROM home h LEFT JOIN orders o ON o.a = h.k AND o.b = 1 AND h.b = 2 WHERE o.k IS NULL
   -- any instance of [0, 1, 2]
   -- from one: SELECT "h"."k", "h"."b" FROM "home" AS "h"
-  -- from each: SELECT "o"."k", "o"."a", "o"."b" FROM "orders" AS "o" WHERE (o.b = 1)
+  -- from each, restricted by {0}: SELECT "o"."k", "o"."a", "o"."b" FROM "orders" AS "o" WHERE (o.b = 1)
   -- Fetched: SELECT 1 FROM  (SELECT "k", "b" FROM pg_catalog.unnest($1::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN  (SELECT "k", "a", "b" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b"))  o ON o.a = h.k AND o.b = 1 AND h.b = 2 WHERE o.k IS NULL
 SELECT sum(a) FROM (SELECT a FROM orders ORDER BY b LIMIT 3) AS first
   -- any instance of [0, 1, 2]
@@ -39,7 +39,7 @@ UPDATE orders o SET a = h.a FROM home h WHERE h.k = o.b AND h.b = 1
   -- Broadcast: UPDATE orders o SET a = h.a FROM  (SELECT "k", "a", "b" FROM pg_catalog.unnest($1::home[]) AS quartet_rows ("k", "a", "b"))  h WHERE h.k = o.b AND h.b = 1
 DELETE FROM home WHERE k IN (SELECT a FROM orders WHERE b = 1)
   -- primary of [0, 1, 2]
-  -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (orders.b = 1)
+  -- from each: SELECT "orders"."a", "orders"."b" FROM "orders" AS "orders" WHERE (orders.b = 1) GROUP BY "orders"."a", "orders"."b"
   -- Fetched: DELETE FROM home WHERE k IN (SELECT a FROM  (SELECT "a", "b" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE b = 1)
 
 -- Fetched rows have no place in a table

@@ -40,10 +40,10 @@ SELECT a, count(*) FROM orders GROUP BY ROLLUP (a)
 SELECT count(*) FROM countries c LEFT JOIN orders o ON o.a = c.k
   -- any instance of [0, 1, 2]
   -- from one: SELECT "c"."k" FROM "countries" AS "c"
-  -- from each: SELECT "o"."a" FROM "orders" AS "o"
+  -- from each, restricted by {0}: SELECT "o"."a" FROM "orders" AS "o"
   -- Fetched: SELECT count(*) FROM  (SELECT "k" FROM pg_catalog.unnest($1::countries[]) AS quartet_rows ("k", "a", "b"))  c LEFT JOIN  (SELECT "a" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b"))  o ON o.a = c.k
 SELECT count(*) FROM orders JOIN events USING (k)
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "orders"."k" FROM "orders" AS "orders"
-  -- from each: SELECT "events"."k" FROM "events" AS "events"
+  -- from each, restricted by {1}: SELECT "orders"."k" FROM "orders" AS "orders"
+  -- from each, restricted by {0}: SELECT "events"."k" FROM "events" AS "events"
   -- Fetched: SELECT count(*) FROM  (SELECT "k" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  JOIN  (SELECT "k" FROM pg_catalog.unnest($2::events[]) AS quartet_rows ("k", "a", "b")) AS "events"  USING (k)

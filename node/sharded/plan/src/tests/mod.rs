@@ -123,10 +123,14 @@ fn steps(schema: &Schema, statement: &Statement, strategy: &Strategy) -> Result<
                 }
                 described.extend(fetch.undescribed.into_iter().map(|query| (query.clone(), columns(&query))));
             };
-            let sources = fetch
-                .sources
-                .iter()
-                .map(|it| format!("from {}: {}", if it.is_sharded { "each" } else { "one" }, it.shown()));
+            let sources = fetch.sources.iter().map(|it| {
+                let drivers = if it.drivers().is_empty() {
+                    String::new()
+                } else {
+                    format!(", restricted by {:?}", it.drivers())
+                };
+                format!("from {}{drivers}: {}", if it.is_sharded { "each" } else { "one" }, it.shown())
+            });
             sources.chain([format!("{strategy:?}: {}", fetch.sql)]).collect()
         }
         Strategy::Evaluated => {

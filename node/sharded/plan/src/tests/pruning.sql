@@ -86,8 +86,8 @@ WITH orders AS (SELECT a AS k FROM orders) SELECT 1 FROM orders WHERE k = 11
 SELECT 1 FROM orders o, countries c JOIN items i (j, x, y) ON j = k WHERE o.k = 11
   -- any instance of [0, 1, 2]
   -- from each: SELECT "o"."k" FROM "orders" AS "o" WHERE (o.k = 11)
-  -- from one: SELECT "c"."k" FROM "countries" AS "c"
-  -- from each: SELECT "i".* FROM "items" AS "i"
+  -- from one, restricted by {2}: SELECT "c"."k" FROM "countries" AS "c"
+  -- from each, restricted by {1}: SELECT "i".* FROM "items" AS "i"
   -- Fetched: SELECT 1 FROM  (SELECT "k" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o,  (SELECT "k" FROM pg_catalog.unnest($2::countries[]) AS quartet_rows ("k", "a", "b"))  c JOIN  pg_catalog.unnest($3::items[])  i (j, x, y) ON j = k WHERE o.k = 11
 SELECT 1 FROM (orders JOIN items USING (k)) AS j (key) WHERE key = 11
   -- any instance of [1]

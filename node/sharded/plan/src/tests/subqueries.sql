@@ -30,8 +30,8 @@ SELECT a FROM orders WHERE k NOT IN (SELECT k FROM items)
   -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  WHERE k NOT IN (SELECT k FROM  (SELECT "k" FROM pg_catalog.unnest($2::items[]) AS quartet_rows ("k", "a", "b")) AS "items" )
 SELECT a FROM orders o WHERE EXISTS (SELECT FROM events e WHERE e.k = o.k)
   -- any instance of [0, 1, 2]
-  -- from each: SELECT "o"."k", "o"."a" FROM "orders" AS "o"
-  -- from each: SELECT "e"."k" FROM "events" AS "e"
+  -- from each, restricted by {1}: SELECT "o"."k", "o"."a" FROM "orders" AS "o"
+  -- from each, restricted by {0}: SELECT "e"."k" FROM "events" AS "e"
   -- Fetched: SELECT a FROM  (SELECT "k", "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b"))  o WHERE EXISTS (SELECT FROM  (SELECT "k" FROM pg_catalog.unnest($2::events[]) AS quartet_rows ("k", "a", "b"))  e WHERE e.k = o.k)
 SELECT count(*) FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY i.k
   -- any instance of [0, 1, 2]
@@ -51,7 +51,7 @@ SELECT EXISTS (SELECT 1 FROM orders)
 SELECT a FROM home WHERE a > (SELECT max(a) FROM orders)
   -- any instance of [0, 1, 2]
   -- from each: SELECT result.* FROM (SELECT max(a) AS quartet_0 FROM orders) AS result
-  -- from one: SELECT "home"."a" FROM "home" AS "home"
+  -- from one, restricted by {0}: SELECT "home"."a" FROM "home" AS "home"
   -- Fetched: SELECT a FROM  (SELECT "a" FROM pg_catalog.unnest($2::home[]) AS quartet_rows ("k", "a", "b")) AS "home"  WHERE a > ( SELECT c0 AS "max(a)" FROM (SELECT max(c0) FROM ((SELECT * FROM (SELECT max(a) AS quartet_0 FROM orders) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0) )
 SELECT 'orders', count(*) FROM orders UNION ALL SELECT 'none', 0
   -- any instance of [0, 1, 2]
@@ -59,7 +59,7 @@ SELECT 'orders', count(*) FROM orders UNION ALL SELECT 'none', 0
   -- Fetched:  SELECT 'orders' AS "'orders'", c1 AS "count(*)" FROM (SELECT 'orders', COALESCE(sum(c0), 0)::int8 FROM ((SELECT * FROM (SELECT count(*) AS quartet_0 FROM orders) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)) AS merged (c0, c1)  UNION ALL SELECT 'none', 0
 SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
   -- any instance of [0, 1, 2]
-  -- from each: SELECT result.* FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS result
+  -- from each, restricted by {1}: SELECT result.* FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE (true) GROUP BY 1) AS result
   -- from one: SELECT "h"."k" FROM "home" AS "h"
   -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) quartet_ ON quartet_.quartet_0 = h.k
 

@@ -14,15 +14,16 @@ use crate::instance::{Instance, QueryError};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.
-const FUNCTIONS: [&str; 5] = [
+const FUNCTIONS: [&str; 6] = [
     include_str!("lending.sql"),
     include_str!("code.sql"),
     include_str!("functions.sql"),
+    include_str!("statistics.sql"),
     DESCRIBE_SQL,
     quartet_plan::MOVED_SQL,
 ];
 /// The comment of the schema. Version 1 has none.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
     let state = format!(

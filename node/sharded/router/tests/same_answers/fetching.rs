@@ -14,7 +14,7 @@ pub(crate) async fn lines(client: &Client, sql: &str) -> Vec<String> {
     messages.into_iter().filter_map(first).collect()
 }
 
-async fn add_role(cluster: &Cluster) {
+pub(crate) async fn add_role(cluster: &Cluster) {
     for shard in &cluster.shards {
         run(&shard.superuser().await, "CREATE ROLE guest; GRANT guest TO app").await;
     }
@@ -31,12 +31,18 @@ fn fetched_rows_are_those_that_the_client_may_read() {
             CREATE VIEW by_owner AS SELECT count(id) FROM data;
             CREATE VIEW by_client WITH (security_invoker) AS SELECT count(id) FROM data;
             CREATE VIEW closed WITH (security_invoker) AS SELECT count(id) FROM data;
+            CREATE TABLE tickets AS SELECT 1 AS id, 3 AS n; GRANT SELECT (n) ON tickets TO guest;
             GRANT SELECT (id) ON data TO guest; GRANT SELECT ON each_row, by_owner, by_client TO guest";
         run(&client, definitions).await;
         assert_eq!(lines(&client, "TABLE by_owner").await, ["4"]);
         run(&client, "SET ROLE guest").await;
         assert_eq!(lines(&client, "SELECT array_agg(id ORDER BY id) FROM data").await, ["{2,8}"]);
         assert_eq!(lines(&client, "SELECT array_agg(value ORDER BY id) FROM each_row").await, ["{a,b,c,d}"]);
+        assert_eq!(lines(&client, "SELECT id FROM data WHERE id = (SELECT max(id) FROM data)").await, ["8"]);
+        assert_eq!(
+            lines(&client, "SELECT n FROM tickets WHERE n = (SELECT max(n) FROM tickets)").await,
+            ["3"]
+        );
         assert_eq!(lines(&client, "TABLE by_client").await, ["2"]);
         assert_eq!(refused(&client, "TABLE by_owner").await, "0A000");
         for denied in

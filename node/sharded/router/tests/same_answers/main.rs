@@ -2,6 +2,8 @@
 
 // With cfg(test), clippy treats the functions in these modules as tests.
 #[cfg(test)]
+mod activity;
+#[cfg(test)]
 mod backends;
 #[cfg(test)]
 mod fetching;
@@ -15,6 +17,8 @@ mod isolation;
 mod keys;
 #[cfg(test)]
 mod literals;
+#[cfg(test)]
+mod lookups;
 #[cfg(test)]
 mod nested;
 #[cfg(test)]

@@ -33,7 +33,7 @@ const QUERIES: [&str; 17] = [
     "SELECT customer, l.id, r.n FROM {table} l {join} {table} r USING (customer)",
     "SELECT customer, count(r.id) AS id, max(l.n) AS n FROM {table} l {join} {table} r USING (customer) GROUP BY customer",
 ];
-const CONDITIONS: [&str; 10] = [
+const CONDITIONS: [&str; 13] = [
     "true",
     "{c} > 3",
     "{c} IS NULL",
@@ -44,6 +44,9 @@ const CONDITIONS: [&str; 10] = [
     "{c} IN (SELECT customer FROM ({query}) q)",
     "{c} NOT IN (SELECT customer FROM ({query}) q)",
     "{c} <= {value}",
+    "coalesce({c}, 8) >= (SELECT max({column}) FROM {table} s) - 1",
+    "{c} = (SELECT {column} FROM {table} s ORDER BY 1 DESC NULLS LAST LIMIT 1)",
+    "({c}, {c}) IN (SELECT customer, id FROM ({query}) q)",
 ];
 const VALUES: [&str; 6] = [
     "{c}",
@@ -186,10 +189,14 @@ pub(crate) fn compare_generated(schema: &str, is_rough: bool, mut statement: imp
         let (mut wrong, mut left) =
             (Vec::new(), number("QUARTET_QUERIES", quartet_test_support::sized(300, 3000)));
         for attempt in 0..left * 20 {
-            let (sql, isolation) =
-                (statement(), if attempt % 2 == 0 { "READ COMMITTED" } else { "REPEATABLE READ" });
+            let sql = statement();
+            let isolation = match attempt % 3 {
+                0 if sql.starts_with("SELECT") => "",
+                1 => "BEGIN ISOLATION LEVEL REPEATABLE READ;",
+                _ => "BEGIN;",
+            };
             let ask = async |client| {
-                let answer = simple(client, &format!("BEGIN ISOLATION LEVEL {isolation}; {sql}")).await;
+                let answer = simple(client, &format!("{isolation} {sql}")).await;
                 run(client, "ROLLBACK").await;
                 answer.sorted(is_rough)
             };

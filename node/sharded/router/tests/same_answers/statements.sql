@@ -279,7 +279,7 @@
 = SELECT data FROM data, generate_series(1, 2)
 = SELECT id, relname FROM data, pg_class WHERE relname = 'plain'
 = SELECT * FROM data WHERE id IN (SELECT customer FROM orders WHERE customer = 1)
-! EXPLAIN ANALYZE SELECT * FROM data
+! EXPLAIN (FORMAT JSON) SELECT * FROM data
 = SELECT * INTO other FROM data WHERE id > 3
 = CREATE TABLE IF NOT EXISTS other AS SELECT * FROM data
 = CREATE TABLE IF NOT EXISTS another (n, total) AS SELECT customer, sum(amount) FROM orders GROUP BY 1

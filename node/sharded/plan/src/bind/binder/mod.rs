@@ -5,14 +5,16 @@ mod from;
 use std::collections::BTreeSet;
 use std::mem::{replace, take};
 
-use pg_query::protobuf::{CoercionForm, CommonTableExpr, MergeMatchKind, MergeStmt, SelectStmt, WithClause};
+use pg_query::protobuf::{
+    CoercionForm, CommonTableExpr, MergeMatchKind, MergeStmt, SelectStmt, SubLinkType, WithClause,
+};
 use pg_query::{Node, NodeEnum, NodeRef};
 
 use crate::bind::bound::{Bound, Field, Origin, Output, Query, QueryId, Term};
 use crate::bind::namespace::{Namespace, Visible, are_known};
 use crate::bind::naming::derived_name;
 use crate::parse::expression::is_system_column;
-use crate::parse::node::{as_reference, expands, integer, items, names, value};
+use crate::parse::node::{as_reference, expands, integer, is_bare_star, items, names, value};
 use crate::parse::statement::Statement;
 use crate::parse::tree::descend;
 use crate::schema::database::Schema;
@@ -31,11 +33,12 @@ pub(crate) fn bind<'a>(
     let mut binder = Binder {
         schema,
         temporary,
-        bound: Bound::default(),
+        bound: Bound { functions: schema.portable().clone(), ..Bound::default() },
         namespace: Namespace::default(),
         with: Vec::new(),
         current: 0,
         is_compared: false,
+        link: None,
         fields_left: FIELDS_MAX,
     };
     binder.visit(statement.node.to_ref());
@@ -52,6 +55,8 @@ struct Binder<'a> {
     current: QueryId,
     /// See [`Query::is_compared`].
     is_compared: bool,
+    /// The [`Query::link`] of the next query.
+    link: Option<SubLinkType>,
     fields_left: usize,
 }
 
@@ -74,9 +79,8 @@ impl<'a> Binder<'a> {
                 NodeRef::ColumnRef(reference) => _ = self.namespace.resolve(reference, &mut self.bound),
                 NodeRef::SubLink(link) => {
                     self.expressions(link.testexpr.as_deref());
-                    if let Some(query) = self.subquery(link.subselect.as_deref()) {
-                        self.bound.queries[query].link = Some(link.sub_link_type());
-                    }
+                    self.link = Some(link.sub_link_type());
+                    self.subquery(link.subselect.as_deref());
                 }
                 NodeRef::SelectStmt(_)
                 | NodeRef::InsertStmt(_)
@@ -101,7 +105,12 @@ impl<'a> Binder<'a> {
     fn query(&mut self, node: NodeRef<'a>) -> QueryId {
         let (id, visible, is_compared) = (self.bound.queries.len(), self.with.len(), self.is_compared);
         let enclosing = replace(&mut self.current, id);
-        self.bound.queries.push(Query { node: Some(node), is_compared, ..Query::default() });
+        self.bound.queries.push(Query {
+            node: Some(node),
+            link: self.link.take(),
+            is_compared,
+            ..Query::default()
+        });
         self.namespace.outer.push(take(&mut self.namespace.own));
         match node {
             NodeRef::SelectStmt(select) => self.select(select),
@@ -217,7 +226,23 @@ impl<'a> Binder<'a> {
         self.rows(&select.from_clause, select.where_clause.as_deref());
         self.is_compared |= !select.group_clause.is_empty()
             || !(select.distinct_clause.is_empty() || select.sort_clause.is_empty());
-        self.list(&select.target_list);
+        if self.own().link == Some(SubLinkType::ExistsSublink)
+            && let [only] = &select.target_list[..]
+            && let star @ Some(_) = value(only).filter(|it| is_bare_star(it))
+            && [&select.group_clause, &select.distinct_clause, &select.sort_clause]
+                .iter()
+                .all(|it| it.is_empty())
+        {
+            // EXISTS uses none of these columns.
+            let outputs = self.namespace.fields().take(OUTPUTS_MAX).map(|it| Output {
+                field: it.clone(),
+                value: None,
+                star,
+            });
+            self.bound.queries[self.current].outputs = outputs.collect();
+        } else {
+            self.list(&select.target_list);
+        }
         self.own().groups = self.groups(&select.group_clause);
         self.own().order =
             select.sort_clause.iter().filter_map(value).map(|it| self.term(it, false)).collect();

@@ -8,7 +8,7 @@ use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 
 use crate::bind::bound::{Bound, RelationId};
-use crate::parse::expression::{check, check_outermost, is_aggregate, is_random};
+use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, is_bare_star, names, parts, parts_mut, sides, value};
 use crate::parse::print::{is_printable, parse, sql, statement_sql};
 use crate::parse::scan::Scan;
@@ -65,7 +65,8 @@ fn join(bound: &Bound<'_>, scan: &Scan, inner: &mut SelectStmt, item: &mut Node)
         SelectStmt { from_clause: Vec::new(), target_list: Vec::new(), where_clause: None, ..inner.clone() };
     let is_sharded = matches!(bound.table(own.relation)?.location, Location::Sharded(_));
     (!bound.queries[bound.relations[own.relation].query].is_compared).then_some(())?;
-    (rest == bare && is_sharded && own.alias() != outer.alias() && check(target).is_ok()).then_some(())?;
+    (rest == bare && is_sharded && own.alias() != outer.alias() && bound.functions.is_portable(target))
+        .then_some(())?;
     let name = scan.unused_prefix();
     let (mut columns, mut on, mut filters) = (Vec::new(), Vec::new(), vec!["true".to_owned()]);
     for condition in conjuncts(inner.where_clause.as_deref()?) {
@@ -168,10 +169,11 @@ impl<'a> Table<'a> {
             {
                 false
             }
-            _ => {
-                check_outermost(node).is_ok()
-                    && parts(node).is_some_and(|parts| parts.into_iter().all(|part| self.computes(part)))
-            }
+            _ => self
+                .bound
+                .functions
+                .operands(node)
+                .is_some_and(|parts| parts.into_iter().all(|part| self.computes(part))),
         }
     }
 }

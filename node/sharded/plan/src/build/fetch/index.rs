@@ -6,7 +6,7 @@ use pg_query::protobuf::SubLinkType;
 use postgres_protocol::escape::escape_identifier;
 
 use crate::bind::bound::{Bound, RelationId};
-use crate::build::moved::Stored;
+use crate::build::transfer::Stored;
 use crate::parse::node::{as_reference, conjuncts, sides};
 use crate::parse::print::sql;
 use crate::schema::shape::Shape;

@@ -59,6 +59,14 @@ impl<'a> Mentions<'a> {
         Ok(())
     }
 
+    /// Replaces a call without arguments.
+    pub(super) fn replace_call(&mut self, position: i32, sql: &str) -> Result<(), SqlError> {
+        let first = self.token_at(position)?;
+        let length = self.tokens[first..].iter().take_while(|it| it.token() != Token::Ascii41).count();
+        self.edits.push((self.span(first, first + length), format!(" {sql} ")));
+        Ok(())
+    }
+
     /// A text that is equal for equal subqueries, however they name their columns.
     pub(super) fn identity(&self, bound: &Bound<'_>, query: QueryId, span: Range<usize>) -> Option<String> {
         let edits = vec![(0..span.start, String::new()), (span.end..self.text.len(), String::new())];

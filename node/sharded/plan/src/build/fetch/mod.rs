@@ -3,12 +3,19 @@
 //! Each shard returns the needed rows of all tables, and the results of the subqueries that it can compute, with one
 //! query, so that they come from one snapshot. The statement then runs with these rows in their places. They are in
 //! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
+//!
+//! Small sources can be read before that, and restrict the others: see `restrictions` and `schedule`.
 
 mod decorrelate;
 mod grouping;
 mod index;
+mod lineage;
 mod mentions;
 mod pushdown;
+mod restrictions;
+pub(crate) mod schedule;
+mod source;
+mod statistics;
 mod subqueries;
 mod tables;
 
@@ -17,17 +24,22 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use pg_query::NodeRef;
 use quartet_pgwire::SqlError;
 
+use lineage::Lineage;
 use mentions::{Mentions, listed_tables, written_path};
+use source::{Source, union};
 
 use crate::bind::binder::bind;
 use crate::bind::bound::Bound;
-use crate::build::moved::{Carrier, Column, Stored, weighted};
+use crate::build::transfer::{Column, Stored};
+use crate::parse::effects::Effects;
 use crate::parse::expression::multi_shard_error;
 use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::Schema;
 
 /// Planning begins again after each subquery that has become a join.
 const JOINS_MAX: usize = 16;
+/// A statement with more sources gets no restrictions. Finding and trying them would take too long.
+const RESTRICTED_SOURCES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct Fetch {
@@ -38,18 +50,6 @@ pub struct Fetch {
     pub sql: String,
     /// Quoted names of the tables that it updates or deletes from.
     pub changed: Vec<String>,
-}
-
-/// The rows for one mention of a table, or for a subquery.
-#[derive(Debug)]
-pub struct Source {
-    /// False if the first of the statement's shards has all rows.
-    pub is_sharded: bool,
-    pub carriers: Vec<Carrier>,
-    /// An item for each column of the table, NULL if it is not needed.
-    values: Vec<String>,
-    /// From FROM to the end of the query.
-    rest: String,
 }
 
 /// Where and how the statement will run.
@@ -76,10 +76,28 @@ struct Fetcher<'a> {
     bound: &'a Bound<'a>,
     site: Site<'a>,
     mentions: Mentions<'a>,
+    lineage: Lineage,
     fetch: Fetch,
 }
 
 impl Fetcher<'_> {
+    fn add_restrictions(&mut self) {
+        let (scan, sources) = (&self.statement.scan, &mut self.fetch.sources);
+        let is_needed = self.fetch.undescribed.is_empty() && self.site.stored.is_empty();
+        // Sources and conditions may be evaluated more than once.
+        let of_relations =
+            scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
+        let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
+            && self.schema.implied(scan) == Effects::default();
+        if is_needed && is_harmless && (2..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
+            for (source, restriction) in
+                restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
+            {
+                sources[source].restrictions.push(restriction);
+            }
+        }
+    }
+
     /// The number of a source's first parameter, and where its rows are.
     fn place_of(&self, source: usize) -> (usize, Stored) {
         let used: usize = self.fetch.sources[..source].iter().map(|source| source.carriers.len()).sum();
@@ -99,6 +117,7 @@ impl Fetch {
                 bound,
                 site,
                 mentions: Mentions::of(&text),
+                lineage: Lineage::default(),
                 fetch: Self::default(),
             };
             if let Some(better) =
@@ -107,7 +126,8 @@ impl Fetch {
                 (text, joins) = (better, joins + 1);
                 continue;
             }
-            statement.depth.with_stack(|| fetcher.add_tables())?;
+            statement.depth.with_stack(|| fetcher.add_tables().and_then(|()| fetcher.add_statistics()))?;
+            statement.depth.with_stack(|| fetcher.add_restrictions());
             if fetcher.place_of(fetcher.fetch.sources.len()).0 > usize::from(u16::MAX) {
                 return Err(multi_shard_error("this number of parameters"));
             }
@@ -121,19 +141,7 @@ impl Fetch {
     /// The query for a shard. Each of its rows has the index of a source, and one row of that. `None` if it has none.
     pub fn query(&self, is_first: bool) -> Option<String> {
         let own = self.sources.iter().enumerate().filter(|(_, source)| source.is_sharded || is_first);
-        let query = |(at, Source { values, rest, .. }): (usize, &Source)| {
-            format!("(SELECT {at}, pg_catalog.record_send(ROW({})) {rest})", values.join(", "))
-        };
-        let query = own.map(query).collect::<Vec<_>>().join(" UNION ALL ");
-        (!query.is_empty()).then(|| format!("SELECT {}", weighted(&query)))
-    }
-}
-
-impl Source {
-    /// For EXPLAIN.
-    pub fn shown(&self) -> String {
-        let needed = self.values.iter().filter(|value| !value.starts_with("CAST(NULL"));
-        format!("SELECT {} {}", needed.cloned().collect::<Vec<_>>().join(", "), self.rest)
+        union(own.filter(|(_, it)| !it.is_in_place).map(|(at, it)| it.query(at, &BTreeSet::new())))
     }
 }
 

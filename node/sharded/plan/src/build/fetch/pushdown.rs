@@ -2,13 +2,17 @@
 
 use std::collections::HashMap;
 
-use pg_query::protobuf::{LimitOption, LockClauseStrength, LockWaitPolicy, SortByDir, SortByNulls};
+use pg_query::protobuf::{
+    LimitOption, LockClauseStrength, LockWaitPolicy, SelectStmt, SortByDir, SortByNulls, SubLinkType,
+};
 use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
+use quartet_pgwire::Type;
 
+use super::source::Guess;
 use crate::bind::bound::{Bound, BoundTable, ColumnId, Origin, RelationId, Term};
 use crate::build::merge::first_rows;
-use crate::parse::expression::{check, is_aggregate, is_constant, is_random};
+use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, parts, sides};
 use crate::parse::print::sql;
 use crate::schema::key::Key;
@@ -21,6 +25,9 @@ pub(super) struct Findings {
     pub(super) conditions: Vec<String>,
     /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions.
     pub(super) first_rows: String,
+    /// GROUP BY, if equal rows count only once.
+    pub(super) groups: String,
+    pub(super) guess: Guess,
 }
 
 /// All rows of a table without findings are needed.
@@ -77,13 +84,59 @@ struct Table<'a> {
 
 impl Table<'_> {
     fn findings(&self, filters: &[&Node], known: &[&Node]) -> Findings {
-        let own = filters.iter().filter(|it| check(it).is_ok() && self.is_own(it));
+        let own = filters.iter().filter(|it| self.bound.functions.is_portable(it) && self.is_own(it));
         let printed =
             |node: &&Node| sql(&self.bound.references.renamed(node, |column| self.name(column))).ok();
         let mut conditions: Vec<String> = own.filter_map(printed).collect();
         let is_whole = conditions.len() == filters.len();
         conditions.extend(filters.iter().filter_map(|filter| self.implied(filter, known)));
-        Findings { conditions, first_rows: is_whole.then(|| self.first_rows()).flatten().unwrap_or_default() }
+        let first_rows = is_whole.then(|| self.first_rows()).flatten().unwrap_or_default();
+        let equalities = filters.iter().filter(|it| self.is_own(it)).flat_map(|it| sides(it));
+        let given: Vec<_> = equalities
+            .filter_map(|(column, _)| Some(&self.bound.definition(self.bound.column(column)?)?.name))
+            .collect();
+        let has_key =
+            !self.shape.primary.is_empty() && self.shape.primary.iter().all(|it| given.contains(&it));
+        let guess = match () {
+            () if !first_rows.is_empty() => Guess::Few,
+            () if conditions.is_empty() => Guess::WholeTable,
+            () if has_key => Guess::Few,
+            () if given.is_empty() => Guess::Filtered,
+            () => Guess::Equality,
+        };
+        Findings { conditions, first_rows, groups: self.groups().unwrap_or_default(), guess }
+    }
+
+    /// EXISTS and IN need each row once.
+    fn groups(&self) -> Option<String> {
+        let (relation, shape) = (&self.bound.relations[self.relation], self.shape);
+        let query = &self.bound.queries[relation.query];
+        let (select, used) = (query.select()?, &relation.uses.columns);
+        let is_test = matches!(query.link?, SubLinkType::ExistsSublink | SubLinkType::AnySublink);
+        let is_exact = |at: &usize| {
+            shape.columns[*at].compares_exactly_with(&shape.columns[*at])
+                && shape.columns[*at].oid != Type::BPCHAR.oid()
+        };
+        let is_unique = !shape.primary.is_empty()
+            && shape.primary.iter().all(|name| used.iter().any(|at| shape.columns[*at].name == *name));
+        let names: Vec<_> =
+            used.iter().filter_map(|&at| self.quoted(ColumnId { relation: self.relation, at })).collect();
+        (is_test
+            && query.from == [self.relation]
+            && is_plain(self.bound, select)
+            && select.limit_count.is_none()
+            && select.limit_offset.is_none()
+            && select
+                .target_list
+                .iter()
+                .chain(query.condition)
+                .all(|it| self.bound.functions.is_portable(it) && !has_call(it, is_random))
+            && !(relation.uses.is_whole
+                || is_unique
+                || used.is_empty()
+                || shape.columns.iter().any(|it| it.domain))
+            && used.iter().all(is_exact))
+        .then(|| format!(" GROUP BY {}", names.join(", ")))
     }
 
     /// The name of a column in the query that fetches the table.
@@ -97,7 +150,7 @@ impl Table<'_> {
             .then(|| self.name(column).map(|it| escape_identifier(&it)).join("."))
     }
 
-    /// Whether a checked expression depends only on one row of the table.
+    /// Whether a portable expression depends only on one row of the table.
     fn is_own(&self, node: &Node) -> bool {
         match &node.node {
             Some(NodeEnum::ColumnRef(_)) => {
@@ -136,8 +189,15 @@ impl Table<'_> {
             && select.group_clause.is_empty()
             && select.having_clause.is_none()
             && select.limit_option() != LimitOption::WithTies
-            && select.limit_count.iter().chain(&select.limit_offset).all(|it| is_constant(it))
-            && select.target_list.iter().all(|it| check(it).is_ok() && !has_call(it, is_aggregate));
+            && select
+                .limit_count
+                .iter()
+                .chain(&select.limit_offset)
+                .all(|it| self.bound.functions.is_constant(it))
+            && select
+                .target_list
+                .iter()
+                .all(|it| self.bound.functions.is_portable(it) && !has_call(it, is_aggregate));
         let limit = first_rows(select).ok()?.map(|count| format!(" LIMIT {count}"));
         let end: String = limit.into_iter().chain(select.locking_clause.iter().filter_map(locking)).collect();
         if !is_simple || end.is_empty() {
@@ -180,7 +240,17 @@ fn locking(clause: &Node) -> Option<String> {
     Some(format!(" FOR {strength}{wait}"))
 }
 
-fn is_call(node: &Node, of: fn(&str) -> bool) -> bool {
+/// Whether each row of the result is computed from one row of FROM.
+pub(super) fn is_plain(bound: &Bound<'_>, select: &SelectStmt) -> bool {
+    let mut values = select.target_list.iter().chain(&select.sort_clause);
+    select.group_clause.is_empty()
+        && select.having_clause.is_none()
+        && select.window_clause.is_empty()
+        && select.distinct_clause.iter().all(|it| it.node.is_none())
+        && values.all(|it| bound.functions.is_portable(it) && !has_call(it, is_aggregate))
+}
+
+pub(super) fn is_call(node: &Node, of: fn(&str) -> bool) -> bool {
     matches!(&node.node, Some(NodeEnum::FuncCall(call)) if of(&function_name(call)))
 }
 

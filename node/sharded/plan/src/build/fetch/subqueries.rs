@@ -6,15 +6,17 @@ use pg_query::protobuf::a_const::Val;
 use pg_query::protobuf::{SelectStmt, SubLinkType};
 use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
+use quartet_pgwire::Type;
 
+use super::source::Guess;
 use super::{Fetcher, Source, decorrelate};
 use crate::bind::binder::bind;
 use crate::bind::bound::{Bound, QueryId};
 use crate::build::merge::Merge;
-use crate::build::moved::{Carrier, Column};
+use crate::build::transfer::{Carrier, Column};
 use crate::parse::effects::Effects;
-use crate::parse::expression::{check, is_random, only_reads};
-use crate::parse::print::sql;
+use crate::parse::expression::{is_random, only_reads};
+use crate::parse::print::{parse, sql};
 use crate::parse::statement::{Statement, read_one};
 use crate::parse::tree::{Part, walk};
 use crate::route::local::{Proof, Rest};
@@ -54,7 +56,7 @@ impl<'a> Fetcher<'a> {
                 (Rest::Nothing, _) if query.link == Some(SubLinkType::ExistsSublink) => {
                     self.add_first_row(text)
                 }
-                (Rest::Nothing, _) if only_filters(select) => continue,
+                (Rest::Nothing, _) if only_filters(bound, select) => continue,
                 _ => self.add_result(text, bound, id, rest),
             };
             compared.extend(identity.zip(sql.clone()));
@@ -91,9 +93,59 @@ impl<'a> Fetcher<'a> {
             };
             list.push(format!("{value} AS {}", escape_identifier(&column.name)));
         }
-        let rest = format!("FROM ({partial}) AS result");
-        self.fetch.sources.push(Source { is_sharded: true, carriers, values: vec!["result.*".into()], rest });
-        Some(format!(" SELECT {} FROM ({combined}) AS merged ({}) ", list.join(", "), inner.join(", ")))
+        let read = |rows: &str| {
+            format!(" SELECT {} FROM ({rows}) AS merged ({}) ", list.join(", "), inner.join(", "))
+        };
+        let (select, at) = (bound.queries[query].select()?, self.fetch.sources.len());
+        let is_cut = select.limit_count.is_some() || select.limit_offset.is_some();
+        let is_few = if rest == Rest::Groups { select.group_clause.is_empty() } else { is_cut };
+        let mut source = Source {
+            is_sharded: true,
+            carriers,
+            values: vec!["result.*".into()],
+            from: format!("FROM ({partial}) AS result"),
+            guess: if is_few { Guess::Few } else { Guess::WholeResult },
+            ..Source::default()
+        };
+        // The query of `add_first_row` is no part of the statement.
+        if std::ptr::addr_eq(bound, self.bound)
+            && (is_few || self.split(&mut source, &merge, select, output).is_some())
+        {
+            self.lineage.results.insert(query, at);
+            // Each merge must give the same values. Of a type such as `citext`, it could pick another one for a group.
+            let only_appends = rest != Rest::Groups && select.distinct_clause.is_empty();
+            let is_stable = output.iter().all(|it| Type::from_oid(it.oid).is_some())
+                && !self.statement.scan.functions.iter().any(|it| is_random(it));
+            if only_appends || is_stable {
+                let all = if is_cut {
+                    merge.without_limit().combined(output, columns, parameter, stored).ok()
+                } else {
+                    Some(combined.clone())
+                };
+                self.lineage.rows.extend(all.map(|rows| (at, rows)));
+                self.lineage.exact.extend((!is_cut).then(|| (query, read(&combined))));
+            }
+        }
+        self.fetch.sources.push(source);
+        Some(read(&combined))
+    }
+
+    /// Divides the source's query at the subquery's own WHERE, where restrictions can use its indexes.
+    fn split(
+        &self,
+        source: &mut Source,
+        merge: &Merge,
+        select: &SelectStmt,
+        output: &[Column],
+    ) -> Option<()> {
+        let marker = format!("{}condition", self.statement.scan.unused_prefix());
+        let partial = merge.with_condition(parse(&marker).ok()?).partial(output).ok()?;
+        let [before, after] = partial.split(&format!(" WHERE {marker}")).collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        source.conditions.extend(select.where_clause.as_deref().map(sql).transpose().ok()?);
+        (source.from, source.end) = (format!("FROM ({before}"), format!("{after}) AS result"));
+        Some(())
     }
 
     fn columns_of(&mut self, query: &str) -> Option<&'a [Column]> {
@@ -119,12 +171,16 @@ fn may_have_parts(schema: &Schema, statement: &Statement) -> bool {
 }
 
 /// Its table is fetched with the same conditions, and its list is computed only for rows that are used.
-fn only_filters(select: &SelectStmt) -> bool {
+fn only_filters(bound: &Bound<'_>, select: &SelectStmt) -> bool {
     matches!(&select.from_clause[..], [Node { node: Some(NodeEnum::RangeVar(_)) }])
         && select.with_clause.is_none()
         && select.group_clause.is_empty()
         && select.distinct_clause.is_empty()
-        && select.target_list.iter().chain(select.where_clause.as_deref()).all(|it| check(it).is_ok())
+        && select
+            .target_list
+            .iter()
+            .chain(select.where_clause.as_deref())
+            .all(|it| bound.functions.is_portable(it))
 }
 
 fn is_untyped(node: &Node) -> bool {

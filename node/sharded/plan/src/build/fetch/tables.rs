@@ -11,7 +11,7 @@ use super::mentions::{listed_tables, written_path};
 use super::pushdown::{Findings, findings};
 use super::{Fetcher, Source};
 use crate::bind::bound::{BoundTable, Relation, RelationId, Uses};
-use crate::build::moved::Carrier;
+use crate::build::transfer::Carrier;
 use crate::parse::effects::Effects;
 use crate::parse::expression::multi_shard_error;
 use crate::schema::database::Location;
@@ -36,10 +36,16 @@ impl Fetcher<'_> {
             _ if self.mentions.is_replaced(table.range.location) => false,
             Location::Sharded(_) => true,
             Location::Catalog => false,
-            Location::Reference | Location::FirstShard => {
-                !site.sees_first_shard && !site.temporary.contains(&table.range.relname)
-            }
+            Location::Reference | Location::FirstShard => !site.temporary.contains(&table.range.relname),
         });
+        // A second reading could find other first rows.
+        let is_cut = |relation| findings.get(&relation).is_some_and(|it| !it.first_rows.is_empty());
+        let (mut in_place, tables): (Vec<_>, Vec<_>) = tables.into_iter().partition(|(relation, table)| {
+            site.sees_first_shard
+                && !matches!(table.location, Location::Sharded(_))
+                && (!is_cut(*relation) || bound.relations[*relation].uses.physical.is_some())
+        });
+        in_place.retain(|(relation, table)| table.shape.is_some_and(|it| it.is_plain) && !is_cut(*relation));
         let fetched: Vec<RelationId> = tables.iter().map(|(relation, _)| *relation).collect();
         let packed = keep_dependencies(bound, &statement.scan, &fetched, &mut self.mentions)?;
         let mut compared = HashMap::new();
@@ -55,8 +61,22 @@ impl Fetcher<'_> {
             self.fetch.sources.extend((at == next).then_some(source));
             let item = self.item(relation, table, at, packed.get(&relation));
             self.mentions.replace(table.range, uses, &item)?;
+            self.note_lineage(relation, table, at);
+        }
+        for (relation, table) in in_place {
+            self.note_lineage(relation, table, self.fetch.sources.len());
+            let source = source(table, &bound.relations[relation].uses, findings.get(&relation));
+            self.fetch.sources.push(Source { is_in_place: true, ..source });
         }
         Ok(())
+    }
+
+    fn note_lineage(&mut self, relation: RelationId, table: BoundTable<'_>, source: usize) {
+        let (parameter, stored) = self.place_of(source);
+        self.lineage.tables.insert(relation, source);
+        self.lineage.rows.extend(
+            table.shape.map(|it| (source, format!("SELECT * FROM {}", it.rows_in(parameter, stored)))),
+        );
     }
 
     /// Only a query on one table is certain to need exactly the rows that are fetched.
@@ -105,11 +125,18 @@ fn source(table: BoundTable<'_>, uses: &Uses, found: Option<&Findings>) -> Sourc
         _ => vec![format!("{alias}.*")],
     };
     let from = format!("FROM {}{path} AS {alias}", if table.range.inh { "" } else { "ONLY " });
-    let rest = match found {
-        None => from,
-        Some(found) if found.conditions.is_empty() => from + &found.first_rows,
-        Some(found) => format!("{from} WHERE ({}){}", found.conditions.join(") AND ("), found.first_rows),
-    };
+    let (conditions, end, guess) = found
+        .map(|it| (it.conditions.clone(), [&it.groups[..], &it.first_rows].concat(), it.guess))
+        .unwrap_or_default();
     let carriers = vec![Carrier::Rows(table.shape.map_or(path, |shape| shape.path.clone()))];
-    Source { is_sharded: matches!(table.location, Location::Sharded(_)), carriers, values, rest }
+    Source {
+        is_sharded: matches!(table.location, Location::Sharded(_)),
+        carriers,
+        values,
+        from,
+        conditions,
+        end,
+        guess,
+        ..Source::default()
+    }
 }

@@ -12,10 +12,8 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use scope::{ANCHORED, Distribution, Row, Scope, ShardKey};
 
 use crate::bind::bound::{Bound, Query, QueryId, Term};
-use crate::parse::expression::{
-    check, check_outermost, is_aggregate, is_any_aggregate, is_constant, is_random, is_window_function,
-};
-use crate::parse::node::{function_name, is_bare_star, parts};
+use crate::parse::expression::{is_aggregate, is_any_aggregate, is_random, is_window_function};
+use crate::parse::node::{function_name, is_bare_star};
 use crate::schema::database::Schema;
 
 /// What is left to do with the rows of all shards.
@@ -105,7 +103,11 @@ impl<'a> Proof<'a> {
             || query.outputs.iter().any(|it| it.field.name.is_none())
             || !select.values_lists.is_empty()
             || !select.window_clause.is_empty()
-            || !select.limit_count.iter().chain(&select.limit_offset).all(|it| is_constant(it))
+            || !select
+                .limit_count
+                .iter()
+                .chain(&select.limit_offset)
+                .all(|it| self.bound.functions.is_constant(it))
         {
             return None;
         }
@@ -138,7 +140,7 @@ impl<'a> Proof<'a> {
         {
             return None;
         } else if is_grouped && !has_key(&query.groups) {
-            expressions.into_iter().try_for_each(check).ok()?;
+            expressions.into_iter().all(|it| self.bound.functions.is_portable(it)).then_some(())?;
             Rest::Groups
         } else {
             let is_distinct = select.distinct_clause.is_empty()
@@ -172,8 +174,11 @@ impl<'a> Proof<'a> {
             }
             _ => {}
         }
-        check_outermost(node).ok()?;
-        parts(node)?.into_iter().try_for_each(|part| self.expression(part, scope, calls))
+        self.bound
+            .functions
+            .operands(node)?
+            .into_iter()
+            .try_for_each(|part| self.expression(part, scope, calls))
     }
 
     fn aggregate(&self, call: &FuncCall, scope: Scope<'_>, calls: &mut Calls) -> Option<()> {

@@ -1,8 +1,10 @@
 //! EXPLAIN of a statement on a distributed table begins with the route.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quartet_pgwire::{Backend, SqlError, put_list, put_value};
-use quartet_plan::{self as plan, Strategy};
+use quartet_plan::{self as plan, Fetch, Strategy};
 
 use super::response::Describe;
 use super::{Execution, Executor, Planned};
@@ -21,11 +23,13 @@ impl Executor<'_> {
         if matches!(strategy, None | Some(Strategy::Identical)) && !options.is_text {
             return self.on_one_shard(planned, shards[0]).await;
         }
-        if strategy.is_some() && (options.runs || !options.is_text) {
-            let why = "EXPLAIN with ANALYZE or FORMAT is not supported in a statement on multiple shards";
-            return Err(SqlError::unsupported(why, "Use EXPLAIN without these options.").into());
+        if strategy.is_some() && !options.is_text {
+            let why = "EXPLAIN with FORMAT is not supported in a statement on multiple shards";
+            return Err(SqlError::unsupported(why, "Use EXPLAIN without this option.").into());
         }
         let types = &self.describe_to_client(planned.execution).await?.parameters;
+        let analyzed =
+            if options.runs && strategy.is_some() { Some(self.analyze(planned, types).await?) } else { None };
         let list = shards.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let how = match strategy {
             None => "",
@@ -42,6 +46,12 @@ impl Executor<'_> {
         } else {
             format!("Route: shards {list}: {how}")
         });
+        if let Some(lines) = analyzed {
+            for line in lines {
+                self.line(line);
+            }
+            return Ok("EXPLAIN".into());
+        }
         if !matches!(strategy, Some(Strategy::Fetched | Strategy::Broadcast | Strategy::Evaluated)) {
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
@@ -49,14 +59,14 @@ impl Executor<'_> {
         let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
         let readers =
             if matches!(strategy, Some(Strategy::Broadcast)) { &connections } else { &connections[..1] };
-        for source in self
-            .plan_fetch(planned, &planned.execution.statement.text, types, &connections, readers)
-            .await?
-            .plan
-            .sources
-        {
-            let from = if source.is_sharded { "each shard" } else { "one shard" };
-            self.line(format!("  Fetch from {from}: {}", source.shown()));
+        let text =
+            self.with_shared_time(planned.execution.statement)(planned.execution.statement.text.clone());
+        let plan = self.plan_fetch(planned, &text, types, &connections, readers).await?.plan;
+        for (at, source) in plan.sources.iter().enumerate() {
+            self.line(source_line(&plan, at));
+            if !source.drivers().is_empty() {
+                self.line(format!("    Can be restricted by {}", numbers(&source.drivers())));
+            }
         }
         Ok("EXPLAIN".into())
     }
@@ -67,4 +77,13 @@ impl Executor<'_> {
             put_list(out, &values, |out, value| put_value(out, Some(value)));
         });
     }
+}
+
+pub(super) fn source_line(plan: &Fetch, at: usize) -> String {
+    let from = if plan.sources[at].is_sharded { "each shard" } else { "one shard" };
+    format!("  Fetch from {from}: {}  -- #{}", plan.sources[at].shown(), at + 1)
+}
+
+pub(super) fn numbers(sources: &BTreeSet<usize>) -> String {
+    sources.iter().map(|at| format!("#{}", at + 1)).collect::<Vec<_>>().join(", ")
 }

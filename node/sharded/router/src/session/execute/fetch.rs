@@ -1,23 +1,17 @@
 //! Fetches the rows that a statement needs from several shards, and runs the statement with them.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quartet_pgwire::{Bind, Field, Reader, SqlError, SqlState, field_of};
+use quartet_pgwire::{Bind, Field, SqlError, SqlState, Type, field_of};
 use quartet_plan::catalog::Oids;
-use quartet_plan::{Column, Fetch, Site, Stored, only_reads};
+use quartet_plan::{Column, Fetch, Site, Stored};
 
 use super::response::{Describe, Request, relay};
-use super::spool::{HELD_BYTES_MAX, Spool, in_portal, read_rows, request_rows};
 use super::{Execution, Executor, Planned};
 use crate::instance::QueryError;
 use crate::session::connections::Connection;
-
-/// PostgreSQL has no statistics of fetched rows, and may take many for one. Above this product of the two largest sources,
-/// it must not join them in a nested loop.
-const PAIRS_MAX: usize = 1_000_000;
 
 /// A statement with the rows that it reads among its parameters.
 #[derive(Clone)]
@@ -33,13 +27,13 @@ pub(super) struct Filled {
 
 /// A statement whose rows are to be fetched.
 pub(super) struct Fetching<'a> {
-    planned: Planned<'a>,
+    pub(super) planned: Planned<'a>,
     sql: &'a str,
-    types: &'a [u32],
+    pub(super) types: &'a [u32],
     /// Of the statement's shards. The first has the tables that are not sharded.
-    connections: &'a [Connection],
+    pub(super) connections: &'a [Connection],
     /// Those that will run the statement.
-    readers: &'a [Connection],
+    pub(super) readers: &'a [Connection],
     described: HashMap<String, Vec<Column>>,
     pub(super) plan: Fetch,
 }
@@ -47,6 +41,13 @@ pub(super) struct Fetching<'a> {
 impl Filled {
     pub(super) fn new(sql: String, types: &[u32], bind: &Bind) -> Self {
         Self { sql, types: types.to_vec(), bind: bind.and(Vec::new()), cursors: Vec::new(), rows: Vec::new() }
+    }
+
+    /// Adds parameters, each with its type.
+    pub(super) fn add(&mut self, parameters: impl IntoIterator<Item = (u32, Option<Bytes>)>) {
+        let (types, values): (Vec<_>, Vec<_>) = parameters.into_iter().unzip();
+        self.types.extend(types);
+        self.bind = self.bind.and(values);
     }
 
     pub(super) fn request(&self) -> Request<'_> {
@@ -69,7 +70,11 @@ impl Executor<'_> {
         self.secure_sequences(planned.plan.effects, home[0])?;
         let restore = self.avoid_loops(planned, &filled, home[0]).await?;
         let is_held = self.opening.as_ref().is_some_and(|(_, cursor)| cursor.hold);
-        let tag = if is_held && !filled.cursors.is_empty() {
+        let tag = if self.analysis.is_some() {
+            Box::pin(self.analyze_last(planned.catalog, home[0], filled.request()))
+                .await
+                .map(|_| String::new())
+        } else if is_held && !filled.cursors.is_empty() {
             self.open_computed_cursor(planned.catalog, filled.request(), home[0]).await
         } else if self.opening.is_some() {
             self.transaction.keep(&filled.cursors);
@@ -90,26 +95,41 @@ impl Executor<'_> {
         Ok(tag)
     }
 
-    /// Changes settings of PostgreSQL's planner if that is needed. Returns the statement that restores them.
-    pub(super) async fn avoid_loops(
+    /// The tables to lock, if a query outside of a transaction can get one snapshot for all its requests.
+    pub(super) fn tables_for_snapshot(
+        &self,
+        Planned { execution, catalog, plan }: Planned<'_>,
+    ) -> Option<String> {
+        let scan = &execution.statement.scan;
+        // The query must not see that its isolation level has changed.
+        let may_notice = scan.functions.contains("current_setting");
+        (plan.reads
+            && !may_notice
+            && scan.relations.len() > 1
+            && !self.transaction.is_open()
+            && self.opening.is_none())
+        .then_some(())?;
+        let path = |(_, name): &(String, String)| {
+            Some(&catalog.schema.shapes.get(name).filter(|it| it.is_plain)?.path[..])
+        };
+        Some(scan.relations.iter().map(path).collect::<Option<Vec<_>>>()?.join(", "))
+    }
+
+    /// Before and after the shards compute their rows of `quartet.activity` or `quartet.tables`: see `statistics.sql`.
+    pub(super) fn set_reporting(
         &mut self,
         planned: Planned<'_>,
-        filled: &Filled,
-        reader: Connection,
-    ) -> Result<Option<String>, QueryError> {
-        let mut rows = filled.rows.clone();
-        rows.sort_unstable();
-        // The settings would apply to the statements of a function, too.
-        let is_plain = planned.execution.statement.scan.functions.iter().all(|name| only_reads(name));
-        if !is_plain || !matches!(rows[..], [.., second, first] if first.saturating_mul(second) > PAIRS_MAX) {
-            return Ok(None);
+        connections: &[Connection],
+        is_on: bool,
+    ) -> Result<(), QueryError> {
+        for connection in connections.iter().filter(|_| planned.execution.statement.reads_statistics()) {
+            let shard = if is_on { connection.shard.to_string() } else { String::new() };
+            self.transaction
+                .connections
+                .get(*connection)?
+                .queue(&format!("SET LOCAL quartet.reporting = '{shard}'"))?;
         }
-        let sql = "SHOW enable_nestloop; SHOW jit; SET LOCAL enable_nestloop = off; SET LOCAL jit = off";
-        let before = self.transaction.connections.get(reader)?.query(sql).await?.concat();
-        Ok(before
-            .first()
-            .zip(before.last())
-            .map(|(loops, jit)| format!("SET LOCAL enable_nestloop = {loops}; SET LOCAL jit = {jit}")))
+        Ok(())
     }
 
     /// Reads the rows for `sql`, which will run on shard 0, the first connection.
@@ -186,60 +206,24 @@ impl Executor<'_> {
 
     /// Reads the rows in the current transaction. Also returns a hash of them that does not depend on their order.
     pub(super) async fn fetch(&mut self, fetching: &Fetching<'_>) -> Result<(Filled, u64), QueryError> {
-        let Fetching { planned: Planned { execution, catalog, .. }, types, connections, readers, .. } =
-            *fetching;
-        let (mut open, queries): (Vec<Connection>, Vec<String>) = connections
-            .iter()
-            .filter_map(|it| Some((*it, fetching.plan.query(*it == connections[0])?)))
-            .unzip();
-        let bind = &in_portal(execution.bind.with_results(vec![1]));
-        let requests: Vec<_> = queries.iter().map(|sql| Request { number: None, sql, types, bind }).collect();
-        self.bind_together(catalog, &requests, &open).await.map_err(not_rewritable)?;
-        let mut spools: Vec<Spool> =
-            fetching.plan.sources.iter().map(|source| Spool::new(&source.carriers)).collect();
-        let (portal, mut hash) = (bind.server_portal(), 0_u64);
-        while !open.is_empty() {
-            self.context.handle.interrupts.check()?;
-            // Rows are locked in the order of the shards, so that equal statements do not deadlock.
-            let asked = open[..if execution.statement.scan.locks { 1 } else { open.len() }].to_vec();
-            for connection in &asked {
-                request_rows(self.transaction.connections.get(*connection)?, portal, asked.len()).await?;
-            }
-            for connection in asked {
-                let oids = self.context.oids(catalog, connection.shard).await?;
-                let add = |source: Option<Bytes>, row: Bytes| {
-                    let source = Reader::new(source.unwrap_or_default()).u32()?;
-                    hash = hash
-                        .wrapping_add(BuildHasherDefault::<DefaultHasher>::new().hash_one((source, &row)));
-                    spools.get_mut(source as usize).map_or(Ok(()), |spool| spool.push(oids.record(row)?))
-                };
-                if !read_rows(
-                    &mut self.client.out,
-                    self.transaction.connections.get(connection)?,
-                    portal,
-                    add,
-                )
-                .await?
-                {
-                    open.retain(|it| *it != connection);
-                }
-            }
-            let is_full = spools.iter().map(|spool| spool.held_bytes).sum::<usize>() > HELD_BYTES_MAX;
-            for spool in &mut spools {
-                if is_full || (open.is_empty() && spool.stored.batches > 0) {
-                    self.store(spool, catalog, readers).await?;
-                }
-            }
-        }
-        let stored: Vec<Stored> = spools.iter().map(|spool| spool.stored).collect();
+        let Fetching { planned, types, connections, .. } = *fetching;
+        self.set_reporting(planned, connections, true)?;
+        let arrived = Box::pin(self.read_sources(fetching)).await?;
+        self.set_reporting(planned, connections, false)?;
+        let hash = arrived.iter().map(|it| it.hash).fold(0, u64::wrapping_add);
+        let stored: Vec<Stored> = arrived.iter().map(|it| it.spool.stored).collect();
         let sql = if stored.iter().all(|it| it.batches == 0) {
             fetching.plan.sql.clone()
         } else {
             self.plan_with(fetching, &stored)?.sql
         };
-        let mut filled = Filled::new(sql, types, execution.bind);
-        for spool in spools {
-            spool.fill(&mut filled);
+        let mut filled = Filled::new(sql, types, planned.execution.bind);
+        for (arrived, source) in arrived.into_iter().zip(&fetching.plan.sources) {
+            if source.is_in_place {
+                filled.add([(Type::TEXT.oid(), None)]);
+            } else {
+                arrived.spool.fill(&mut filled);
+            }
         }
         Ok((filled, hash))
     }

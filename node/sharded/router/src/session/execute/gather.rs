@@ -10,8 +10,9 @@ use quartet_plan::{Column, Merge, Statement, Stored, Strategy, shared_time};
 use super::arrays::arrays;
 use super::prepared::Description;
 use super::response::{
-    BUFFER_LIMIT, Describe, Request, buffer, put_columns, relay, rows_of, without_position,
+    BUFFER_LIMIT, Describe, Request, buffer, is_undefined, put_columns, relay, rows_of, without_position,
 };
+use super::sources::can_read_twice;
 use super::{Execution, Executor, Planned};
 use crate::commit::gate::Gate;
 use crate::instance::QueryError;
@@ -33,6 +34,13 @@ impl Executor<'_> {
         let description = self.describe_to_client(planned.execution).await?;
         let (is_own, mark) = (!self.transaction.is_open(), self.client.mark());
         let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
+        if self.opening.is_some()
+            && matches!(strategy, Strategy::Rows)
+            && planned.execution.statement.reads_statistics()
+        {
+            let why = "a cursor cannot call this function for quartet.activity or quartet.tables";
+            return Err(SqlError::unsupported(why, "Run the query without a cursor.").into());
+        }
         let has_array_type = |column: &Column| planned.catalog.snapshot.arrays.contains_key(&column.oid);
         let cannot_merge =
             matches!(strategy, Strategy::Merged(_)) && !description.columns.iter().all(has_array_type);
@@ -45,6 +53,7 @@ impl Executor<'_> {
         if planned.execution.statement.adds_data() {
             self.context.check_space(&[0])?;
         }
+        let mut tables = self.tables_for_snapshot(planned);
         loop {
             let is_fetched = matches!(strategy, Strategy::Fetched);
             let may_write = is_fetched && !planned.plan.reads;
@@ -52,6 +61,10 @@ impl Executor<'_> {
             let first = (is_fetched && shards.first() != Some(&0)).then_some(0);
             let shards: Vec<u16> = first.into_iter().chain(shards.iter().copied()).collect();
             let read = async {
+                if let Some(tables) = tables.as_ref().filter(|_| is_fetched) {
+                    self.transaction.lock_for_snapshot(&shards, access, tables).await?;
+                    self.has_locked = true;
+                }
                 let connections = self.transaction.enter(&shards, access, planned.needs()).await?;
                 self.transaction.before_code(
                     &connections,
@@ -73,7 +86,15 @@ impl Executor<'_> {
                 }
                 Ok(tag)
             };
-            let error = match read.await {
+            let read: Result<String, QueryError> = read.await;
+            let has_locked = std::mem::take(&mut self.has_locked);
+            let error = match read {
+                // LOCK needs a privilege on the whole table, and the query only on its columns.
+                Err(error) if is_fetched && !has_locked && tables.is_some() && is_undefined(&error) => {
+                    self.transaction.roll_back(self.client).await;
+                    tables = None;
+                    continue;
+                }
                 // The results cannot be merged. None of them was sent.
                 Err(QueryError::Router(error))
                     if error.code == SqlState::FEATURE_NOT_SUPPORTED
@@ -212,6 +233,9 @@ impl Executor<'_> {
         if self.opening.is_some() {
             return self.open_cursor(planned.catalog, request, connections).await;
         }
+        if self.analysis.is_some() || statement.reads_statistics() {
+            return Box::pin(self.one_by_one(planned, request, connections)).await;
+        }
         if self.is_in_parts(planned) {
             return self.open_parts(planned, request, connections).await;
         }
@@ -230,6 +254,30 @@ impl Executor<'_> {
         Ok(format!("SELECT {count}"))
     }
 
+    /// For a query that needs no common snapshot.
+    async fn one_by_one(
+        &mut self,
+        planned: Planned<'_>,
+        request: Request<'_>,
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        self.set_reporting(planned, connections, true)?;
+        let mut count = 0;
+        for connection in connections {
+            if self.analysis.is_some() {
+                let rows = self.analyze_last(planned.catalog, *connection, request).await?;
+                self.count_moved(rows);
+                continue;
+            }
+            let oids = self.context.oids(planned.catalog, connection.shard).await?;
+            let instance = self.transaction.connections.get(*connection)?;
+            request.send(instance, &oids, false).await?;
+            count += rows_of(&relay(self.client, instance, &oids, None, Describe::Nothing).await?);
+        }
+        self.set_reporting(planned, connections, false)?;
+        Ok(format!("SELECT {count}"))
+    }
+
     /// Lets one PostgreSQL instance combine the rows of all shards.
     async fn merge(
         &mut self,
@@ -242,14 +290,21 @@ impl Executor<'_> {
         let (timed, mut types) = (self.with_shared_time(statement), description.parameters.clone());
         let sql = timed(statement.depth.with_stack(|| merge.partial(&description.columns))?);
         let binary = bind.with_results(vec![1]);
-        self.start(planned, Request { number: None, sql: &sql, types: &types, bind: &binary }, connections)
-            .await?;
+        let partial = Request { number: None, sql: &sql, types: &types, bind: &binary };
+        self.start(planned, partial, connections).await?;
         let (mut space_left, mut responses) =
             (if statement.scan.locks { BUFFER_LIMIT } else { MERGED_BYTES_MAX }, Vec::new());
         for connection in connections {
             self.take_turn(planned, *connection).await?;
             let instance = self.transaction.connections.get(*connection)?;
             responses.push(buffer(&mut self.client.out, instance, &Oids::default(), &mut space_left).await?);
+        }
+        if self.analysis.is_some() {
+            self.count_moved(responses.iter().map(|it| it.rows.len()).sum());
+            self.note_line(format!("  Merge from each shard: {sql}"));
+            for connection in connections.iter().filter(|_| can_read_twice(planned)) {
+                Box::pin(self.analyze_again(catalog, *connection, partial)).await?;
+            }
         }
         let (Some(connection), Some(first)) = (connections.first(), responses.first()) else {
             return Ok(String::new());
@@ -264,6 +319,9 @@ impl Executor<'_> {
         }
         let bind = bind.and(arrays(responses, &columns)?);
         let request = Request { number: None, sql: &sql, types: &types, bind: &bind };
+        if self.analysis.is_some() {
+            return Box::pin(self.analyze_last(catalog, *connection, request)).await.map(|_| String::new());
+        }
         let check = |found: &[Column]| {
             let is_same = found.iter().map(|it| it.oid).eq(description.columns.iter().map(|it| it.oid));
             let why = "an expression has a different result type on multiple shards";

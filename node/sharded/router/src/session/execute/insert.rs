@@ -10,7 +10,7 @@ use quartet_plan::{self as plan, Effects, Evaluation, Parameters, Route, Stored}
 
 use super::fetch::{Filled, not_rewritable};
 use super::modify::Part;
-use super::spool::{HELD_BYTES_MAX, Spool, in_portal, read_rows, request_rows};
+use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
 use super::{Execution, Executor, Planned};
 use crate::guard;
 use crate::instance::QueryError;
@@ -39,6 +39,7 @@ impl Executor<'_> {
             |stored| statement.depth.with_stack(|| evaluation.statements(width, types.len() + 1, stored));
         let (query, insert) = statements(Stored::default())?;
         let (spools, homeless) = self.evaluate(planned, &evaluation, &query, types).await?;
+        self.count_moved(spools.values().map(|(spool, _)| spool.stored.rows).sum());
         if spools.len() > 1 {
             evaluation.table.check_triggers()?;
         }
@@ -97,7 +98,7 @@ impl Executor<'_> {
                 spool.push(row)
             };
             let instance = self.transaction.connections.get(home)?;
-            request_rows(instance, portal, 1).await?;
+            request_rows(instance, portal, REQUESTED_ROWS).await?;
             has_more = read_rows(&mut self.client.out, instance, portal, add).await?;
             let is_full = spools.values().map(|(spool, _)| spool.held_bytes).sum::<usize>() > HELD_BYTES_MAX;
             for (shards, (spool, _)) in &mut spools {

@@ -1,10 +1,12 @@
 //! Executes one statement: plans it, sends it to the shards and returns the result.
 
+mod analysis;
 mod arguments;
 mod arrays;
 mod copy;
 mod cursors;
 mod define;
+mod estimates;
 mod explain;
 mod fetch;
 mod gather;
@@ -19,6 +21,7 @@ mod now;
 pub(super) mod parts;
 pub(super) mod prepared;
 pub(super) mod response;
+mod sources;
 mod spool;
 mod temporary;
 mod views;
@@ -58,6 +61,10 @@ pub(super) struct Executor<'a> {
     opened: &'a mut Vec<Source>,
     /// While the query of a DECLARE is routed: the text before the query, and the cursor.
     opening: Option<(String, Cursor)>,
+    /// While a statement runs for EXPLAIN ANALYZE.
+    analysis: Option<Box<analysis::Analysis>>,
+    /// The statement has a snapshot of its own, and has locked its tables on all its shards.
+    has_locked: bool,
 }
 
 /// One execution of a prepared statement.
@@ -98,7 +105,16 @@ impl<'a> Executor<'a> {
         temporary: &'a mut BTreeSet<String>,
         opened: &'a mut Vec<Source>,
     ) -> Self {
-        Self { context, client, transaction, temporary, opened, opening: None }
+        Self {
+            context,
+            client,
+            transaction,
+            temporary,
+            opened,
+            opening: None,
+            analysis: None,
+            has_locked: false,
+        }
     }
 
     /// Runs a statement that needs a plan.

@@ -105,7 +105,7 @@ impl Executor<'_> {
         let types = &self.describe_to_client(planned.execution).await?.parameters;
         self.context.check_space(shards)?;
         self.transaction.begin(Kind::Statement);
-        let filled = Filled::new(self.with_shared_time(statement)(sql.to_owned()), types, bind);
+        let filled = Filled::new(self.with_shared_time(statement)(self.last_step(sql)), types, bind);
         let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
         self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
         let (router, requests) = (self.context.router.clone(), vec![filled.request(); shards.len()]);
@@ -124,6 +124,12 @@ impl Executor<'_> {
                 Some(response) => response,
                 None => buffer(&mut self.client.out, instance, oids, &mut space_left).await?,
             });
+        }
+        if let Some(analysis) = &mut self.analysis {
+            shards
+                .iter()
+                .zip(&mut responses)
+                .try_for_each(|(shard, plan)| analysis.add_plan("", *shard, plan))?;
         }
         Ok(self.send_rows(responses, Vec::new()))
     }
@@ -168,6 +174,7 @@ impl Executor<'_> {
         for (connection, part) in connections.iter().zip(&parts) {
             let oids = self.context.oids(catalog, connection.shard).await?;
             self.context.handle.interrupts.check()?;
+            let sql = self.last_step(&part.filled.sql);
             let instance = self.transaction.connections.get(*connection)?;
             let repeated = &mut BytesMut::new();
             let notices = if is_copied && !responses.is_empty() { repeated } else { &mut self.client.out };
@@ -175,9 +182,10 @@ impl Executor<'_> {
                 instance.queue(BEGIN_COPIES)?;
                 space_left = BUFFER_LIMIT;
             }
-            part.filled.request().send(instance, &oids, false).await?;
-            let response =
+            Request { sql: &sql, ..part.filled.request() }.send(instance, &oids, false).await?;
+            let mut response =
                 buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
+            self.analysis.iter_mut().try_for_each(|it| it.add_plan("", part.shard, &mut response))?;
             note_tag(instance, catalog, &response.tag);
             if is_copied {
                 digests.push((response.tag.clone(), instance.value(END_COPIES).await?));
@@ -223,6 +231,7 @@ async fn start(
             Backend::NoticeResponse if field_of(&frame.body, Field::Constraint) == "quartet_started" => {
                 return Ok(None);
             }
+            Backend::DataRow => response.rows.push(frame.body),
             Backend::CommandComplete => response.tag = Reader::new(frame.body).text()?,
             _ => {}
         }

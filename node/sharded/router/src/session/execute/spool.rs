@@ -18,8 +18,8 @@ use crate::session::connections::Connection;
 
 /// More rows are stored on the shards that will read them.
 pub(super) const HELD_BYTES_MAX: usize = 4 << 20;
-/// What all shards together send for one request, besides one long row each.
-const REQUESTED_BYTES: usize = 8 << 20;
+/// What all shards together send for one request: 8 MiB, besides one long row each.
+pub(super) const REQUESTED_ROWS: usize = (8 << 20) / WEIGHT_BYTES;
 
 /// The rows of one source on their way.
 pub(super) struct Spool {
@@ -63,10 +63,20 @@ impl Spool {
         Ok(())
     }
 
+    /// Copies of the rows that it holds, with their types.
+    pub(super) fn parameters(&self) -> Vec<(u32, Bytes)> {
+        self.arrays.iter().map(|(carrier, array)| (parameter(carrier).0, array.clone().take())).collect()
+    }
+
+    /// Frees the rows that it holds.
+    pub(super) fn discard(&mut self) {
+        self.arrays.clear();
+        self.held_bytes = 0;
+    }
+
     /// Adds its parameters to a statement.
     pub(super) fn fill(mut self, filled: &mut Filled) {
-        filled.types.extend(self.arrays.iter().map(|(carrier, _)| parameter(carrier).0));
-        filled.bind = filled.bind.and(self.arrays.iter_mut().map(|(_, array)| Some(array.take())).collect());
+        filled.add(self.arrays.iter_mut().map(|(carrier, array)| (parameter(carrier).0, Some(array.take()))));
         filled.cursors.append(&mut self.cursors);
         filled.rows.push(self.stored.rows);
     }
@@ -128,13 +138,13 @@ pub(super) fn in_portal(mut bind: Bind) -> Bind {
     bind
 }
 
-/// Asks for the next rows of a query that runs on `shards` shards.
+/// Asks for the next rows of a query.
 pub(super) async fn request_rows(
     instance: &mut Instance,
     portal: &str,
-    shards: usize,
+    rows: usize,
 ) -> Result<(), QueryError> {
-    let (mut out, rows) = (BytesMut::new(), REQUESTED_BYTES / WEIGHT_BYTES / shards);
+    let mut out = BytesMut::new();
     frontend::execute(portal, i32::try_from(rows).unwrap_or(1), &mut out)?;
     frontend::sync(&mut out);
     Ok(instance.send(&out).await?)

@@ -180,6 +180,29 @@ impl Transaction {
         on_each(&mut self.connections.several(&connections), sql).await
     }
 
+    /// Gives all requests of a transaction with one query the same snapshot, which [`Self::enter`] then takes.
+    ///
+    /// As in PostgreSQL, the locks come first: an earlier snapshot would find a table empty that was rewritten meanwhile.
+    pub(in crate::session) async fn lock_for_snapshot(
+        &mut self,
+        shards: &[u16],
+        access: Access,
+        tables: &str,
+    ) -> Result<(), QueryError> {
+        let connections = self.enter(shards, access, Needs { snapshot: false, time: false }).await?;
+        let mut level = "";
+        if let Some(transaction) = self.open.as_mut().filter(|it| it.isolation == Isolation::ReadCommitted) {
+            transaction.isolation = Isolation::RepeatableRead;
+            level = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; ";
+        }
+        // The estimates for fetched rows are too rough to decide on compiling.
+        let sql = format!("{level}SET LOCAL jit = off; LOCK {tables} IN ACCESS SHARE MODE");
+        for connection in connections {
+            self.connections.get(connection)?.query(&sql).await?;
+        }
+        Ok(())
+    }
+
     /// For REPEATABLE READ and SERIALIZABLE: takes the snapshot on all shards at once, because any may be used later.
     async fn take_snapshot(&mut self) -> Result<(), QueryError> {
         let (router, shards) = (self.context.router.clone(), self.context.router.shards.count());

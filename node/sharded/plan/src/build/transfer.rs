@@ -1,6 +1,6 @@
 //! The SQL that reads rows which the router has brought from other shards.
 //!
-//! Few rows are array parameters. Many are stored in batches before the statement, see `moved.sql`; the parameters then
+//! Few rows are array parameters. Many are stored in batches before the statement, see `transfer.sql`; the parameters then
 //! only give their types.
 
 use postgres_protocol::escape::escape_identifier;
@@ -8,7 +8,7 @@ use postgres_protocol::escape::escape_identifier;
 use crate::schema::shape::Shape;
 
 /// Creates the functions that store and read batches.
-pub const MOVED_SQL: &str = include_str!("moved.sql");
+pub const MOVED_SQL: &str = include_str!("transfer.sql");
 pub const WEIGHT_BYTES: usize = 512;
 /// The rows that PostgreSQL expects in an array that it cannot see.
 const ASSUMED_ROWS: usize = 10;

@@ -1,0 +1,267 @@
+//! Finds the conditions by which the rows of one source, the driver, restrict those of another: a semi-join reduction.
+//!
+//! A restriction leaves out only rows that cannot change the result of the statement with these rows of the driver. It is
+//! the statement's own condition, so PostgreSQL compares with the same operators and collations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pg_query::protobuf::{SelectStmt, SubLink, SubLinkType};
+use pg_query::{Node, NodeEnum};
+use postgres_protocol::escape::escape_identifier;
+
+use super::lineage::{Lineage, Trace, Value};
+use super::pushdown::{is_call, is_plain};
+use super::source::Restriction;
+use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
+use crate::parse::expression::{is_aggregate, is_random};
+use crate::parse::node::{conjuncts, integer, items, names, parts, parts_mut, sides};
+use crate::parse::print::{parse, sql};
+use crate::route::conditions::{Condition, relation_conditions};
+
+/// Each restriction follows the source that it restricts. No name of the statement begins with `prefix`.
+pub(super) fn restrictions(bound: &Bound<'_>, lineage: &Lineage, prefix: &str) -> Vec<(usize, Restriction)> {
+    let alias = format!("{prefix}driver");
+    let mut finder = Finder { bound, lineage, alias, equalities: BTreeMap::new(), found: Vec::new() };
+    for query in &bound.queries {
+        for (relation, conditions) in relation_conditions(bound, query) {
+            for condition in conditions {
+                match condition {
+                    Condition::Written(node) => {
+                        for part in conjuncts(node) {
+                            finder.add(relation, part);
+                        }
+                    }
+                    Condition::Using([left, right]) => {
+                        for (own, other) in [(left, right), (right, left)] {
+                            if finder.is_of(own, relation) {
+                                finder.link(Value::Column(own), Value::Column(other), own == left);
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+    let Finder { alias, equalities, mut found, .. } = finder;
+    for ([(target, _), (driver, _)], (width, equalities)) in equalities {
+        let columns = (0..width).map(|at| format!("{alias}{at}")).collect::<Vec<_>>().join(", ");
+        let condition = format!(
+            "EXISTS (SELECT FROM ({}) AS {alias} ({columns}) WHERE {})",
+            lineage.rows[&driver],
+            Vec::from_iter(equalities).join(" AND ")
+        );
+        found.push((target, Restriction { drivers: [driver].into(), condition }));
+    }
+    found
+}
+
+/// The restricted source and the driver, each with its [`Trace::path`].
+type Pair = [(usize, Vec<RelationId>); 2];
+
+struct Finder<'a> {
+    bound: &'a Bound<'a>,
+    lineage: &'a Lineage,
+    /// The name of the driver's rows. With a number, it names a column.
+    alias: String,
+    /// With the number of the driver's columns that need a name.
+    equalities: BTreeMap<Pair, (usize, BTreeSet<String>)>,
+    found: Vec<(usize, Restriction)>,
+}
+
+impl Finder<'_> {
+    fn is_of(&self, column: ColumnId, relation: RelationId) -> bool {
+        self.bound.source(column).is_some_and(|it| it.relation == relation)
+    }
+
+    /// A row of the relation counts only if the condition is true.
+    fn add(&mut self, relation: RelationId, condition: &Node) {
+        let bound = self.bound;
+        if let Some(NodeEnum::SubLink(link)) = &condition.node {
+            self.add_test(relation, link);
+        }
+        self.add_with_subqueries(relation, condition);
+        for ((own, other), is_left) in sides(condition).zip([true, false]) {
+            let value = bound.column(other).map(Value::Column).or_else(|| {
+                let Some(NodeEnum::SubLink(link)) = &other.node else { return None };
+                let query = bound.query_of(link.subselect.as_deref())?;
+                let limit = bound.queries[query].select()?.limit_count.as_deref().and_then(integer);
+                (link.sub_link_type() == SubLinkType::ExprSublink && limit == Some(1))
+                    .then_some(Value::Output(query, 0))
+            });
+            match bound.column(own).zip(value) {
+                Some((own, other)) if self.is_of(own, relation) => {
+                    self.link(Value::Column(own), other, is_left)
+                }
+                Some(_) => None,
+                None => self.add_computed(relation, condition, [own, other]),
+            };
+        }
+    }
+
+    /// IN and EXISTS.
+    fn add_test(&mut self, relation: RelationId, link: &SubLink) -> Option<()> {
+        let bound = self.bound;
+        let id = bound.query_of(link.subselect.as_deref())?;
+        match link.sub_link_type() {
+            SubLinkType::AnySublink if names(&link.oper_name).iter().all(|it| it == "=") => {
+                let tested = link.testexpr.as_deref()?;
+                let tested =
+                    if items(tested).is_empty() { std::slice::from_ref(tested) } else { items(tested) };
+                let columns: Vec<ColumnId> =
+                    tested.iter().map(|it| bound.column(it)).collect::<Option<_>>()?;
+                for (at, own) in columns.into_iter().enumerate() {
+                    if self.is_of(own, relation) {
+                        self.link(Value::Column(own), Value::Output(id, at), true);
+                        self.link(Value::Output(id, at), Value::Column(own), false);
+                    }
+                }
+            }
+            SubLinkType::ExistsSublink if is_plain(bound, bound.queries[id].select()?) => {
+                let inner = conjuncts(bound.queries[id].condition?);
+                for ((own, other), is_left) in inner.into_iter().flat_map(|it| sides(it).zip([true, false])) {
+                    if let Some((own, other)) = bound.column(own).zip(bound.column(other))
+                        && self.is_of(own, relation)
+                    {
+                        self.link(Value::Column(own), Value::Column(other), is_left);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// Adds `own = other`, or `other = own`. Neither is true for the NULLs of an outer join.
+    fn link(&mut self, own: Value, other: Value, is_left: bool) -> Option<()> {
+        let (own, other) = (self.lineage.trace(self.bound, own)?, self.lineage.trace(self.bound, other)?);
+        let name = own.name.clone()?.map(|it| escape_identifier(&it)).join(".");
+        let mut both = [name, self.driver_column(other.at).join(".")];
+        both.rotate_left(usize::from(!is_left));
+        self.add_equality(own, other, both.join(" = "))
+    }
+
+    fn driver_column(&self, at: usize) -> [String; 2] {
+        [self.alias.clone(), format!("{}{at}", self.alias)]
+    }
+
+    fn add_equality(&mut self, own: Trace, other: Trace, sql: String) -> Option<()> {
+        let is_usable = own.source != other.source && self.lineage.rows.contains_key(&other.source);
+        (is_usable && own.name?[0] != self.alias).then_some(())?;
+        let (width, all) =
+            self.equalities.entry([(own.source, own.path), (other.source, other.path)]).or_default();
+        *width = (other.at + 1).max(*width);
+        all.insert(sql);
+        Some(())
+    }
+
+    /// An equality of expressions on two tables of one query, such as `lower(a.mail) = lower(b.mail)`.
+    fn add_computed(&mut self, relation: RelationId, condition: &Node, both: [&Node; 2]) -> Option<()> {
+        let bound = self.bound;
+        let last_column = |node| {
+            let (mut columns, mut links) = (BTreeSet::new(), 0);
+            self.collect(node, &mut columns, &mut links)?;
+            let (first, last) = (columns.first()?, columns.last()?);
+            (links == 0 && first.relation == last.relation).then_some(*last)
+        };
+        let own = last_column(both[0]).filter(|it| it.relation == relation)?;
+        let other = last_column(both[1])
+            .filter(|it| bound.relations[it.relation].query == bound.relations[relation].query)?;
+        let (table, own, other) =
+            (bound.table(relation)?, self.real_row(own, condition)?, self.real_row(other, condition)?);
+        let shape = table.shape?;
+        let renamed = bound.references.renamed(condition, |it| {
+            if it.relation == relation {
+                [table.alias().to_owned(), shape.columns[it.at].name.clone()]
+            } else {
+                self.driver_column(it.at)
+            }
+        });
+        self.add_equality(own, other, format!("({})", sql(&renamed).ok()?))
+    }
+
+    /// A condition on one table and on single values of subqueries, such as `no > (SELECT max(no) FROM orders) - 10`.
+    fn add_with_subqueries(&mut self, relation: RelationId, condition: &Node) -> Option<()> {
+        let (bound, mut columns, mut links) = (self.bound, BTreeSet::new(), 0);
+        self.collect(condition, &mut columns, &mut links)?;
+        (links > 0 && columns.iter().all(|it| it.relation == relation)).then_some(())?;
+        let own = self.real_row(*columns.first()?, condition)?;
+        let ([alias, _], shape) = (own.name?, bound.table(relation)?.shape?);
+        let mut copy =
+            bound.references.renamed(condition, |it| [alias.clone(), shape.columns[it.at].name.clone()]);
+        let (mut open, mut drivers) = (vec![(condition, &mut copy)], BTreeSet::new());
+        while let Some((written, node)) = open.pop() {
+            if let Some(NodeEnum::SubLink(link)) = &written.node {
+                let (driver, value) = self.value_of(bound.query_of(link.subselect.as_deref())?)?;
+                drivers.insert(driver);
+                *node = value;
+            } else {
+                open.extend(parts(written)?.into_iter().zip(parts_mut(node)?));
+            }
+        }
+        self.found.push((own.source, Restriction { drivers, condition: sql(&copy).ok()? }));
+        Some(())
+    }
+
+    /// An expression that computes a subquery from the rows of one source, and that source.
+    fn value_of(&self, id: QueryId) -> Option<(usize, Node)> {
+        let (bound, lineage, query) = (self.bound, self.lineage, &self.bound.queries[id]);
+        if let Some(text) = lineage.exact.get(&id) {
+            return Some((lineage.results[&id], parse(&format!("({text})")).ok()?));
+        }
+        let (select, &[table]) = (query.select()?, &query.from[..]) else { return None };
+        let (source, shape) = (*lineage.tables.get(&table)?, bound.table(table)?.shape?);
+        let bare = SelectStmt { op: select.op, limit_option: select.limit_option, ..SelectStmt::default() };
+        let rest = SelectStmt {
+            target_list: Vec::new(),
+            from_clause: Vec::new(),
+            where_clause: None,
+            ..select.clone()
+        };
+        let output = query.output(0)?.value.filter(|_| rest == bare && query.outputs.len() == 1)?;
+        let (mut columns, mut links) = (BTreeSet::new(), 0);
+        query
+            .condition
+            .into_iter()
+            .chain([output])
+            .try_for_each(|it| self.collect(it, &mut columns, &mut links))?;
+        (links == 0 && columns.iter().all(|it| it.relation == table)).then_some(())?;
+        let name = |it: ColumnId| [self.alias.clone(), shape.columns[it.at].name.clone()];
+        let printed = |node: &Node| sql(&bound.references.renamed(node, name)).ok();
+        let (rows, condition) =
+            (lineage.rows.get(&source)?, query.condition.map_or(Some("true".into()), printed)?);
+        let text = format!("(SELECT {} FROM ({rows}) AS {} WHERE {condition})", printed(output)?, self.alias);
+        Some((source, parse(&text).ok()?))
+    }
+
+    /// Finds the columns of an expression, and counts its subqueries. `None` if its value depends on more than these.
+    fn collect(&self, node: &Node, columns: &mut BTreeSet<ColumnId>, links: &mut usize) -> Option<()> {
+        match node.node.as_ref()? {
+            NodeEnum::ColumnRef(_) => columns.extend([self.bound.column(node)?]),
+            NodeEnum::SubLink(link) if link.sub_link_type() == SubLinkType::ExprSublink => *links += 1,
+            _ if is_call(node, is_random) || is_call(node, is_aggregate) => return None,
+            _ => self
+                .bound
+                .functions
+                .operands(node)?
+                .into_iter()
+                .try_for_each(|it| self.collect(it, columns, links))?,
+        }
+        Some(())
+    }
+
+    /// Traces a table's column, unless an outer join may have put NULLs in its place before the condition sees it.
+    fn real_row(&self, column: ColumnId, condition: &Node) -> Option<Trace> {
+        self.bound.table(column.relation)?;
+        let mut item = column.relation;
+        // A join comes after its sides.
+        for (id, relation) in self.bound.relations.iter().enumerate() {
+            let Origin::Join(join) = &relation.origin else { continue };
+            let Some(side) = join.sides.iter().position(|it| *it == item) else { continue };
+            if join.node.quals.iter().flat_map(|it| conjuncts(it)).any(|it| std::ptr::eq(it, condition)) {
+                break;
+            }
+            item = (!join.padded()[side]).then_some(id)?;
+        }
+        self.lineage.trace(self.bound, Value::Column(column))
+    }
+}

@@ -1,0 +1,36 @@
+-- The most rows that a query may move under EXPLAIN ANALYZE, and the query. Its result must be that of one server.
+-- In a transaction under READ COMMITTED, twice as many rows may move. `-` is no limit.
+
+-- A small result restricts the next fetch
+2 SELECT name FROM orders o JOIN users u ON u.id = o.user_id WHERE customer = 7 AND no = 7
+2 SELECT name FROM orders o JOIN users u ON u.id = o.user_id WHERE customer = 8 AND no = 8
+2 SELECT name FROM orders o LEFT JOIN users u ON u.id = o.user_id WHERE no = 8
+2 SELECT no FROM users u, orders o WHERE o.user_id = u.id AND lower(name) = 'user 9'
+3 SELECT t.id FROM orders JOIN tickets t USING (no) JOIN users u ON u.id = t.id WHERE note = 'word5 cats'
+2 SELECT name FROM orders o JOIN users u ON lower(name) = 'user ' || o.user_id WHERE no = 8
+2 SELECT (SELECT name FROM users WHERE id = user_id) FROM orders WHERE no = 8
+6 SELECT no FROM orders WHERE user_id IN (SELECT id FROM users WHERE id < 4)
+6 SELECT no FROM orders WHERE EXISTS (SELECT * FROM users WHERE id = user_id AND id < 4)
+6 SELECT id FROM users WHERE id < 4 AND NOT EXISTS (SELECT * FROM orders WHERE id = user_id)
+6 SELECT (SELECT count(*) FROM orders WHERE user_id = id) FROM users WHERE id < 4
+20 WITH last AS (SELECT * FROM orders ORDER BY no DESC LIMIT 5) SELECT name FROM last JOIN users ON id = user_id
+10 SELECT no FROM (SELECT id FROM users ORDER BY id LIMIT 5) u JOIN orders ON id = user_id
+3 SELECT * FROM orders WHERE no = (SELECT max(no) FROM orders)
+5 SELECT * FROM orders WHERE no > (SELECT max(no) FROM orders) - 3
+4 SELECT * FROM orders WHERE no = (SELECT no FROM orders ORDER BY user_id DESC LIMIT 1)
+2 SELECT no FROM orders WHERE user_id = (SELECT id FROM users WHERE name = 'User 9')
+1500 SELECT sum(no) FROM orders JOIN users ON id = user_id WHERE id <= 600
+
+-- The catalog says which functions a shard may run
+1 SELECT no FROM orders WHERE to_tsvector('english', note) @@ plainto_tsquery('english', 'word5 cat') AND no < 99
+1 SELECT no FROM orders WHERE to_tsvector('english'::regconfig, note) @@ websearch_to_tsquery('word5') AND no < 99
+1 SELECT no FROM orders WHERE twice(no) = 14
+1 SELECT no FROM orders WHERE no = chosen()
+1 SELECT array_agg(no) FROM orders WHERE now() + make_interval(days => no) < now() + '36 hours'
+- SELECT no FROM orders WHERE no < 9 AND calls_name_of(user_id) LIKE '%7'
+- SELECT count(DISTINCT process(no)) FROM orders WHERE no < 9
+
+-- No source is small, or a restriction fails for a row that the query does not use
+- SELECT sum(no - id) FROM orders JOIN users ON id = user_id
+- SELECT no FROM orders WHERE no < 9 AND CASE WHEN no > 0 THEN true ELSE no = (SELECT id FROM users WHERE id < 3) END
+- SELECT no FROM orders WHERE no < 9 AND (no > 0 OR EXISTS (SELECT FROM tickets t JOIN users u ON t.id = name::int AND u.id < 3))
