@@ -55,7 +55,7 @@ pub(super) async fn run(stage: Stage) -> Result<()> {
     tokio::try_join!(stage.clear(), server.stage.clear()).map(drop)
 }
 
-/// An open transaction keeps the move from its switch.
+/// An open transaction keeps the move in Preparing.
 async fn cancel(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster).await?;
     client
@@ -66,17 +66,17 @@ async fn cancel(cluster: &Cluster) -> Result<()> {
     cluster.change(json!({"referenceTables": ["scratch"], "moves": {"enabled": true}})).await?;
     steps::refused(cluster, ("Ready", "MoveBlocked"), &["scratch", "SET LOGGED"]).await?;
     client.rows("ALTER TABLE scratch SET LOGGED; COMMIT; BEGIN").await?;
-    let copied = cluster.wait_status("the copy", DEADLINE, |status| {
+    let waits = cluster.wait_status("the wait for the transaction", DEADLINE, |status| {
         let message = is(status, "Moving", "True", "Moving")?.message;
         status
             .moves
             .r#move
             .as_ref()
-            .filter(|it| it.phase == "Comparing" && it.copied_bytes > 0)
+            .filter(|it| it.phase == "Preparing" && message.contains("user app"))
             .map(drop)
             .context(message)
     });
-    copied.await?;
+    waits.await?;
     cluster.change(json!({"referenceTables": null, "moves": null})).await?;
     cluster.ready(SOON).await?;
     client.rows("COMMIT; DROP TABLE scratch").await?;

@@ -146,14 +146,12 @@ async fn random_faults_and_cancellations() {
     run((0..5).map(|_| schedule()).collect(), true).await;
 }
 
-/// Returns a move that has copied all rows, and a session whose open transaction keeps it from going on.
+/// Returns a move that has copied all rows, and a session that keeps it from going on.
 async fn copied(cluster: &mut Cluster, generation: u32) -> (Move<'_>, Client) {
     let rule = json!({"table": "data", "column": "id", "range": [{"shard": 0, "from": 0, "to": 10}, {"shard": 1, "from": 10}]});
-    let open = cluster.session().await;
+    let open = super::operator::hold_back(cluster).await;
     let moving =
         Move::ask(cluster, generation, json!({"shards": 2, "sharding": [rule], "referenceTables": []}));
-    // The router counts it, although no shard has seen it.
-    open.batch_execute("BEGIN").await.unwrap();
     let moving = moving.create();
     moving.reach((Phase::Comparing, false)).await;
     (moving, open)

@@ -94,6 +94,19 @@ impl<'a> Move<'a> {
     }
 }
 
+/// Until it is dropped, this session looks like a router with an open transaction. So a move stays in `Comparing`.
+pub(super) async fn hold_back(cluster: &Cluster) -> tokio_postgres::Client {
+    let port = cluster.shards[0][cluster.primary(0).await].port;
+    let uri = format!("postgresql://quartet:internal@127.0.0.1:{port}/postgres");
+    let (client, connection) = tokio_postgres::connect(&uri, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+        .batch_execute("SELECT pg_advisory_lock_shared(1903518066, generate_series(0, 100))")
+        .await
+        .unwrap();
+    client
+}
+
 /// Changes fields of the routers' settings.
 pub(super) fn set(cluster: &Cluster, changes: &Value) {
     let file = cluster.folder.path().join("sharding.json");

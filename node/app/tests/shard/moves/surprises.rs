@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use super::operator::set;
+use super::operator::{hold_back, set};
 use super::oracle::{rows, schema};
 use super::{Cluster, Layout, Move};
 
 const ORDERS: &str = "CREATE TABLE orders (k int PRIMARY KEY, n int); INSERT INTO orders SELECT generate_series(1, 40), 0; \
-    CREATE UNLOGGED TABLE carts AS TABLE orders; CREATE TABLE kinds (name text); CREATE VIEW big AS SELECT * FROM orders WHERE n >= 0; \
+    CREATE UNLOGGED TABLE carts AS TABLE orders; CREATE TABLE kinds AS SELECT 'one' AS name; CREATE VIEW big AS SELECT * FROM orders WHERE n >= 0; \
     CREATE FUNCTION total(who int) RETURNS bigint LANGUAGE sql AS 'SELECT sum(n) FROM orders WHERE k = who'; \
     CREATE FUNCTION forget() RETURNS void LANGUAGE sql AS 'DELETE FROM kinds'; \
     CREATE TABLE audit (k int); CREATE FUNCTION note(int) RETURNS void LANGUAGE sql AS 'INSERT INTO audit VALUES ($1)'; \
@@ -117,9 +117,8 @@ async fn a_move_does_what_its_preview_says() {
 async fn a_copy_cannot_reach_the_old_shards_and_a_move_that_is_held_up_gives_up() {
     let mut cluster = start().await;
     let (session, open) = (cluster.session().await, cluster.session().await);
-    // No shard sees this transaction yet, so it only keeps the move from comparing.
+    let held = hold_back(&cluster).await;
     open.batch_execute("SET application_name = report").await.unwrap();
-    open.batch_execute("BEGIN").await.unwrap();
     set(&cluster, &json!({"allowRefusedCode": true, "maxPauseMs": 1000}));
     let moving = Move::ask(&mut cluster, 1, json!({"shards": 1})).create();
     moving.until(|it| it.progress.phase == Phase::Comparing).await;
@@ -134,7 +133,8 @@ async fn a_copy_cannot_reach_the_old_shards_and_a_move_that_is_held_up_gives_up(
         .unwrap();
     assert!(String::from_utf8_lossy(&tried.stderr).contains("definition of service"), "{tried:?}");
 
-    open.batch_execute("TABLE orders").await.unwrap();
+    open.batch_execute("BEGIN; TABLE orders").await.unwrap();
+    drop(held);
     moving
         .until(|it| ["maxPause", "user app (report"].iter().all(|part| it.progress.message.contains(part)))
         .await;

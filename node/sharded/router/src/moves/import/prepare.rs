@@ -6,7 +6,7 @@ use quartet_client::database::INTERNAL_USER;
 use quartet_client::import::Phase;
 use sha2::{Digest, Sha256};
 
-use super::source::CONNECTION;
+use super::source::{CONNECTION, OPTIONS};
 use super::{CHECK_PAUSE, Import};
 use crate::moves::check::{INLINED, lacks_room, replication_obstacles};
 use crate::moves::programs::{self, INERT, Turn, quoted, restore_entries};
@@ -67,9 +67,9 @@ impl Import<'_> {
         );
         self.start_watchdog("CREATE PUBLICATION {NAME}").await?;
         self.list(&self.sql(PUBLISH)).await?;
-        let name = self.name();
-        let created =
-            subscriptions::create(&mut self.admin, &name, &[[name.clone(), CONNECTION.into()]]).await;
+        // A subscription ignores the options of a service.
+        let (name, connection) = (self.name(), format!("{CONNECTION} options='{OPTIONS}'"));
+        let created = subscriptions::create(&mut self.admin, &name, &[[name.clone(), connection]]).await;
         created.map_err(|error| Stop::Interrupted(format!("Cannot subscribe: {}.", error.describe())))?;
         self.record.timeline = self.admin.value(TIMELINE).await?;
         self.record.copies += 1;

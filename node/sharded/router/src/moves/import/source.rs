@@ -11,7 +11,7 @@ use crate::moves::subscriptions;
 /// The connection string for all programs and for the subscription.
 pub(super) const CONNECTION: &str = "service=import";
 /// With row security, a query fails instead of leaving out rows.
-const OPTIONS: &str = "-c row_security=off -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
+pub(super) const OPTIONS: &str = "-c row_security=off -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
     -c default_transaction_read_only=off -c lc_monetary=C -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3";
 const SETTINGS: &str = "SET search_path = pg_catalog, pg_temp; SET client_encoding = UTF8; SET standard_conforming_strings = on; \
     SET client_min_messages = error; SET lock_timeout = '10s'; SET TimeZone = UTC; SET bytea_output = hex; SET jit = off; \
@@ -54,7 +54,9 @@ impl Import<'_> {
             source.host, source.port, source.user, source.database
         )];
         lines.extend(source.options.iter().map(|(name, value)| format!("{name}={value}")));
-        lines.extend(source.ca.as_ref().map(|_| format!("sslrootcert={folder}/import.crt")));
+        // libpq ignores files that do not exist. Its defaults are in a home folder, which may be another user's.
+        let ca = if source.ca.is_some() { "import.crt" } else { "none" };
+        lines.push(format!("sslrootcert={folder}/{ca}\nsslcert={folder}/none\nsslcrl={folder}/none"));
         subscriptions::define_services(&mut self.admin, &(lines.join("\n") + "\n")).await
     }
 

@@ -109,14 +109,18 @@ impl Mover {
                 sleep(IDLE).await;
                 continue;
             };
-            let (began, id) = (Instant::now(), sample.id);
-            // Otherwise the statement counts as skipped.
-            if let Ok(planner) = self.planner(layout, &sample, &mut planners).await
-                && let Ok(finding) = tokio::task::spawn_blocking(move || planner.finding(&sample)).await
-            {
-                samples.planned(id, finding);
-            }
-            sleep(CHECK_INTERVAL.min(REST * began.elapsed())).await;
+            // After an error, the statement counts as skipped.
+            let Ok(planner) = self.planner(layout, &sample, &mut planners).await else {
+                sleep(IDLE).await;
+                continue;
+            };
+            let samples = samples.clone();
+            let plan = tokio::task::spawn_blocking(move || {
+                let began = Instant::now();
+                samples.planned(sample.id, planner.finding(&sample));
+                began.elapsed()
+            });
+            sleep(REST * plan.await.unwrap_or(IDLE)).await;
         }
     }
 
