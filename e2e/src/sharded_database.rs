@@ -48,7 +48,7 @@ impl Subject<ShardedDatabase> {
 }
 
 impl Client {
-    /// For statements that take long.
+    /// Sets the timeout, for statements that take long.
     #[must_use]
     pub fn waiting(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

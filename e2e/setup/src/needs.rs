@@ -26,7 +26,7 @@ struct Missing {
     /// Whole sentences.
     others: Vec<String>,
     packages: BTreeSet<&'static str>,
-    /// By the program that would install them.
+    /// The missing tools, by the program that would install them.
     tools: BTreeMap<&'static str, BTreeSet<&'static str>>,
 }
 

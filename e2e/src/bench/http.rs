@@ -22,7 +22,7 @@ impl Connection {
         Self::secured(host, &Security::default()).await
     }
 
-    /// With TLS if `security` has certificates.
+    /// Connects, with TLS if `security` has certificates.
     pub(super) async fn secured(host: SocketAddr, security: &Security) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;

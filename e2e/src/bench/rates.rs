@@ -61,7 +61,7 @@ impl Length {
 /// The result of one system with one number of clients in one round.
 pub(super) struct Run {
     pub(super) per_second: f64,
-    /// Of the servers.
+    /// The CPU time of the servers.
     pub(super) cpu_us: f64,
     /// Not a number if it is unknown.
     pub(super) client_cpu_us: f64,

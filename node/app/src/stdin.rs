@@ -8,7 +8,7 @@ use quartet_input::text;
 
 /// Stands for standard input in place of a file or a value.
 pub(crate) const NAME: &str = "-";
-/// Of what is read into memory at once.
+/// The largest input that is read into memory at once.
 const BYTES_MAX: u64 = 256 << 20;
 const FAILED: &str = "cannot read standard input";
 

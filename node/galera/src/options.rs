@@ -24,7 +24,7 @@ pub struct Options {
     pub program: Option<PathBuf>,
     /// For probes, proxies and other members.
     pub http: SocketAddr,
-    /// For the operator.
+    /// The address for the operator's commands.
     pub admin: SocketAddr,
     pub admin_token_file: PathBuf,
     pub security: Security,

@@ -50,7 +50,7 @@ pub struct Peers {
     http: MemberHttp,
     states: Arc<Mutex<BTreeMap<u16, PeerState>>>,
     tasks: Arc<Mutex<BTreeMap<u16, (String, AbortHandle)>>>,
-    /// From the current settings. Reports of other clusters are ignored: their pods can get an address that a peer had.
+    /// The name in the current settings. Reports of other clusters are ignored: their pods can get an address that a peer had.
     cluster_name: Arc<Mutex<String>>,
 }
 

@@ -15,7 +15,7 @@ pub struct Proxies(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// By name: the time of the last health check, and whether it allowed new clients.
+    /// The time of each proxy's last health check, and whether it allowed new clients.
     checks: BTreeMap<String, (Instant, bool)>,
     /// Proxies that are shutting down: the time of the last notice, and whether new clients may still connect to them.
     leaving: BTreeMap<IpAddr, (Instant, bool)>,

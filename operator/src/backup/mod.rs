@@ -65,7 +65,7 @@ pub struct Seen {
     secrets: BTreeMap<String, Secret>,
     /// None if the members were not asked.
     reports: Option<BTreeMap<u16, Report>>,
-    /// From [`View::checker`].
+    /// The report of [`View::checker`].
     checks: Checks,
 }
 

@@ -1,4 +1,4 @@
-//! From the spec and its Secrets to the members' files.
+//! Builds the members' files from the spec and its Secrets.
 
 use quartet_client::{
     backup::{BACKUP_FILE, Bucket, DEFAULT_REGION, RESTORE_FILE, Restore, Target},

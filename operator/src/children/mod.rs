@@ -95,7 +95,7 @@ impl Parent {
         }
     }
 
-    /// For objects that the operator creates.
+    /// The owner reference for objects that the operator creates.
     pub fn controller(&self) -> OwnerReference {
         OwnerReference { controller: Some(true), block_owner_deletion: Some(true), ..self.owner() }
     }

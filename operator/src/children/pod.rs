@@ -124,7 +124,7 @@ pub fn installer(node_image: &str, main: &Container) -> Container {
     }
 }
 
-/// For every container.
+/// The security context of every container.
 pub fn restricted() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),

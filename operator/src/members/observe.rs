@@ -36,7 +36,7 @@ use crate::{
 
 /// Key of the token in the Secret.
 pub const TOKEN: &str = "token";
-/// Of each request to a member.
+/// The timeout of each request to a member.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// A member on a lost host may still answer. Usually it does not, and delays each step of the others' recovery.
 const TIMEOUT_CUT_OFF: Duration = Duration::from_millis(500);

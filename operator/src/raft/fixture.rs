@@ -109,7 +109,7 @@ pub(crate) struct Process {
     drain: Option<Drain>,
 }
 
-/// In seconds of the simulated clock.
+/// Times are in seconds of the simulated clock.
 #[derive(Clone, Copy)]
 struct Drain {
     since: i64,

@@ -182,7 +182,7 @@ fn lacks_quorum(view: &ClusterView<'_>) -> bool {
     })
 }
 
-/// Of the groups without a leader. The other logs still grow.
+/// The last indexes of the groups without a leader. The other logs still grow.
 fn last_indexes(view: &ClusterView<'_>, report: &MemberReport) -> Vec<(u16, u64)> {
     let leaderless = view.groups.iter().zip(&report.groups).filter(|(group, _)| group.leader.is_none());
     leaderless.map(|(_, own)| (own.group, own.last_index)).collect()

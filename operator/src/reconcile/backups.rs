@@ -73,7 +73,7 @@ pub(super) fn claims<'a, K: Kind>(
     members_of::<K>(obj, seen).into_iter().flat_map(|members| members.claims.values()).collect()
 }
 
-/// As events and metrics.
+/// Reports the decision as events and metrics.
 pub(super) async fn publish<K: Kind>(ctx: &Context, obj: &K::Resource, decision: &Decision) {
     for (is_warning, reason, note) in &decision.events {
         let r#type = if *is_warning { EventType::Warning } else { EventType::Normal };

@@ -55,7 +55,7 @@ const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(15);
 pub struct Turns {
     limit: usize,
     started: Timestamp,
-    /// By the UID of the resource: the number of its outdated pods, and when that last changed.
+    /// The number of each resource's outdated pods, and when that last changed, by its UID.
     restarting: Mutex<HashMap<String, (usize, Timestamp)>>,
 }
 

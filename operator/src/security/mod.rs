@@ -40,7 +40,7 @@ use crate::{
 /// What a kind contributes.
 pub struct Secured<'a> {
     pub parent: Parent,
-    /// Of each StatefulSet. There is at least one.
+    /// The members of each StatefulSet. There is at least one.
     pub members: Vec<&'a Members>,
     pub tls: &'a Tls,
     pub auth: Option<&'a Auth>,

@@ -26,7 +26,7 @@ use crate::{
     spec::faults::fault,
 };
 
-/// On the claims of the serving shards: a copy of the record, for a resource that is created again on them.
+/// This annotation of the serving shards' claims has a copy of the record, for a resource that is created again on them.
 pub const ANNOTATION: &str = "quartet.dev/shards";
 /// The annotation has the rules twice, and at most 256 KiB.
 const RULES_BYTES_MAX: usize = 100 << 10;

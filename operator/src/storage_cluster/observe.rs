@@ -29,9 +29,9 @@ pub struct Observed {
     pub mysql_secrets: BTreeMap<String, Secret>,
     /// False only if the GaleraCluster for the copy exists and has no TLS, or if none is used.
     pub galera_needs_ca: bool,
-    /// Of the members whose hosts have a zone, by ordinal.
+    /// The zones of the members whose hosts have a zone, by ordinal.
     pub zones: BTreeMap<u16, String>,
-    /// By ordinal.
+    /// The warnings of the members, by ordinal.
     pub warnings: BTreeMap<u16, Warnings>,
 }
 

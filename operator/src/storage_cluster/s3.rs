@@ -16,7 +16,7 @@ use crate::{
 
 const ACCESS_KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_ACCESS_KEY: &str = "AWS_SECRET_ACCESS_KEY";
-/// As in Amazon's IDs.
+/// The length of Amazon's key IDs.
 const ID_CHARS: usize = 20;
 const ID_CHARS_MAX: usize = 128;
 

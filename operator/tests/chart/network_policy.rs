@@ -107,7 +107,7 @@ fn is_operator(name: &str) -> bool {
     ["operator", "operator-2"].contains(&name)
 }
 
-/// For example `apps/demo` for `apps/demo-0`.
+/// The cluster of a pod, for example `apps/demo` for `apps/demo-0`.
 fn cluster_of(name: &str) -> Option<&str> {
     name.contains('/').then(|| name.rsplit_once('-').unwrap().0)
 }

@@ -29,7 +29,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// From the results of [`programs`] and [`databases`].
+    /// Collects the results of [`programs`] and [`databases`].
     pub fn new(programs: [Image; 2], databases: [Image; 3]) -> Self {
         let ([operator, node], [mariadb, haproxy, postgres]) = (programs, databases);
         Self { operator, node, mariadb, haproxy, postgres }

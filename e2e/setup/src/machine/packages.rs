@@ -34,7 +34,7 @@ pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the tests of GaleraCluster that run as local processes.
 pub const GALERA: &[Program] =
     &[("wsrep_sst_rsync", "mariadb-server"), ("mariadb-backup", "mariadb-backup"), ("unshare", "util-linux")];
-/// For the client programs in node/app/tests/sql_tools.
+/// The packages for the client programs in node/app/tests/sql_tools.
 pub const SQL_TOOLS: &[Program] =
     &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
 /// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
@@ -45,7 +45,7 @@ pub const REDIS_TOOLS: &[Program] = &[("redis-check-rdb", "redis-tools")];
 /// Clients with TLS, and a capture of what they and the members send.
 pub const TLS_TOOLS: &[Program] =
     &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];
-/// For building the node image.
+/// The packages for building the node image.
 pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
 /// For the later sections of the quickstart.
 pub const QUICKSTART: &[Program] = &[("jq", "jq"), ("psql", "postgresql-client")];

@@ -24,11 +24,11 @@ const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// A set of tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// For creating and using a cluster.
+    /// The tools for creating and using a cluster.
     Client,
     /// Also for building the node image.
     Everything,
-    /// For testing docs/clients and the workflows.
+    /// The tools for testing docs/clients and the workflows.
     Clients,
     /// A single tool. If a tool itself has this need, it is installed only by name.
     Only(&'static str),

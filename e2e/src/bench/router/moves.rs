@@ -16,7 +16,7 @@ use crate::progress::Progress;
 use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(30);
-/// Of pgbench's tables.
+/// The size of pgbench's tables for each step of its scale.
 const MIB_PER_SCALE: u32 = 15;
 const CLIENTS: [&str; 5] = ["-n", "-c", "8", "-M", "prepared"];
 const IS_BALANCED: &str =

@@ -29,13 +29,13 @@ pub fn key() -> S3Key {
 pub struct Store {
     pub(super) name: &'static str,
     pub s3: Vec<SocketAddr>,
-    /// Of Quartet's `/files`.
+    /// The addresses of Quartet's `/files`.
     pub(super) http: Vec<SocketAddr>,
-    /// Of the clients.
+    /// The TLS settings of the clients.
     pub(super) security: Security,
     program: PathBuf,
     folder: PathBuf,
-    /// With their arguments.
+    /// The servers, with their arguments.
     processes: Vec<(String, Child)>,
     /// None: the servers are on loopback.
     network: Option<Network>,
@@ -93,7 +93,7 @@ impl Store {
         store.serving().await
     }
 
-    /// With its syncs turned on.
+    /// Starts Garage with its syncs turned on.
     pub(super) async fn garage(program: &Path, data: &Path) -> Result<Self> {
         let mut store = Self::new("Garage", program, data)?;
         let [s3, rpc] = ports()?;

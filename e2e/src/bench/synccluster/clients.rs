@@ -41,7 +41,7 @@ pub(super) struct Client {
     protocol: Protocol,
     /// Eight letters and digits.
     name: String,
-    /// Of its lock, queue or key.
+    /// The name of its lock, queue or key.
     target: String,
     /// Its publish request, built only once.
     messages: String,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::super::http::Connection;
 
-/// Of the stream, its subject and its consumer.
+/// The name of the stream, its subject and its consumer.
 const NAME: &str = "jobs";
 
 pub(super) struct JetStream {

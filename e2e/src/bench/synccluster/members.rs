@@ -48,7 +48,7 @@ pub(super) struct Program {
 pub(super) struct Members {
     program: Program,
     folder: PathBuf,
-    /// Of the clients.
+    /// The TLS settings of the clients.
     security: Security,
     ports: Vec<Ports>,
     processes: Vec<Child>,

@@ -12,14 +12,14 @@ use crate::command::Command;
 
 const KEYS: u32 = 100_000;
 const KEYS_PER_COMMAND: usize = 2000;
-/// As `redis-benchmark` names it.
+/// The key of the counter, as `redis-benchmark` names it.
 const COUNTER: &str = "counter:__rand_int__";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Test {
     Get,
     Set,
-    /// Of one durable key.
+    /// Increments one durable key.
     Incr,
 }
 

@@ -25,7 +25,7 @@ pub struct Bucket {
     /// `HOST:PORT` for this machine.
     address: String,
     key: S3Key,
-    /// For the members.
+    /// The bucket's URL for the members.
     endpoint: String,
     ca: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! From a wrong key over backups with faults to a restore under the old name.
+//! Tests a wrong key, then backups with faults, then a restore under the old name.
 //!
 //! The bucket is paused before pods are killed, so that the backup or the restore cannot end first.
 

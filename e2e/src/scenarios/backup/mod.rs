@@ -44,7 +44,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "a restore onto old volumes, of an ambiguous `latest` or with a damaged object says why, and is never Ready";
 };
 
-/// For [`timed`].
+/// The kinds that [`timed`] measures.
 pub const KINDS: [&str; 4] = ["sync", "storage", "galera", "sharded"];
 const NAME: &str = "demo";
 const SOON: Duration = Duration::from_mins(2);

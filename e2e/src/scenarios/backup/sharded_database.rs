@@ -20,7 +20,7 @@ use crate::wait::until;
 const SCHEMA: &str = "CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint NOT NULL);
     CREATE TABLE transfers (id bigint PRIMARY KEY, amount bigint NOT NULL);
     CREATE TABLE noise (id bigint PRIMARY KEY, value bytea)";
-/// On each shard.
+/// The number of accounts on each shard.
 const ACCOUNTS: u64 = 10;
 const ROW_BYTES: usize = 1024;
 const BATCH: usize = 256;

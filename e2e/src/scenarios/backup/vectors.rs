@@ -8,7 +8,7 @@ use super::Saved;
 use super::sharded_database::{Transfers, client};
 use crate::sharded_database::Cluster;
 
-/// As the application's user.
+/// These statements run as the application's user.
 const SCHEMA: [&str; 3] = [
     "CREATE EXTENSION vector",
     "CREATE TABLE items (id bigint PRIMARY KEY, embedding vector(3))",

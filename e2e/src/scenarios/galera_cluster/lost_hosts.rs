@@ -13,7 +13,7 @@ use crate::faults::hosts::{power_off, start_again};
 use crate::stage::Stage;
 use crate::wait::until;
 
-/// For one surviving member.
+/// The longest failover for one surviving member.
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 /// If no server survives.
 const RECOVERY_MAX: Duration = Duration::from_mins(1);

@@ -85,7 +85,7 @@ async fn volumes_of_the_last_release_have_all_that_it_acknowledged() {
     }
 }
 
-/// From the hash of that release to today's.
+/// Moves the rows from the hash of that release to today's.
 async fn rows_move(volumes: &Volumes) {
     let (manifest, text) =
         (volumes.0.path().join("moved.yaml"), std::fs::read_to_string(here().join("database.yaml")).unwrap());

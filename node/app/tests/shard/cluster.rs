@@ -119,7 +119,7 @@ impl Cluster {
         all.of(all.serving).find(|(number, _)| *number as usize == shard).map(|(_, shard)| shard.clone())
     }
 
-    /// Of all generations.
+    /// The shards of all generations.
     pub(crate) async fn all_shards(&self) -> Option<quartet_topology::message::Overview> {
         self.client.overview(&self.access).await.ok()
     }

@@ -30,7 +30,7 @@ async fn reports(instance: &Instance, error: &str) {
     until(error, async || instance.report().await?.schema_error.filter(|it| it.contains(error))).await;
 }
 
-/// As the operator does.
+/// Restarts an instance when it asks for that, as the operator does.
 async fn restart_when_pending(cluster: &mut Cluster, ordinal: usize) {
     let instance = &mut cluster.shards[0][ordinal];
     until("a restart is pending", async || instance.report().await.filter(|report| report.pending_restart))

@@ -7,7 +7,7 @@ use quartet_client::admin::{AdminClient, MemberClient};
 use quartet_test_support::{Process, free_ports, loopback, node};
 
 pub(crate) struct Router {
-    /// For PostgreSQL clients.
+    /// The port for PostgreSQL clients.
     pub(crate) port: u16,
     /// `HOST:PORT` of the topology.
     pub(crate) http: String,

@@ -30,9 +30,9 @@ pub(crate) struct Client {
     received: BytesMut,
     /// How long to wait for replies after Flush.
     pub(crate) flush_patience: Duration,
-    /// From the last ReadyForQuery: `I`, `T` or `E`.
+    /// The transaction status from the last ReadyForQuery: `I`, `T` or `E`.
     pub(crate) status: char,
-    /// From all ParameterStatus messages.
+    /// The settings from all ParameterStatus messages.
     pub(crate) settings: BTreeMap<String, String>,
 }
 

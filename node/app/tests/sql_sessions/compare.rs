@@ -227,7 +227,7 @@ impl Outcome {
         rows
     }
 
-    /// As SQL comments.
+    /// Formats the outcome as SQL comments.
     pub(crate) fn shown(&self) -> String {
         let mut text = String::new();
         for reply in &self.0 {

@@ -45,7 +45,7 @@ use servers::{Oracle, Product};
 use session::{Bench, Difference, Run};
 
 const GRAMMAR: &str = "grammar";
-/// For each number of shards.
+/// The number of sessions for each number of shards.
 const SESSIONS: usize = 25;
 /// A router that refuses everything never gives a wrong answer.
 const REFUSED_PERCENT_MAX: usize = 3;
@@ -189,7 +189,7 @@ fn shrink(bench: &mut Bench, case: &Case, found: Difference, time: Duration) -> 
 
 #[derive(Default)]
 struct Totals {
-    /// By topic and number of shards.
+    /// The counts, by topic and number of shards.
     counts: BTreeMap<(&'static str, usize), Count>,
     refusals: BTreeMap<String, usize>,
     /// How often each kind of difference was seen, by number of shards.

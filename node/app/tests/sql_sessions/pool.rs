@@ -20,7 +20,7 @@ const NAMES_PER_RULE: usize = 4;
 pub(crate) const REFERENCE: &str = "ref";
 const REFERENCES: [&str; 2] = [REFERENCE, "ref2"];
 const MAX_CONNECTIONS: usize = 50;
-/// Of the router's pool of connections.
+/// The size of the router's pool of connections.
 pub(crate) const PLACES: usize = ((MAX_CONNECTIONS - 20) * 7).div_ceil(8);
 
 /// The lists give their values to the shards in turn.

@@ -74,7 +74,7 @@ const ERROR_CHARS_MAX: usize = 300;
 mod tests {
     use super::*;
 
-    /// From MariaDB 10.11.19, after a kill.
+    /// The output of MariaDB 10.11.19 after a kill.
     const KILLED: &str = "\
 2026-11-21 13:51:52 0 [Note] Recovering after a crash using tc.log
 2026-11-21 13:51:52 0 [Note] Crash table recovery finished.

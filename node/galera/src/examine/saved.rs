@@ -36,7 +36,7 @@ pub fn write(cluster: Uuid, safe_to_bootstrap: bool) -> String {
 mod tests {
     use super::*;
 
-    /// From Galera 26.4.23, after a kill.
+    /// The file of Galera 26.4.23 after a kill.
     const KILLED: &str = "# GALERA saved state\nversion: 2.1\nuuid:    7bec1de7-e5b2-11f1-8da7-aa0419e22e6c\n\
                           seqno:   -1\nsafe_to_bootstrap: 1\n";
 

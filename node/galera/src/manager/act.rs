@@ -82,7 +82,7 @@ impl Manager {
         false
     }
 
-    /// From the settings: how the current history was started, and whether that was without this member.
+    /// Reads from the settings: how the current history was started, and whether that was without this member.
     fn new_history_settings(&mut self) -> (Option<BegunFrom>, bool) {
         let inputs = self.inputs.borrow();
         let begun_from = inputs.settings.begun_from;

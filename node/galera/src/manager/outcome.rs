@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(it.manager.last_position, Some(at(9)));
     }
 
-    /// For example after a full disk.
+    /// This happens after a full disk, for example.
     #[tokio::test]
     async fn a_volume_that_can_be_read_again_is_used_without_delay() {
         let mut it = Fixture::new();

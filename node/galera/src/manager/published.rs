@@ -130,7 +130,7 @@ impl Manager {
                 Waiting::DonorClients(donor) => donor,
                 _ => None,
             },
-            // From the last status, however old: no other member may bootstrap until this server has ended.
+            // This uses the last status, however old: no other member may bootstrap until this server has ended.
             primary: last.as_ref().is_some_and(|response| response.status.is_primary()),
             volume_full: quartet_client::galera::is_volume_full(free, total),
             members: running.map(RunningServer::group_and_evicted).unwrap_or_default(),

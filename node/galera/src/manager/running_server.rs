@@ -189,7 +189,7 @@ impl RunningServer {
         self.synced_since.is_some() && self.stop_requested.is_none() && self.poller.hangs(now, HUNG_AFTER)
     }
 
-    /// By its log it is no longer Synced. A busy server's status shows that 1 to 2 s later (measured).
+    /// Whether the server's log says that it is no longer Synced. A busy server's status shows that 1 to 2 s later (measured).
     pub(super) fn has_just_desynced(&self) -> bool {
         let response = self.poller.last();
         response

@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use super::control::{self, Control, Processes};
 
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
-/// From the start or reload until a new worker responds.
+/// The longest time from the start or reload until a new worker responds.
 const RELOAD_DEADLINE: Duration = Duration::from_secs(10);
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

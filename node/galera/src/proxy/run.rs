@@ -109,7 +109,7 @@ struct Proxy {
     refused: Option<String>,
     /// Searches for addresses run in the background, because DNS may not respond.
     searches: JoinSet<Vec<(usize, IpAddr)>>,
-    /// By PID of an old worker, the servers to which its connections have been closed.
+    /// The servers to which an old worker's connections have been closed, by its PID.
     closed: BTreeMap<u32, BTreeSet<String>>,
     state: watch::Sender<State>,
 }

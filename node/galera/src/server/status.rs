@@ -130,7 +130,7 @@ impl Status {
 pub(crate) mod tests {
     use super::*;
 
-    /// From MariaDB 10.11.19 with Galera 26.4.23, a second after a cluster was created.
+    /// The status from MariaDB 10.11.19 with Galera 26.4.23, a second after a cluster was created.
     const SYNCED: &[(&str, &str)] = &[
         ("wsrep_local_state_uuid", "7bec1de7-e5b2-11f1-8da7-aa0419e22e6c"),
         ("wsrep_last_committed", "1"),

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 /// On the authenticated port of a manager: GET returns a [`Report`], POST starts a [`Job`].
 pub const PATH: &str = "/v1/archive";
-/// In the cluster's folder.
+/// The name of pgBackRest's repository in the cluster's folder.
 pub const REPOSITORY: &str = "pgbackrest";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ pub struct Point {
     pub began: Timestamp,
     /// Contains no write that was sent after this time. Whole milliseconds.
     pub at: Timestamp,
-    /// Of PostgreSQL's restore point on each shard.
+    /// The name of PostgreSQL's restore point on each shard.
     pub name: String,
     pub shards: Vec<Mark>,
     pub sharding: Vec<Table>,

@@ -120,7 +120,7 @@ fn is_open(programs: &Programs, data: &Path) -> bool {
     fs::read_to_string(data.join(FILE)).is_ok_and(|text| text.starts_with(&installation(programs)))
 }
 
-/// For new data.
+/// Marks the collations of new data as checked.
 pub(crate) fn trust(programs: &Programs, data: &Path) -> io::Result<()> {
     programs.write_private(&data.join(FILE), &installation(programs))
 }

@@ -46,7 +46,7 @@ pub(crate) async fn limit_slots(session: &Session) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// For data that was restored to a time during a move.
+/// Removes what a move has left in data that was restored to a time during a move.
 pub(crate) async fn thaw(local: &Local) -> Result<(), SqlError> {
     let list = "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2";
     for row in local.connect("postgres").await?.query(list, &[]).await? {

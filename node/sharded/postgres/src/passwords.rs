@@ -46,7 +46,7 @@ pub(crate) async fn replace_all(
 /// Sets passwords that have changed in a Secret or in PostgreSQL. Runs on a primary until an error occurs.
 pub(crate) async fn keep(local: Local, mut inputs: watch::Receiver<Inputs>) -> Result<(), SqlError> {
     let session = local.connect("postgres").await?;
-    // By user: a password and a verifier that belong together. Checking them takes milliseconds.
+    // Each user's password with a verifier that matches it. Checking them takes milliseconds.
     let mut checked = BTreeMap::new();
     loop {
         let passwords = inputs.borrow_and_update().passwords.clone();

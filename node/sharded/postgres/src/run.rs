@@ -90,9 +90,9 @@ const SOCKET_BYTES_MAX: usize = 107;
 /// How orphaned processes of a killed PostgreSQL are reaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Supervisor {
-    /// By this process, which is the first one in its pod and has no other children.
+    /// This process does it. It is the first one in its pod and has no other children.
     FirstProcess,
-    /// By the system, because this process has other tasks, such as running more instances.
+    /// The system does it, because this process has other tasks, such as running more instances.
     System,
 }
 

@@ -4,7 +4,7 @@
 
 const MIB: u64 = 1 << 20;
 
-/// In bytes.
+/// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     /// `max_wal_size`.
@@ -44,7 +44,7 @@ pub enum Pressure {
     Exhausted,
 }
 
-/// In bytes.
+/// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Space {
     pub(crate) total: u64,

@@ -15,7 +15,7 @@ use crate::instance::{Instance, QueryError};
 use crate::interrupts::Interrupts;
 use crate::shards::Shards;
 
-/// Of the notifications that wait for one session.
+/// The largest total size of the notifications that wait for one session.
 const INBOX_BYTES: usize = 16 << 20;
 const BATCH_MAX: usize = 1000;
 /// How often channels without listeners are given up.

@@ -44,11 +44,11 @@ pub(crate) struct Pool {
     /// The connections that an instance accepts from all routers, and this router's share.
     server_limit: AtomicUsize,
     share: AtomicUsize,
-    /// By [`Usage`].
+    /// The number of sessions for each [`Usage`].
     sessions: [AtomicI64; 4],
     /// Wakes sessions that keep a slot without using it.
     wanted: Notify,
-    /// By address.
+    /// The pool of each instance, by address.
     instances: Mutex<HashMap<String, InstancePool>>,
     waits: Histogram,
     timeouts: Counter,

@@ -38,7 +38,7 @@ pub(crate) async fn watch(shards: &Shards, catalogs: &Catalogs, metrics: &Metric
     }
 }
 
-/// With their databases.
+/// The prepared transactions of a shard, with their databases.
 async fn open(shards: &Shards, shard: u16) -> Result<BTreeSet<(String, Prepared)>, QueryError> {
     let mut primary = shards.admin("postgres", shard).await?;
     let rows = primary.query("SELECT database, gid FROM pg_prepared_xacts").await;

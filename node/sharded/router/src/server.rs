@@ -46,7 +46,7 @@ impl Options {
 
 /// Serves clients until it is stopped.
 pub struct Router {
-    /// Of the shards that serve.
+    /// The shared state of the shards that serve.
     current: watch::Sender<Arc<Shared>>,
     waiters: Waiters,
     max_connections: usize,

@@ -35,7 +35,7 @@ pub(crate) const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none
     -c default_transaction_isolation=read\\ committed -c default_transaction_read_only=off -c statement_timeout=0 \
     -c lock_timeout=10s -c idle_in_transaction_session_timeout=1min -c idle_session_timeout=0";
 
-/// By database and shard, the most recently used last.
+/// Idle connections by database and shard, the most recently used last.
 type Idle = HashMap<(String, u16), Vec<(Instant, Instance)>>;
 
 pub(crate) struct Shards {
@@ -48,7 +48,7 @@ pub(crate) struct Shards {
     pub(crate) commits: Counter,
     pub(crate) open_commits: Gauge,
     idle: Mutex<Idle>,
-    /// By shard.
+    /// One semaphore for each shard.
     turns: Vec<Semaphore>,
 }
 

@@ -18,7 +18,7 @@ pub const DRIVER_LEASE_MS: u64 = 4000;
 #[serde(default)]
 pub struct Moves {
     pub serving: u32,
-    /// Of the last move. 0 if there was none.
+    /// The generation of the last move. 0 if there was none.
     pub generation: u32,
     pub progress: Progress,
     /// Routers begin no transactions.
@@ -31,11 +31,11 @@ pub struct Moves {
     driver: Claim,
     lease_until: u64,
     sequence: u64,
-    /// By the ID of the shard, when the copy began.
+    /// The term of each shard when the copy began, by its ID.
     terms: BTreeMap<u32, u64>,
 }
 
-/// Each is safe to repeat.
+/// The commands of a move. Each is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveCommand {
     /// The operator has recorded that this generation serves. A new topology does not know that.
@@ -52,7 +52,7 @@ pub struct Claim {
     pub after: u64,
     /// A router need not wait for its own lease.
     pub router: u64,
-    /// Random.
+    /// A random ID of this claim.
     pub id: u64,
 }
 

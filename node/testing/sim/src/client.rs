@@ -56,7 +56,7 @@ pub(crate) struct Record {
     pub(crate) locks: Vec<quartet_history::lock::LockOperation>,
     pub(crate) queues: Vec<quartet_history::queue::QueueOperation>,
     pub(crate) acknowledged: u64,
-    /// By group: when the last answered request was first sent.
+    /// When each group's last answered request was first sent.
     pub(crate) served_us: BTreeMap<GroupId, Micros>,
 }
 

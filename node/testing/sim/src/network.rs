@@ -21,7 +21,7 @@ pub(crate) struct Network {
     pub(crate) conditions: Conditions,
     /// Blocked connections: from, to.
     cut: BTreeSet<(u16, u16)>,
-    /// By connection: from, to, and whether it is the one for bulk data.
+    /// The last arrival on each connection. The key is the sender, the receiver, and whether it carries bulk data.
     last_arrival: BTreeMap<(u16, u16, bool), Micros>,
 }
 

@@ -108,7 +108,7 @@ impl Reply<'_> {
 /// The history of a system's clients. An outcome is unknown until its reply arrives.
 struct Recorder<Q, A> {
     history: Vec<Operation<Q, A>>,
-    /// By client: the place of its request in the history.
+    /// The place of each client's request in the history.
     pending: BTreeMap<u32, usize>,
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum Interference {
     /// Unless the object exists.
     Create(Value),
     Delete,
-    /// By another object with the same name.
+    /// Replaces the object with another one of the same name.
     Replace(Value),
 }
 

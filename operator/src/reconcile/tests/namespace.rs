@@ -43,7 +43,7 @@ pub(super) struct Namespace {
     pub(super) ctx: Context,
     /// The path of the resource, which is called `demo`.
     pub(super) path: String,
-    /// By the name of the pod.
+    /// The contents of the volumes, by the name of the pod.
     pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
     /// What all members with an address say about themselves.
     pub(super) about: Arc<Mutex<About>>,

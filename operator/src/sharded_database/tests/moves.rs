@@ -41,7 +41,7 @@ impl Store {
         store
     }
 
-    /// To one shard of version 17.
+    /// A database that moves to one shard of version 17.
     fn moving() -> Self {
         let mut store = Self::new();
         store

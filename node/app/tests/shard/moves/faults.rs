@@ -14,7 +14,7 @@ use crate::shard::backups::{KIND, archive, begin, next_point, version, waiting};
 use crate::shard::cluster::connect_as;
 use crate::shard::space::Small;
 
-/// With whether sessions are held.
+/// The phases, each with whether sessions are held.
 const STEPS: [(Phase, bool); 6] = [
     (Phase::Preparing, false),
     (Phase::Copying, false),

@@ -16,7 +16,7 @@ pub(crate) struct Copied {
     /// The command tag, or the SQLSTATE.
     pub(crate) end: String,
     pub(crate) message: String,
-    /// In the context of the error.
+    /// The line that the context of the error names.
     pub(crate) line: Option<u64>,
 }
 

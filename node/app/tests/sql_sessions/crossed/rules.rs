@@ -122,7 +122,7 @@ impl Rules {
 }
 
 impl Script {
-    /// In the form of `QUARTET_SQL_CHOICES`.
+    /// The script's name, in the form of `QUARTET_SQL_CHOICES`.
     pub(crate) fn name(&self) -> String {
         self.choices.iter().map(|(rule, choice)| format!("{rule}={choice}")).collect::<Vec<_>>().join(";")
     }

@@ -102,7 +102,7 @@ impl Grammar<'_> {
         (statement, messages)
     }
 
-    /// From Bind to the last Execute.
+    /// The messages from Bind to the last Execute.
     fn portal(&mut self, name: &'static str, statement: &Statement) -> Vec<Message> {
         let portal = "";
         // A binary array contains the OID of its items' type.

@@ -271,7 +271,7 @@ impl<'a> Grammar<'a> {
             4 => vec![away, self.create_table(table, ""), self.fill(table)],
             5 => vec!["ALTER TABLE # RENAME k TO id".into(), "ALTER TABLE # RENAME id TO k".into()],
             6 => vec!["ALTER TABLE # SET SCHEMA other".into(), "SELECT k FROM other.#".into()],
-            // To a name in the spec, with a rule that does not fit the rows.
+            // Renames the table to a name in the spec, with a rule that does not fit the rows.
             _ => vec![format!("ALTER TABLE # RENAME TO {}", Place::Hash.name(4))],
         }
     }

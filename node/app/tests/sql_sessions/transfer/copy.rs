@@ -12,7 +12,7 @@ use crate::client::copy::Copied;
 const CASES: usize = 150;
 const TABLES: [&str; 9] = ["hash1", "hash2", "hash2", "hash2", "hash3", "hash4", "range1", "ref", "plain"];
 const COLUMNS: [&[&str]; 5] = [&[], &[], &["k"], &["b", "a", "k"], &["a", "b"]];
-/// With the delimiter.
+/// Options of the text format, each with its delimiter.
 const TEXT: [(&str, &str); 4] =
     [("", "\t"), ("(delimiter '|', null 'x')", "|"), ("(header)", "\t"), ("(encoding 'latin1')", "\t")];
 const CSV: [(&str, &str); 5] = [

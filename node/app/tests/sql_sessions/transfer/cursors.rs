@@ -66,7 +66,7 @@ pub(super) fn check(clients: &mut [Client; 2], cases: &mut Cases) {
     }
 }
 
-/// Of a failed statement, only the SQLSTATE.
+/// Runs a statement. If it fails, only the SQLSTATE is kept.
 fn answer(client: &mut Client, sql: &str, extended: bool) -> (Vec<Reply>, char) {
     let messages = vec![
         Message::Parse(""),

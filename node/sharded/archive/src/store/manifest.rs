@@ -15,7 +15,7 @@ pub(super) struct Ini(String);
 pub struct Contents {
     /// Where the replay of WAL starts.
     pub(super) start: u64,
-    /// By the name in the backup's folder. An object can bundle several files, which are in order.
+    /// The files in each object, by its name in the backup's folder. An object can bundle several files, which are in order.
     pub(super) objects: BTreeMap<String, Vec<Stored>>,
     /// PostgreSQL's files in which the checksum of a page was wrong.
     damaged: Vec<String>,
@@ -100,7 +100,7 @@ impl Contents {
         (!contents.objects.is_empty()).then_some(contents)
     }
 
-    /// In the bucket.
+    /// The size in the bucket.
     pub fn bytes(&self) -> u64 {
         self.objects.values().map(|files| end(files)).sum()
     }
@@ -113,7 +113,7 @@ impl Contents {
     }
 }
 
-/// Of the last file in an object.
+/// The end of the last file in an object.
 pub(super) fn end(files: &[Stored]) -> u64 {
     files.last().map_or(0, |file| file.range.end)
 }

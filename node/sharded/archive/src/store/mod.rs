@@ -118,7 +118,7 @@ async fn remove(folder: &Folder, is_old: impl Fn(&str) -> bool) -> Result<(), Er
     folder.delete(old.try_collect().await?).await
 }
 
-/// Of `20270131-030000F/…`, or of the copy of its manifest in `backup.history`.
+/// The backup's label in `20270131-030000F/…`, or in the name of its manifest's copy in `backup.history`.
 fn label_of(name: &str) -> Option<&str> {
     let name = name.strip_prefix("backup.history/").map_or(Some(name), |rest| rest.rsplit('/').next())?;
     let label = name.split(['/', '.']).next()?;

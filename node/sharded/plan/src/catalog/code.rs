@@ -21,7 +21,7 @@ const WRITES: [&str; 5] = ["insert", "update", "delete", "merge", "truncate"];
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Code {
     pub(super) functions: HashMap<String, Effects>,
-    /// By the name of an operator, aggregate, type or field. Only those that have effects.
+    /// The effects of operators, aggregates, types and fields, by name. Those without effects are left out.
     pub(super) implied: HashMap<String, Effects>,
     pub(super) relations: HashMap<String, RelationEffects>,
     /// Settings that functions may change.
@@ -191,7 +191,7 @@ impl Code {
         self.implied.iter().filter(|(name, _)| is_used(name)).map(|(_, effects)| *effects).collect()
     }
 
-    /// Of the code that a change of the relation runs. Where that code may run is checked with the relation itself.
+    /// The effects of the code that a change of the relation runs. Where that code may run is checked with the relation itself.
     fn of_change(&self, name: &str) -> Effects {
         self.relations.get(name).map(|it| it.write.on_session()).unwrap_or_default()
     }

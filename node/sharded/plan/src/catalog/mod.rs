@@ -47,7 +47,7 @@ pub struct Catalog {
     pub settings: BTreeSet<String>,
     /// Stored code reads the time of the transaction.
     pub timed: bool,
-    /// By shard. Each is read when it is first needed.
+    /// The OIDs of each shard. They are read when they are first needed.
     pub oids: Arc<[OnceLock<Arc<Oids>>]>,
 }
 
@@ -137,7 +137,7 @@ impl Catalog {
         }
     }
 
-    /// For one statement.
+    /// A copy with another schema, for one statement.
     #[must_use]
     pub fn with_schema(&self, schema: Schema) -> Self {
         Self {

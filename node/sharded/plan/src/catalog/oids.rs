@@ -10,7 +10,7 @@ use super::snapshot::Snapshot;
 
 /// Lower OIDs are the same on all shards.
 const FIRST_OWN: u32 = 16_384;
-/// Of arrays and records inside each other.
+/// The deepest nesting of arrays and records.
 const LEVELS_MAX: u8 = 100;
 
 /// For one shard. The default translates nothing.

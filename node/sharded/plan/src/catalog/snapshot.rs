@@ -166,7 +166,7 @@ pub struct Opaque {
 /// A default, policy or function that may read the shard's own clock.
 #[derive(Debug, Deserialize)]
 pub struct Timed {
-    /// Of its table. Empty if it has none.
+    /// The path of its table. Empty if it has none.
     pub path: String,
     /// The statement that defines it again.
     pub sql: String,

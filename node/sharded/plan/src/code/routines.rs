@@ -17,7 +17,7 @@ use crate::schema::database::Schema;
 use crate::schema::key::Key;
 use crate::schema::routines::{Named, Routine, Routines};
 
-/// Of calls inside each other.
+/// The deepest nesting of calls.
 const LEVELS_MAX: usize = 8;
 const KEYS_MAX: usize = 64;
 

@@ -26,7 +26,7 @@ pub struct Schema {
     pub partial: BTreeSet<String>,
     /// Those of `partial` that are views. Their queries decide how they are planned.
     pub views: BTreeSet<String>,
-    /// Of the relations whose names are unique in all schemas.
+    /// The shapes of the relations whose names are unique in all schemas.
     pub shapes: HashMap<String, Shape>,
     /// Tables that cannot be written, with the reason.
     pub blocked: HashMap<String, String>,
@@ -40,7 +40,7 @@ pub struct Schema {
 #[derive(Clone, Debug)]
 pub struct Table {
     pub name: String,
-    /// In table order.
+    /// The columns, in table order.
     pub columns: Vec<String>,
     pub placement: Placement,
     /// A trigger that must fire once per statement, and would fire once per shard.
@@ -50,7 +50,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// For a change on several shards.
+    /// Checks that the triggers allow a change on several shards.
     pub fn check_triggers(&self) -> Result<(), SqlError> {
         let refused = |name| Err(multi_shard_error(&format!("the statement-level trigger \"{name}\"")));
         self.statement_trigger.as_ref().map_or(Ok(()), refused)
@@ -70,9 +70,9 @@ impl Table {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RelationEffects {
-    /// Of the view's definition and of policies.
+    /// The effects of the view's definition and of policies.
     pub read: Effects,
-    /// Of triggers, defaults and constraints.
+    /// The effects of triggers, defaults and constraints.
     pub write: Effects,
 }
 

@@ -40,9 +40,9 @@ pub enum Method {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Hash {
-    /// Of the key's bytes. PostgreSQL has it built in.
+    /// The MD5 of the key's bytes. PostgreSQL has it built in.
     Md5,
-    /// Of the key's canonical text. For databases from format version 1.
+    /// The XXH3 of the key's canonical text. For databases from format version 1.
     Xxh3,
 }
 

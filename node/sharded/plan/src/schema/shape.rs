@@ -8,7 +8,7 @@ use crate::schema::placement::KeyType;
 pub struct Shape {
     /// The quoted name with its schema. It also names the type of the rows.
     pub path: String,
-    /// In table order.
+    /// The columns, in table order.
     pub columns: Vec<Column>,
     /// Columns of the primary key, unless it is deferrable.
     pub primary: Vec<String>,
@@ -24,7 +24,7 @@ pub struct Shape {
 pub struct Column {
     pub number: i16,
     pub name: String,
-    /// Of its type.
+    /// The OID of its type.
     pub oid: u32,
     pub identity: bool,
     pub generated: bool,

@@ -40,7 +40,7 @@ pub(crate) struct Archiver {
 }
 
 impl Archiver {
-    /// For the authenticated port.
+    /// The routes for the authenticated port.
     pub(crate) fn routes(&self) -> Router {
         Router::new().route(PATH, get(report).post(start)).with_state(self.clone())
     }

@@ -19,7 +19,7 @@ const PIECES_AT_ONCE: usize = 2;
 #[derive(Clone)]
 pub(super) struct Upstream {
     bucket: Folder,
-    /// Of the first request that was given up. Notifies after each answer.
+    /// The error of the first request that was given up. Notifies after each answer.
     failure: watch::Sender<Option<Error>>,
 }
 

@@ -81,7 +81,7 @@ impl Manager {
             let streams = u32::from(quartet_archive::moves::STREAMS);
             let workers = accepted.entry("max_worker_processes".into()).or_default();
             *workers = workers.trim().parse().unwrap_or(0).max(streams + 8).to_string();
-            // From version 18 on.
+            // This parameter exists from version 18 on.
             let origins = Values::from([("max_active_replication_origins".into(), streams.to_string())]);
             if self.objection(&origins).await?.is_none() {
                 accepted.extend(origins);

@@ -66,12 +66,12 @@ impl Coordinator {
         futures::future::try_join_all((0..shards.count()).map(archive)).await
     }
 
-    /// Waits until the WAL before `position` is in the bucket. Fails if the archive does not grow for `patience`.
+    /// Waits until the WAL before `position` is in the bucket. Fails if the archive does not grow for `retry_period`.
     pub(super) async fn wait_until_archived(
         &self,
         archive: &Archive,
         position: Lsn,
-        patience: Duration,
+        retry_period: Duration,
     ) -> Result<(), Error> {
         let (mut reached, mut since) = (None, Instant::now());
         let look = |report: Report| {
@@ -79,7 +79,7 @@ impl Coordinator {
             if end > reached {
                 (reached, since) = (end, Instant::now());
             }
-            if since.elapsed() > patience {
+            if since.elapsed() > retry_period {
                 return Some(Err(report
                     .problem
                     .unwrap_or_else(|| "the archiving of WAL makes no progress".into())));

@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const WAITING_INTERVAL: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A point between backups is given up if no WAL is archived for this time.
-const POINT_PATIENCE: Duration = Duration::from_mins(1);
+const POINT_RETRY_PERIOD: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -145,7 +145,7 @@ impl Coordinator {
         let point = match newest {
             Some(point) if age(&point) < self.interval() => point,
             last => {
-                let point = self.make_point(&archives, last, POINT_PATIENCE).await?;
+                let point = self.make_point(&archives, last, POINT_RETRY_PERIOD).await?;
                 point.store(&cluster).await?;
                 point
             }

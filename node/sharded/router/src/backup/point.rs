@@ -23,12 +23,12 @@ const SNAPSHOT: &str = "SELECT md5(pg_current_snapshot()::text)";
 
 impl Coordinator {
     /// Returns when the point's WAL is archived. If nothing was written since the `last` point, its positions are used
-    /// again, so that an idle database archives no WAL. `patience`: see [`Self::wait_until_archived`].
+    /// again, so that an idle database archives no WAL. `retry_period`: see [`Self::wait_until_archived`].
     pub(super) async fn make_point(
         &self,
         archives: &[Archive],
         last: Option<Point>,
-        patience: Duration,
+        retry_period: Duration,
     ) -> Result<Point, Error> {
         let (began, mut attempts) = (Timestamp::now(), 1..ATTEMPTS);
         let are_primaries = || archives.iter().all(|it| it.shards.topology.has_role(&it.primary));
@@ -44,7 +44,7 @@ impl Coordinator {
         let waits = archives
             .iter()
             .zip(&shards)
-            .map(|(it, mark)| self.wait_until_archived(it, mark.position, patience));
+            .map(|(it, mark)| self.wait_until_archived(it, mark.position, retry_period));
         try_join_all(waits).await?;
         let settings = archives[0].shards.settings.borrow().clone();
         let (sharding, reference_tables) = (settings.tables.clone(), settings.reference_tables.clone());

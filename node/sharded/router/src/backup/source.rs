@@ -14,7 +14,7 @@ use super::Coordinator;
 use super::archives::{self, of_shard};
 
 /// For the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to reach all pods.
-const PATIENCE: Duration = Duration::from_mins(5);
+const RETRY_PERIOD: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[async_trait]
@@ -23,13 +23,13 @@ impl Source for Coordinator {
         let began = Instant::now();
         let archives = loop {
             match self.archives_of(backup.cluster()).await {
-                Err(_) if began.elapsed() < PATIENCE => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(_) if began.elapsed() < RETRY_PERIOD => tokio::time::sleep(RETRY_INTERVAL).await,
                 archives => break archives?,
             }
         };
         let shards = try_join_all(archives.iter().map(|it| self.base_backup(it))).await?;
         // On the same primaries, so the WAL of the base backups is archived when that of the point is.
-        let point = self.make_point(&archives, None, PATIENCE).await?;
+        let point = self.make_point(&archives, None, RETRY_PERIOD).await?;
         point.store(backup.cluster()).await?;
         let version = async {
             let mut admin = archives[0].shards.admin("postgres", 0).await?;

@@ -7,7 +7,7 @@ use super::{Options, Piece};
 /// For all shards together. A shard reports an error before the socket's buffers have taken this many further rows.
 const REMEMBERED: usize = 1 << 21;
 
-/// For one shard.
+/// The lines for one shard.
 pub(crate) struct Lines {
     /// Lines that the shard has received.
     sent: u64,

@@ -18,7 +18,7 @@ pub(crate) struct Splitter {
     /// That of the first line. All others must have the same.
     ending: Option<&'static [u8]>,
     stage: Stage,
-    /// As PostgreSQL counts them.
+    /// The number of the line, as PostgreSQL counts lines.
     line: u64,
 }
 
@@ -50,7 +50,7 @@ struct Breaks {
 pub(crate) struct Piece {
     /// Every shard needs it.
     pub(crate) is_header: bool,
-    /// With the end of the line.
+    /// The data, including the end of the line.
     pub(crate) bytes: Bytes,
     /// The length without it.
     content: usize,

@@ -43,7 +43,7 @@ struct Alignment<'a, 'b> {
 struct Decision {
     placements: Placements,
     unchecked: Vec<u32>,
-    /// By table.
+    /// The problem of each table.
     problems: BTreeMap<u32, String>,
 }
 

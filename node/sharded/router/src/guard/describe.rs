@@ -9,7 +9,7 @@ use quartet_plan::catalog::snapshot::{DESCRIBE, Relation, Snapshot};
 
 use crate::instance::{Instance, QueryError};
 
-/// Of all instances and databases together.
+/// How many relations are remembered, for all instances and databases together.
 const RELATIONS_MAX: usize = 20_000;
 /// No row if the schema `quartet` has version 1.
 const DATABASE: &str = "SELECT pg_catalog.current_database() \
@@ -18,7 +18,7 @@ const DATABASE: &str = "SELECT pg_catalog.current_database() \
 /// Relations with the hashes of their descriptions, by their stamps.
 type Relations = HashMap<String, Arc<(Relation, u64)>>;
 
-/// By address and database, the most recently used last. A stamp stands for one description, so no entry is ever wrong.
+/// Descriptions by address and database, the most recently used last. A stamp stands for one description, so no entry is ever wrong.
 static KNOWN: Mutex<Vec<([String; 2], Arc<Relations>)>> = Mutex::new(Vec::new());
 
 pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryError> {

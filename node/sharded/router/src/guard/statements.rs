@@ -22,7 +22,7 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// By the table's OID on shard 0. Statements about no table have the key 0. Empty if nothing is missing.
+    /// The missing statements, by the table's OID on shard 0. Statements about no table have the key 0.
     pub(super) fn statements(&self, shard: u16, own: &Snapshot) -> BTreeMap<u32, Vec<String>> {
         let by_path: HashMap<&str, &Relation> = own.relations.iter().map(|it| (&it.path[..], it)).collect();
         let mut sharded = self.placements.clone();

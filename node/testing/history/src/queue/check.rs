@@ -121,7 +121,7 @@ struct Delivered<'a> {
 
 /// The history of one queue.
 struct QueueHistory<'a> {
-    /// By body: all that may have been published.
+    /// All messages that may have been published, by body.
     published: BTreeMap<&'a str, Sent<'a>>,
     deliveries: Vec<Delivered<'a>>,
     /// The operations that settled or extended each delivery.

@@ -31,9 +31,9 @@ pub(super) struct Files {
     copies: u32,
     volumes: Volumes,
     known: BTreeMap<Key, Known>,
-    /// By client: a file whose copies are written, and when it is registered.
+    /// Each client's file whose copies are written, and when it is registered.
     uploads: BTreeMap<u32, (Micros, Asked)>,
-    /// By client: when its request was sent, and what it is.
+    /// Each client's request, and when it was sent.
     asked: BTreeMap<u32, (Micros, Asked)>,
 }
 

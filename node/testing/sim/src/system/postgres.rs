@@ -24,7 +24,7 @@ pub(super) struct Instance {
     pub(super) leaving_until: Micros,
     pub(super) lease_until: Micros,
     pub(super) upstream: Option<Id>,
-    /// Of a primary: the standbys of which one must have each write.
+    /// A primary's standbys, of which one must have each write.
     pub(super) standbys: StandbySet,
     /// Length of the WAL when it began to use them.
     pub(super) standbys_since: usize,

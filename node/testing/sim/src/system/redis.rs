@@ -32,7 +32,7 @@ struct Home {
     seen_epoch: u64,
     /// Its pending write was sent after a later epoch had been opened.
     is_late: bool,
-    /// By key: the token and the current revision.
+    /// The token and the current revision of each key.
     held: BTreeMap<String, (u64, u64)>,
 }
 

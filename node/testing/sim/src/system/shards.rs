@@ -22,7 +22,7 @@ use crate::rng::Rng;
 pub(super) struct Shards {
     all: Vec<Shard>,
     instances: u32,
-    /// By client: when its request was sent, and the highest term of each shard that any client knew then.
+    /// When each client's request was sent, and the highest term of each shard that any client knew then.
     asked: BTreeMap<u32, (Micros, Vec<u64>)>,
 }
 

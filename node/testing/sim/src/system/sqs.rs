@@ -34,7 +34,7 @@ pub(super) struct Sqs {
     chore: Option<Chore>,
     requests: Recorder<QueueRequest, QueueAnswer>,
     purges: Recorder<(), ()>,
-    /// By first ID: the content that the service has read.
+    /// The content that the service has read, by first ID.
     peeked: BTreeMap<String, BTreeSet<String>>,
     redriven: u64,
 }

@@ -28,7 +28,7 @@ pub(super) struct Volume {
     pub(super) progress: Option<Progress>,
 }
 
-/// By ordinal.
+/// The volumes, by ordinal.
 pub(super) struct Volumes(pub(super) Vec<Volume>);
 
 impl Volumes {

@@ -28,7 +28,7 @@ const PAUSED_RETRY_US: Micros = 10_000;
 
 #[derive(Default)]
 pub(crate) struct CacheState {
-    /// By host: the cache, and the run of the process that it belongs to.
+    /// Each host's cache, and the run of the process that it belongs to.
     caches: BTreeMap<u16, (u64, Cache)>,
     rounds: BTreeMap<RequestId, Round>,
     pending: BTreeMap<(u16, u64, u64), CacheOperation>,

@@ -164,7 +164,7 @@ impl Table<'_> {
         }
     }
 
-    /// From `own = other` and `other = constant` follows `own = constant`.
+    /// Derives `own = constant` from `own = other` and `other = constant`.
     fn implied(&self, filter: &Node, known: &[&Node]) -> Option<String> {
         let bound = self.bound;
         let mut columns = sides(filter).filter_map(|(own, other)| bound.column(own).zip(bound.column(other)));

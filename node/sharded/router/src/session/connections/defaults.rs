@@ -14,7 +14,7 @@ use crate::instance::{Credentials, Instance, QueryError};
 pub(super) struct Defaults(BTreeMap<String, String>);
 
 impl Defaults {
-    /// Of several values for one name, the last counts.
+    /// The query for the defaults. If a name has several values, the last counts.
     pub(super) fn query(role: &str, database: &str) -> String {
         format!(
             "SELECT coalesce(pg_catalog.json_agg(item ORDER BY setrole, setdatabase, item), '[]') \

@@ -108,7 +108,7 @@ impl Connections {
         Ok((&mut self.held[at].instance, &self.settings))
     }
 
-    /// In the order of the shards.
+    /// The wanted connections, in the order of the shards.
     pub(super) fn several(&mut self, wanted: &[Connection]) -> Vec<&mut Instance> {
         self.all().filter(|instance| wanted.contains(&Connection::to(&instance.target))).collect()
     }

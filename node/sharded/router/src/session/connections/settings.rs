@@ -54,7 +54,7 @@ pub(in crate::session) struct Changes {
     /// Where settings were changed, the last change last.
     pub(in crate::session) connections: Vec<Connection>,
     pub(in crate::session) locks: bool,
-    /// Of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
+    /// The effects of all code that may have changed settings, and may go on doing so in a cursor or a deferred trigger.
     pub(in crate::session) effects: Effects,
 }
 

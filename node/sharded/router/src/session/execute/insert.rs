@@ -21,7 +21,7 @@ use crate::session::transaction::Kind;
 /// makes the transaction one that has written on shard 0, so its commit waits until all earlier WAL is safe there.
 pub(super) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'quartet', '')";
 
-/// By the shards that get them: the rows, and for RETURNING their original positions.
+/// The rows, and for RETURNING their original positions, by the shards that get them.
 type Spools = BTreeMap<Vec<u16>, (Spool, Vec<usize>)>;
 
 impl Executor<'_> {

@@ -12,7 +12,7 @@ use crate::session::connections::{Access, Connection};
 
 /// So many values of a sequence are taken one by one, which leaves no gap. Then their number doubles.
 const SINGLE_VALUES: usize = 8;
-/// Of one sequence, for one statement.
+/// The most values of one sequence, for one statement.
 const VALUES_MAX: usize = 1 << 17;
 const ATTEMPTS_MAX: usize = 200;
 

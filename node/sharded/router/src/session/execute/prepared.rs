@@ -29,7 +29,7 @@ pub(in crate::session) struct Prepared {
     pub(in crate::session) named: bool,
     /// `None` for an empty statement.
     pub(in crate::session) statement: Option<Statement>,
-    /// As the client has declared them.
+    /// The types of the parameters, as the client has declared them.
     types: Vec<u32>,
     description: Mutex<Option<Described>>,
     plan: Mutex<Option<(Arc<Catalog>, Arc<Plan>)>>,
@@ -45,7 +45,7 @@ struct Described {
     settings: u64,
 }
 
-/// With the OIDs of shard 0.
+/// The description of a statement, with the OIDs of shard 0.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Description {
     pub(in crate::session) parameters: Vec<u32>,

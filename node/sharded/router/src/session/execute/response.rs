@@ -22,7 +22,7 @@ pub(super) struct Request<'a> {
     /// Number of the prepared statement, if PostgreSQL keeps it.
     pub(in crate::session) number: Option<u64>,
     pub(super) sql: &'a str,
-    /// With the OIDs of shard 0.
+    /// The types of the parameters, with the OIDs of shard 0.
     pub(in crate::session) types: &'a [u32],
     pub(in crate::session) bind: &'a Bind,
 }

@@ -39,7 +39,7 @@ struct Session {
     context: Arc<Context>,
     client: Client,
     transaction: Transaction,
-    /// By name. The unnamed statement has an empty name.
+    /// The prepared statements, by name. The unnamed statement has an empty name.
     statements: HashMap<String, Arc<Prepared>>,
     portals: HashMap<String, Portal>,
     /// The portals of shards that the current execution has opened.

@@ -16,7 +16,7 @@ const CHANNELS_MAX: usize = 10_000;
 #[derive(Default)]
 pub(in crate::session) struct Listening {
     channels: HashMap<String, Arc<Subscription>>,
-    /// Of the open transaction, each with the session's counter.
+    /// The changes of the open transaction, each with the session's counter.
     changes: Vec<(u64, Change)>,
     inbox: Option<Arc<Inbox>>,
 }

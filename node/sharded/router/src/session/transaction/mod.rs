@@ -46,7 +46,7 @@ pub(super) struct Transaction {
     pub(super) connections: Connections,
     pub(super) cursors: Cursors,
     pub(super) listening: Listening,
-    /// Of the current statement.
+    /// The reach of the current statement.
     pub(super) reach: Reach,
     open: Option<Open>,
     last_begin: Option<participants::KnownBegin>,
@@ -98,7 +98,7 @@ struct Repeated {
 
 struct Savepoint {
     name: String,
-    /// From the session's counter.
+    /// A number from the session's counter.
     number: u64,
     catalog: Option<Arc<Catalog>>,
 }
@@ -384,7 +384,7 @@ impl Transaction {
                 Committer { shards: &self.context.router.shards, database: &self.context.database };
             outcome =
                 committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
-            // Of deferred triggers. Those of a reference table fire on every shard.
+            // The notices come from deferred triggers. Those of a reference table fire on every shard.
             for instance in &mut instances {
                 let is_repeated = |notice: &Frame| {
                     let caller = field_of(&notice.body, Field::Where);

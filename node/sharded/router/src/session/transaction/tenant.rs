@@ -40,7 +40,7 @@ impl Transaction {
         Ok(shard)
     }
 
-    /// As last read.
+    /// Whether the key that was last read confines the transaction to this shard.
     pub(in crate::session) fn is_confined_to(&self, shard: u16) -> bool {
         self.open.as_ref().and_then(|open| open.tenant?.0) == Some(shard)
     }

@@ -19,7 +19,7 @@ use crate::{
     reconcile::Inputs,
 };
 
-/// In the recorded permission.
+/// The ID in the recorded permission.
 const ID: Uuid = Uuid::from_u128(0x1D);
 const INCARNATION: Uuid = Uuid::from_u128(0xB0);
 const RUN: Uuid = Uuid::from_u128(0xB1);

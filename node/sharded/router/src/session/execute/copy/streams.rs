@@ -16,7 +16,7 @@ use crate::session::execute::response::rows_of;
 const SEND_BYTES: usize = 64 << 10;
 
 pub(super) struct Streams {
-    /// In the order of the shards.
+    /// The streams, in the order of the shards.
     pub(super) all: Vec<Stream>,
     /// Its name in the context of errors.
     table: String,
@@ -50,7 +50,7 @@ impl Streams {
         }
     }
 
-    /// Of equal notices, the client gets those of the first shard.
+    /// If shards send equal notices, the client gets those of the first shard.
     fn forward(&self, at: usize, notices: impl IntoIterator<Item = Frame>, out: &mut BytesMut) {
         for Frame { tag, body } in notices.into_iter().filter(|_| at == 0 || !self.are_copies) {
             Frame { tag, body: self.translate(&self.all[at], body).0 }.write(out);
