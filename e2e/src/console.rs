@@ -78,6 +78,13 @@ async fn overview(window: &Window) -> Result<()> {
     window.screenshot("overview").await
 }
 
+async fn begins_with_health(window: &Window, address: &str) -> Result<()> {
+    window.shows(".head + #live > #health:first-child", "Ready").await?;
+    window.shows("#fullness", " %").await?;
+    window.shows("#last-backup", "None").await?;
+    window.shows("#connect", address).await
+}
+
 /// CSS selector of a part of an operation's form.
 fn form(operation: &str, part: &str) -> String {
     format!("form[data-api$='/{operation}'] {part}")
@@ -85,6 +92,7 @@ fn form(operation: &str, part: &str) -> String {
 
 async fn sync(window: &Window) -> Result<()> {
     window.click("a[href='/sync/default/sync']").await?;
+    begins_with_health(window, SYNC).await?;
     window.fill(&form("lock/acquire", "[name=resource]"), HOSTILE).await?;
     window.fill(&form("lock/acquire", "[name=owner]"), HOSTILE).await?;
     let curl = window.text(&form("lock/acquire", ".curl")).await?;
@@ -187,6 +195,7 @@ async fn many_locks(window: &Window) -> Result<()> {
 
 async fn storage(window: &Window, paths: &Paths) -> Result<()> {
     window.open(&format!("{CONSOLE}/storage/default/files")).await?;
+    begins_with_health(window, S3).await?;
     let folder = paths.output().join("uploads");
     std::fs::create_dir_all(&folder)?;
     let file = folder.join("report.txt");
@@ -301,6 +310,10 @@ async fn focus_stays(window: &Window, client: &StorageClient) -> Result<()> {
 
 async fn sharded(window: &Window) -> Result<()> {
     window.open(&format!("{CONSOLE}/sharded/default/store")).await?;
+    begins_with_health(window, "127.0.0.1:15400").await?;
+    window.shows("#tables", "public.data").await?;
+    window.shows("#tables", "Shard 1").await?;
+    running_query(window).await?;
     window.fill("form.write [name=table]", "other").await?;
     window.click("#write-data").await?;
     window.shows("form.write output.bad", "table: must be").await?;
@@ -331,6 +344,20 @@ async fn sharded(window: &Window) -> Result<()> {
     window.shows("#routers", "store-router-0").await?;
     window.shows("#statements", "one primary").await?;
     window.screenshot("shardeddatabase").await
+}
+
+/// A transaction is listed while it is open.
+async fn running_query(window: &Window) -> Result<()> {
+    let uri = "postgresql://app:app@127.0.0.1:15400/app";
+    let (client, connection) = tokio_postgres::connect(uri, tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    client.batch_execute("BEGIN").await?;
+    client.batch_execute(&format!("DELETE FROM data WHERE id = 7 AND value = $${HOSTILE}$$")).await?;
+    window.shows("#queries", "idle in transaction").await?;
+    window.shows("#queries", "<img src=x").await?;
+    is_escaped(window).await?;
+    client.batch_execute("ROLLBACK").await?;
+    window.shows("#queries", "No query is running").await
 }
 
 /// Fails if a stored HOSTILE text was interpreted as HTML.

@@ -90,7 +90,7 @@ filter?.addEventListener("submit", (event) => { event.preventDefault(); search()
 filter?.addEventListener("input", () => { clearTimeout(typing); typing = setTimeout(search, 250); });
 
 function search() {
-  const fields = ["bucket", "folder", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
+  const fields = ["bucket", "folder", "database", "q"].map((name) => [name, filter.elements[name]?.value]).filter(([, value]) => value);
   history.replaceState(null, "", fields.length ? "?" + new URLSearchParams(fields) : location.pathname);
   follow();
 }

@@ -54,7 +54,7 @@ mod tests {
 
     const NAME: &str = "demo-1a2b3c4d-20270131-030000";
 
-    /// Of each kind. No member answers.
+    /// A resource of each kind. No member answers.
     fn resources(backups: Option<&Backups>) -> [Resource; 4] {
         let credentials = quartet_client::Credentials::default();
         let members = Members { clients: String::new(), members: Vec::new(), credentials };
@@ -82,6 +82,7 @@ mod tests {
             created_at: None,
             backups: backups.cloned(),
             s3: None,
+            summary: crate::fleet::Summary::default(),
             detail,
         })
     }

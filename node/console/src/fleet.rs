@@ -4,6 +4,7 @@ use std::fmt;
 
 use jiff::Timestamp;
 use quartet_client::Credentials;
+use quartet_client::preview::Preview;
 use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -34,8 +35,49 @@ pub struct Resource {
     /// None if the resource has no S3, or the console has no key.
     #[serde(skip)]
     pub s3: Option<S3Login>,
+    pub summary: Summary,
     #[serde(flatten)]
     pub detail: Detail,
+}
+
+/// What the top of a resource's page shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Summary {
+    pub notices: Vec<Notice>,
+    /// The volumes of a database. For the other kinds, the console asks the members.
+    pub volumes: Vec<Usage>,
+    pub endpoints: Vec<Endpoint>,
+    /// The names of the databases in the spec.
+    pub databases: Vec<String>,
+    /// What the move of a ShardedDatabase would do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Preview>,
+}
+
+/// A condition that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Notice {
+    pub reason: String,
+    pub message: String,
+    /// What to do, in Markdown. It can be empty.
+    pub advice: String,
+}
+
+/// How close a member is to one of its limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Usage {
+    pub what: String,
+    pub member: String,
+    pub percent: u64,
+}
+
+/// An address for clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Endpoint {
+    pub protocol: String,
+    pub address: String,
+    /// The names of the Secrets with credentials and the CA.
+    pub secrets: Vec<String>,
 }
 
 /// The condition BackedUp, and the backups that can be restored.
@@ -150,7 +192,7 @@ pub struct GaleraMember {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Sharded {
     pub shards: Vec<Shard>,
-    /// With the addresses of their metrics.
+    /// The routers, with the addresses of their metrics.
     pub routers: Vec<Member>,
     /// Table that the page shows, and can write to.
     pub table: Option<Table>,
@@ -219,6 +261,14 @@ impl fmt::Debug for S3Login {
 }
 
 impl Resource {
+    /// Its problems. A resource that is not ready has at least one.
+    pub(crate) fn notices(&self) -> Vec<Notice> {
+        if self.ready || !self.summary.notices.is_empty() {
+            return self.summary.notices.clone();
+        }
+        vec![Notice { reason: self.reason.clone(), message: self.message.clone(), advice: String::new() }]
+    }
+
     /// Path of its page.
     pub fn path(&self) -> String {
         format!("/{}/{}/{}", self.detail.kind().path(), self.namespace, self.name)

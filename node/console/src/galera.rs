@@ -1,5 +1,6 @@
-//! The page of a GaleraCluster: its members, and a table of products that several browsers can edit.
+//! The page of a GaleraCluster: its members, queries and tables, and a table of products that several browsers can edit.
 
+mod activity;
 mod products;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +20,7 @@ use crate::backups::WithBackups;
 use crate::fleet::{Database, Galera, GaleraMember, Resource};
 use crate::live::Search;
 use crate::page::{self, Frame, TableRow, number, state, table};
+use crate::statistics::{self, Listed, RunningQuery, TableSize};
 use products::Product;
 
 /// Last known status of each member. The proxies choose the member, so each request can reach another one.
@@ -33,6 +35,8 @@ struct Sample {
     cluster_size: Option<u64>,
     seqno: Option<i64>,
     connections: Option<u64>,
+    #[serde(skip)]
+    queries: Vec<RunningQuery>,
 }
 
 /// Older reports are not shown.
@@ -54,6 +58,9 @@ struct PageData {
     /// Member that answered this request.
     current_node: String,
     members: BTreeMap<String, Sample>,
+    tables: Listed<TableSize>,
+    /// The queries of each member at the time of its last answer.
+    queries: Listed<RunningQuery>,
     /// None if there is no table yet.
     products: Option<Vec<Product>>,
 }
@@ -113,20 +120,32 @@ async fn load(api: &Api, path: &str, galera: &Galera) -> Result<PageData, Failur
     let value = |wanted: &str| {
         found.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.clone())
     };
+    let (tables, queries) = match activity::read(&mut conn, &current_node).await {
+        Ok((tables, queries)) => (Listed::Items(tables), queries),
+        Err(failure) => (Listed::Problem(failure.text().to_owned()), Vec::new()),
+    };
     let sample = Sample {
         state: value("wsrep_local_state_comment").unwrap_or_default(),
         cluster_size: value("wsrep_cluster_size").and_then(|size| size.parse().ok()),
         seqno: value("wsrep_last_committed").and_then(|seqno| seqno.parse().ok()),
         connections: value("Threads_connected").and_then(|count| count.parse().ok()),
+        queries,
     };
     let products = products::list(&mut conn).await?;
     // Closes the connection in the background.
     tokio::spawn(conn.disconnect());
-    Ok(PageData { members: api.samples.add(path, current_node.clone(), sample), current_node, products })
+    let members = api.samples.add(path, current_node.clone(), sample);
+    let queries = match &tables {
+        Listed::Items(_) => {
+            Listed::Items(members.values().flat_map(|member| member.queries.clone()).collect())
+        }
+        Listed::Problem(problem) => Listed::Problem(problem.clone()),
+    };
+    Ok(PageData { current_node, members, tables, queries, products })
 }
 
 pub(crate) fn frame(resource: &Resource) -> Frame {
-    Frame { above: products::form(resource), ..Frame::new("Search products") }
+    Frame { forms: products::form(resource), ..Frame::new("Search tables and products") }
 }
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
@@ -142,11 +161,15 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
         galera.members.iter().map(|member| row(member, samples, &galera, answered_by)).collect();
     let heads = ["Member", "State", "Cluster size", "Last seqno", "Connections"];
     Ok(html! {
+        section #members { h2 { "Members" } (table(&heads, &rows, "There are no members.")) }
         @match &seen {
-            Ok(seen) => (products::shown(seen, &path, search, api.write)),
+            Ok(seen) => {
+                (statistics::queries(&seen.queries))
+                section #tables { h2 { "Tables" } (statistics::tables(&seen.tables, &search.q.trim().to_lowercase())) }
+                (products::shown(seen, &path, search, api.write))
+            }
             Err(failure) => (page::notice(failure)),
         }
-        section #members { h2 { "Members" } (table(&heads, &rows, "There are no members.")) }
     })
 }
 

@@ -1,4 +1,4 @@
-//! The web console: pages that show all resources and let people try them.
+//! The web console: pages that show the health of all resources, and let people try them.
 //!
 //! | module | |
 //! |---|---|
@@ -6,7 +6,8 @@
 //! | `access` | authentication |
 //! | `live` | live updates of pages |
 //! | `page`, `overview` | the layout of all pages, and the overview |
-//! | `backups` | the backups of a resource of any kind |
+//! | `summary`, `backups` | the top of the page of any kind, and its backups |
+//! | `statistics` | the tables and running queries of both databases |
 //! | `sync`, `storage`, `galera`, `sharded` | the page of each kind and its part of `/api` |
 //!
 //! `assets/` has one style sheet and one script; nothing is loaded from other sites. Contains no Kubernetes client and no state.
@@ -21,7 +22,9 @@ mod overview;
 mod page;
 mod server;
 mod sharded;
+mod statistics;
 mod storage;
+mod summary;
 mod sync;
 
 pub use access::Login;

@@ -17,9 +17,11 @@ use serde_json::{Value, json};
 
 use crate::api::{Api, Failure, Shared};
 use crate::fleet::Kind;
-use crate::{backups, galera, overview, page, sharded, storage, sync};
+use crate::{backups, galera, overview, page, sharded, storage, summary, sync};
 
 const EVERY: Duration = Duration::from_secs(2);
+/// After this time, a page shows the health of a resource without its data.
+const CONTENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +38,10 @@ pub(crate) struct Search {
     pub(crate) after: Option<String>,
     /// On the page of a StorageCluster: the search is for objects in this bucket, not for files.
     pub(crate) bucket: Option<String>,
-    /// In that bucket. Empty, or with `/` at its end.
+    /// A folder in that bucket. Empty, or with `/` at its end.
     pub(crate) folder: Option<String>,
+    /// The database of a ShardedDatabase whose tables are shown. Default: the first.
+    pub(crate) database: Option<String>,
 }
 
 /// Kind, namespace and name of a resource. None for the overview.
@@ -54,18 +58,26 @@ impl View {
             return Ok(overview::content(&api.fleet.borrow(), search));
         };
         let resource = api.find(*kind, namespace, name)?;
+        let health = summary::health(&resource, api.fleet.borrow().problem.as_deref());
         if *kind == Kind::Storage && search.bucket.is_some() {
-            return storage::buckets::content(api, resource, search).await;
+            let objects = storage::buckets::content(api, resource, search).await?;
+            return Ok(maud::html! { (health) (objects) });
         }
-        let head = page::problems(&resource, api.fleet.borrow().problem.as_deref());
         let backups = resource.backups.as_ref().map(backups::section).unwrap_or_default();
-        let content = match kind {
-            Kind::Sync => sync::content(api, resource, search).await?,
-            Kind::Storage => storage::content(api, resource, search).await?,
-            Kind::Galera => galera::content(api, resource, search).await?,
-            Kind::Sharded => sharded::content(api, resource, search).await?,
-        };
-        Ok(maud::html! { (head) (content) (backups) })
+        let content = Box::pin(async {
+            match kind {
+                Kind::Sync => sync::content(api, resource.clone(), search).await,
+                Kind::Storage => storage::content(api, resource.clone(), search).await,
+                Kind::Galera => galera::content(api, resource.clone(), search).await,
+                Kind::Sharded => sharded::content(api, resource.clone(), search).await,
+            }
+        });
+        let (cards, content) =
+            tokio::join!(summary::cards(api, &resource), tokio::time::timeout(CONTENT_TIMEOUT, content));
+        let content =
+            content.unwrap_or_else(|_| Err(Failure::Unavailable("The members do not respond.".into())));
+        let content = content.unwrap_or_else(|failure| page::notice(&failure));
+        Ok(maud::html! { (health) (cards) (content) (backups) })
     }
 
     async fn page(&self, api: &Api, search: &Search) -> Result<Markup, Failure> {

@@ -13,13 +13,13 @@ use crate::live::Search;
 pub(crate) struct Frame {
     /// Label of the search field.
     pub(crate) search: &'static str,
-    pub(crate) above: Markup,
-    pub(crate) below: Markup,
+    /// The forms for writing. They come last, and only if the console may write.
+    pub(crate) forms: Markup,
 }
 
 impl Frame {
     pub(crate) fn new(search: &'static str) -> Self {
-        Self { search, above: html! {}, below: html! {} }
+        Self { search, forms: html! {} }
     }
 }
 
@@ -39,6 +39,7 @@ pub(crate) fn page(
                 nav { (resource.detail.kind().name()) " " b { (resource.namespace) "/" (resource.name) } }
             }
             span.spacer {}
+            @if api.write && resource.is_some() { a href="#forms" { "Write data" } }
             @if !api.write { span.tag title="Set console.write in the chart's values to change things here" { "read-only" } }
             span #link data-state="wait" { "connecting" }
             @if api.has_login { form method="post" action="/logout" { button.plain { "Log out" } } }
@@ -51,12 +52,12 @@ pub(crate) fn page(
                         aria-label=(frame.search) autocomplete="off" spellcheck="false";
                     @if let Some(bucket) = &search.bucket { input type="hidden" name="bucket" value=(bucket); }
                     @if let Some(folder) = &search.folder { input type="hidden" name="folder" value=(folder); }
+                    @if let Some(database) = &search.database { input type="hidden" name="database" value=(database); }
                     @if let Some(after) = &search.after { input type="hidden" name="after" value=(after); }
                 }
             }
-            (frame.above)
             div #live data-live={ "/live" (path) } { (content) }
-            @if api.write { (frame.below) }
+            @if api.write { div #forms { (frame.forms) } }
         }
     };
     document(title, &body)
@@ -117,20 +118,6 @@ pub(crate) fn failed(failure: &Failure) -> Response {
 
 pub(crate) fn notice(failure: &Failure) -> Markup {
     html! { p.notice.bad role="alert" { (failure.text()) } }
-}
-
-/// Problems of a resource, and whether its state may be outdated.
-pub(crate) fn problems(resource: &Resource, stale: Option<&str>) -> Markup {
-    html! {
-        @if let Some(stale) = stale { p.notice.warn { "The state of the resource may be outdated: " (stale) } }
-        p.summary {
-            (condition(resource))
-            @if !resource.members.is_empty() { span { "members " b { (resource.members) } } }
-            @if !resource.version.is_empty() { span { "version " b { (resource.version) } } }
-            @if let Some(age) = age(resource.created_at) { span { "age " b { (age) } } }
-        }
-        @if !resource.ready && !resource.message.is_empty() { p.notice.warn { (resource.message) } }
-    }
 }
 
 /// "Ready", or the reason why not.

@@ -1,16 +1,19 @@
-//! The page of a ShardedDatabase: its shards and routers, and a form to write and read rows.
+//! The page of a ShardedDatabase: its shards, queries, tables and routers, and a form to write and read rows.
 
+mod activity;
+mod preview;
 mod routers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
 use maud::{Markup, html};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_input::text::in_url;
 use quartet_serve::body::{self, Body};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::error::SqlState;
@@ -21,6 +24,7 @@ use crate::backups::WithBackups;
 use crate::fleet::{Database, Detail, Resource, Shard, Sharded, Table};
 use crate::live::Search;
 use crate::page::{Frame, TableRow, bytes, state, table};
+use crate::statistics::{self, Listed, RunningQuery, TableSize};
 
 /// Number of rows to show.
 const ROWS: u32 = 200;
@@ -34,6 +38,10 @@ const RETRIED: [Option<&SqlState>; 2] =
 struct PageData {
     shards: Vec<Shard>,
     routers: Vec<routers::SeenRouter>,
+    tables: Listed<TableSize>,
+    queries: Listed<RunningQuery>,
+    /// The table that has the `rows`.
+    table: Option<String>,
     /// Rows of all shards, read from replicas. The newest first.
     rows: Vec<Row>,
     /// Number of rows that the replicas have not applied yet.
@@ -56,18 +64,47 @@ pub(crate) fn routes() -> Router<Arc<Api>> {
         .route("/api/sharded/{namespace}/{name}/rows", get(seen).post(write))
 }
 
-async fn seen(State(api): Shared, resource: Resource) -> Result<Json<WithBackups<PageData>>, Failure> {
+async fn seen(
+    State(api): Shared,
+    resource: Resource,
+    Query(search): Query<Search>,
+) -> Result<Json<WithBackups<PageData>>, Failure> {
     let backups = resource.backups.clone();
-    Ok(Json(WithBackups { page: load(&api, detail!(resource, ShardedDatabase)).await, backups }))
+    Ok(Json(WithBackups { page: load(&api, resource, &search).await?, backups }))
 }
 
-async fn load(api: &Api, sharded: Sharded) -> PageData {
-    let (routers, read) = tokio::join!(routers::load(api, &sharded.routers), read(&sharded));
+async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData, Failure> {
+    let sharded = detail!(resource, ShardedDatabase);
+    let mut chosen = sharded.clone();
+    if let (Some(login), Some(name)) = (&mut chosen.database, &search.database) {
+        if !resource.summary.databases.contains(name) {
+            return Err(Failure::NotFound(format!("Database {name} not found.")));
+        }
+        login.name.clone_from(name);
+    }
+    let statistics = async {
+        match connect(&chosen).await {
+            Ok(client) => (activity::tables(&client).await.into(), activity::queries(&client).await.into()),
+            Err(failure) => (Listed::Problem(failure.text().into()), Listed::Problem(failure.text().into())),
+        }
+    };
+    let (routers, read, (tables, queries)) =
+        tokio::join!(routers::load(api, &sharded.routers), read(&sharded), statistics);
     let (rows, not_yet_on_replicas, problem) = match read {
         Ok((rows, late)) => (rows, late, None),
         Err(failure) => (Vec::new(), Vec::new(), Some(failure.text().to_owned())),
     };
-    PageData { shards: sharded.shards, routers, rows, not_yet_on_replicas, problem }
+    let table = sharded.table.map(|table| table.name);
+    Ok(PageData {
+        shards: sharded.shards,
+        routers,
+        tables,
+        queries,
+        table,
+        rows,
+        not_yet_on_replicas,
+        problem,
+    })
 }
 
 /// Reads outside of transactions go to replicas, others to primaries.
@@ -87,18 +124,26 @@ async fn read(sharded: &Sharded) -> Result<(Vec<Row>, Vec<Row>), Failure> {
 }
 
 async fn rows(client: &Client, select: &str) -> Result<Vec<Row>, Failure> {
+    Ok(texts(client, select)
+        .await?
+        .into_iter()
+        .map(|[id, value, instance]| Row { id, value, instance })
+        .collect())
+}
+
+/// The rows of a query with `N` columns. NULL becomes an empty text.
+async fn texts<const N: usize>(client: &Client, select: &str) -> Result<Vec<[String; N]>, Failure> {
     let answer = client.simple_query(select).await.map_err(|error| failure(&error))?;
     let row = |message: SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => {
-            let text = |at| row.get(at).unwrap_or_default().to_owned();
-            Some(Row { id: text(0), value: text(1), instance: text(2) })
+            Some(std::array::from_fn(|at| row.get(at).unwrap_or_default().to_owned()))
         }
         _ => None,
     };
     Ok(answer.into_iter().filter_map(row).collect())
 }
 
-/// Quoted for SQL.
+/// Names that are quoted for SQL.
 struct Columns {
     table: String,
     id: String,
@@ -136,7 +181,9 @@ async fn connect(sharded: &Sharded) -> Result<Client, Failure> {
     };
     let mut config = Config::new();
     config.user(user).password(password).dbname(name);
-    config.application_name("quartet-console").options("-c statement_timeout=10s -c idle_session_timeout=0");
+    config
+        .application_name("quartet-console")
+        .options("-c statement_timeout=10s -c lock_timeout=2s -c idle_session_timeout=0");
     let connecting = async {
         let stream = quartet_security::connect_to_postgres(host, *port, ca.as_deref()).await;
         let stream = stream
@@ -235,7 +282,7 @@ async fn insert(
 pub(crate) fn frame(resource: &Resource) -> Frame {
     let Detail::ShardedDatabase(sharded) = &resource.detail else { return Frame::new("") };
     let delay = sharded.apply_delay_ms.div_ceil(1000);
-    let above = html! {
+    let forms = html! {
         form.request.write data-method="POST" data-api={ "/api" (resource.path()) "/rows" } {
             @if let Some(Table { name, .. }) = &sharded.table {
                 label {
@@ -251,13 +298,13 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
             output {}
         }
     };
-    Frame { above, ..Frame::new("Search rows") }
+    Frame { forms, ..Frame::new("Search tables and rows") }
 }
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
-    let sharded = detail!(resource, ShardedDatabase);
-    let name = sharded.table.as_ref().map(|table| table.name.clone());
-    let seen = load(api, sharded).await;
+    let preview = resource.summary.preview.as_ref().map(preview::section).unwrap_or_default();
+    let databases = resource.summary.databases.clone();
+    let seen = load(api, resource, search).await?;
     let wanted = search.q.trim().to_lowercase();
     let is_wanted =
         |row: &&Row| wanted.is_empty() || row.id == wanted || row.value.to_lowercase().contains(&wanted);
@@ -265,16 +312,27 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     let rows: Vec<_> = late.chain(seen.rows.iter().filter(is_wanted).map(|row| data(row, false))).collect();
     let shards: Vec<_> = seen.shards.iter().flat_map(instances).collect();
     Ok(html! {
+        (preview)
         section #shards {
             h2 { "Shards" }
             (table(&["Shard", "Instance", "Role", "Lag", "Term"], &shards, "There are no shards yet."))
         }
-        section #data {
-            h2 { "Data" @if let Some(name) = name { " in the table " code { (name) } } }
-            @if let Some(problem) = &seen.problem { p.notice.warn { (problem) } }
-            @else { (table(&["Id", "Value", "Read from"], &rows, "There are no rows.")) }
+        (statistics::queries(&seen.queries))
+        section #tables {
+            h2 { "Tables" @if let Some(name) = search.database.as_ref().or(databases.first()) { " in " code { (name) } } }
+            (statistics::tables(&seen.tables, &wanted))
+            @if databases.len() > 1 {
+                p.pages { "Databases:" @for name in &databases { a href={ "?database=" (in_url(name)) "#tables" } { (name) } } }
+            }
         }
         (routers::content(&seen.routers))
+        @if let Some(name) = &seen.table {
+            section #data {
+                h2 { "Data in the table " code { (name) } }
+                @if let Some(problem) = &seen.problem { p.notice.warn { (problem) } }
+                @else { (table(&["Id", "Value", "Read from"], &rows, "There are no rows.")) }
+            }
+        }
     })
 }
 

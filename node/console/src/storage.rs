@@ -169,7 +169,7 @@ pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
         ),
         None => ("/files".to_owned(), "/files".to_owned()),
     };
-    let above = html! {
+    let forms = html! {
         form.drop #upload data-upload={ "/api" (resource.path()) (path) } data-folder=[search.bucket.as_ref().and(search.folder.as_ref())] {
             label {
                 b { "Drop files here" } " or click to choose. They are stored in " (place) "."
@@ -178,7 +178,7 @@ pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
             ul.uploads aria-live="polite" {}
         }
     };
-    Frame { above, ..Frame::new("Search by prefix") }
+    Frame { forms, ..Frame::new("Search by prefix") }
 }
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {

@@ -206,13 +206,11 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     let of = |name: &str| seen.figures.get(name).copied().unwrap_or_default();
     let (hits, others) = (of("cache_hits_total"), of("cache_get_total"));
     let rate = (100 * hits).checked_div(hits + others).map_or("–".into(), |rate| format!("{rate} %"));
-    let used = (100 * of("state_bytes")).checked_div(of("state_capacity_bytes"));
     Ok(html! {
         (figures(&[
             ("Locks held", number(of("lock_held"))),
             ("Waiting for a lock", number(of("lock_waiting"))),
             ("Messages in flight", number(of("queue_inflight"))),
-            ("Capacity used", used.map_or("–".into(), |used| format!("{used} %"))),
             ("Cache hits", rate),
             ("Cache values", number(of("cache_items"))),
             ("Invalidations", number(of("cache_inval_total"))),
@@ -309,6 +307,7 @@ mod tests {
             version: String::new(),
             created_at: None,
             backups: None,
+            summary: crate::fleet::Summary::default(),
             detail: Detail::SyncCluster(Members {
                 clients: String::new(),
                 members,

@@ -53,7 +53,7 @@ where
     } else {
         Api::namespaced(client.clone(), namespace)
     };
-    // From the API server's cache: slightly stale, but cheap.
+    // The list comes from the API server's cache: slightly stale, but cheap.
     Ok(api.list(&ListParams::default().match_any()).await?.items)
 }
 
@@ -73,15 +73,16 @@ fn shown(obj: &(impl ResourceExt + Serialize), detail: Detail) -> Shown {
         created_at: obj.creation_timestamp().map(|created| created.0),
         backups: backups(status),
         s3: None,
+        summary: super::summary::of(detail.kind(), &resource),
         detail,
     }
 }
 
-fn condition<'a>(status: &'a Value, r#type: &str) -> Option<&'a Value> {
+pub(super) fn condition<'a>(status: &'a Value, r#type: &str) -> Option<&'a Value> {
     status["conditions"].as_array()?.iter().find(|it| it["type"] == r#type)
 }
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 

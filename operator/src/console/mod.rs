@@ -2,6 +2,7 @@
 
 pub mod access;
 mod fleet;
+mod summary;
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 

@@ -10,8 +10,10 @@ use futures::FutureExt;
 use futures::future::join_all;
 use jiff::Timestamp;
 use quartet_client::database::{self, Topology};
+use quartet_client::preview::Preview;
 use quartet_console::fleet::{
-    Database, Detail, Fleet, Instance, Member, Members, Resource, S3Login, Shard, Sharded, Table,
+    Database, Detail, Endpoint, Fleet, Instance, Member, Members, Resource, S3Login, Shard, Sharded, Summary,
+    Table, Usage,
 };
 use quartet_console::{Login, Options};
 use quartet_topology::client::Access;
@@ -58,8 +60,12 @@ pub(super) struct Shown {
     members: usize,
     /// URL of a database's topology.
     topology: String,
-    /// Of a StorageCluster that serves S3.
+    /// The key of a StorageCluster that serves S3.
     pub(super) s3: Option<S3Login>,
+    /// The address of a SyncCluster for Redis clients.
+    pub(super) redis: Option<SocketAddr>,
+    /// The preview of a database's move.
+    pub(super) preview: watch::Sender<Option<Preview>>,
 }
 
 impl Console {
@@ -71,10 +77,10 @@ impl Console {
         let options = Options { listen, login, write: true, origins: Vec::new() };
         let console = quartet_console::start(options, fleet).await.context("--console")?;
         let port = console.port();
-        let (shown, mut stops) = (started.shown.clone(), started.stops.clone());
+        let (shown, data, mut stops) = (started.shown.clone(), started.data.clone(), started.stops.clone());
         started.serve(async move {
             tokio::select! {
-                () = keep_current(&shown, &sender) => {}
+                () = keep_current(&shown, &data, &sender) => {}
                 _ = stops.wait_for(|stops| *stops > 0) => {}
             }
             console.stop(DRAIN).await;
@@ -97,10 +103,10 @@ fn login(listen: SocketAddr, data: &Path) -> anyhow::Result<(Login, Option<Strin
     Ok((Login::Token(file), Some(token)))
 }
 
-async fn keep_current(shown: &[Shown], fleet: &watch::Sender<Fleet>) {
+async fn keep_current(shown: &[Shown], data: &Path, fleet: &watch::Sender<Fleet>) {
     let http = http();
     loop {
-        let resources = join_all(shown.iter().map(|resource| resource.now(&http))).await;
+        let resources = join_all(shown.iter().map(|resource| resource.now(&http, data))).await;
         fleet.send_replace(Fleet { resources, problem: None });
         tokio::time::sleep(EVERY).await;
     }
@@ -117,7 +123,16 @@ pub(super) async fn is_ready(http: &reqwest::Client, member: &Member) -> bool {
 
 impl Shown {
     fn new(name: &str, members: usize, detail: Detail, topology: String) -> Self {
-        Self { name: name.to_owned(), created_at: Timestamp::now(), detail, members, topology, s3: None }
+        Self {
+            name: name.to_owned(),
+            created_at: Timestamp::now(),
+            detail,
+            members,
+            topology,
+            s3: None,
+            redis: None,
+            preview: watch::Sender::new(None),
+        }
     }
 
     /// A cluster with HTTP members.
@@ -152,7 +167,34 @@ impl Shown {
         Self::new(&spec.name, instances, Detail::ShardedDatabase(detail), topology)
     }
 
-    async fn now(&self, http: &reqwest::Client) -> Resource {
+    fn summary(&self, data: &Path) -> Summary {
+        let mut summary = Summary { preview: self.preview.borrow().clone(), ..Summary::default() };
+        let mut addresses = Vec::new();
+        match &self.detail {
+            Detail::SyncCluster(members) => addresses.push(("HTTP, SQS", members.clients.clone())),
+            Detail::StorageCluster(members) => addresses.push(("HTTP", members.clients.clone())),
+            Detail::ShardedDatabase(Sharded {
+                database: Some(Database { host, port, user, name, .. }),
+                ..
+            }) => {
+                let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+                addresses.push(("Router", format!("postgresql://{user}@{host}:{port}/{name}")));
+                summary.databases.push(name.clone());
+                summary.volumes.extend(disk_usage(data));
+            }
+            Detail::ShardedDatabase(_) | Detail::GaleraCluster(_) => {}
+        }
+        addresses.extend(self.redis.map(|address| ("Redis", format!("redis://{address}"))));
+        addresses.extend(self.s3.as_ref().map(|s3| ("S3", format!("http://{}", s3.address))));
+        let endpoint = |(protocol, address): (&str, _)| Endpoint {
+            protocol: protocol.into(),
+            address,
+            secrets: Vec::new(),
+        };
+        Summary { endpoints: addresses.into_iter().map(endpoint).collect(), ..summary }
+    }
+
+    async fn now(&self, http: &reqwest::Client, data: &Path) -> Resource {
         let mut detail = self.detail.clone();
         let (ready, why) = match &mut detail {
             Detail::SyncCluster(Members { members, .. })
@@ -189,9 +231,17 @@ impl Shown {
             created_at: Some(self.created_at),
             backups: None,
             s3: self.s3.clone(),
+            summary: self.summary(data),
             detail,
         }
     }
+}
+
+/// All instances of a database share the file system of `data`.
+fn disk_usage(data: &Path) -> Option<Usage> {
+    let disk = rustix::fs::statvfs(data).ok()?;
+    let percent = (disk.f_blocks.saturating_sub(disk.f_bavail) * 100).checked_div(disk.f_blocks)?;
+    Some(Usage { what: "Disk".into(), member: "this machine".into(), percent })
 }
 
 fn shards(name: &str, topology: &Topology) -> Vec<Shard> {

@@ -68,6 +68,9 @@ impl Sync {
         });
         if let Some(first) = redis.first() {
             let address = local(first.local_addr()?);
+            if let Some(shown) = started.shown.last_mut() {
+                shown.redis = Some(address);
+            }
             let text =
                 format!("Redis of the SyncCluster:\n  redis-cli -u redis://{address} set greeting hello");
             started.ready.push(std::future::ready(Ok(text)).boxed());

@@ -21,7 +21,7 @@ const ROUTES: [(&str, &str); 4] = [
 #[derive(Debug, Serialize)]
 pub(super) struct SeenRouter {
     name: String,
-    /// By series, as in `/metrics`. Empty if the router does not answer.
+    /// The values by series, as in `/metrics`. Empty if the router does not answer.
     metrics: BTreeMap<String, f64>,
 }
 
@@ -33,7 +33,7 @@ impl SeenRouter {
         Self { name: name.to_owned(), metrics: metrics.collect() }
     }
 
-    /// Of one series, or of all series of a metric.
+    /// The sum of one series, or of all series of a metric.
     fn sum(&self, wanted: &str) -> f64 {
         let is_wanted = |series: &str| series == wanted || series.split('{').next() == Some(wanted);
         self.metrics.iter().filter(|(series, _)| is_wanted(series)).map(|(_, value)| value).sum()

@@ -13,7 +13,7 @@ use crate::page::{self, TableRow, bytes, number, table};
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Listing {
     buckets: Vec<Bucket>,
-    /// Of the bucket in the request.
+    /// The folders and objects of the bucket in the request.
     #[serde(flatten)]
     entries: Entries,
     usage: Option<Usage>,
@@ -184,7 +184,7 @@ mod tests {
             access_key_id: "id".into(),
             secret_access_key: "secret".into(),
         };
-        let search = Search { q: "<b> ".into(), after: None, bucket: Some(bucket.into()), folder: None };
+        let search = Search { q: "<b> ".into(), bucket: Some(bucket.into()), ..Search::default() };
         let http = quartet_client::http().build().unwrap();
         let listing = load(&http, Some(&login), &search).await.unwrap();
         server.abort();

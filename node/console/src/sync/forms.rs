@@ -134,13 +134,13 @@ pub(crate) fn frame(resource: &Resource) -> Frame {
             }
         }
     };
-    let below = html! {
+    let forms = html! {
         section.try {
             h2 { "Try it" }
             div.groups { (group("Locks", &LOCKS)) (group("Queues", &QUEUES)) (group("Cache", &CACHE)) }
         }
     };
-    Frame { below, ..Frame::new("Search locks and queues") }
+    Frame { forms, ..Frame::new("Search locks and queues") }
 }
 
 fn form(operation: &Operation, resource: &Resource, clients: &str) -> Markup {

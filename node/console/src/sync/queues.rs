@@ -46,7 +46,7 @@ struct QueueSample {
 pub(super) struct QueueLoad {
     /// Per second. None until a member has answered twice.
     queue_rates: Option<ByQueue>,
-    /// Of all queues of a partition. Earlier versions do not report it.
+    /// The size limit of all queues of a partition. Earlier versions do not report it.
     queue_max_bytes: Option<u64>,
 }
 

@@ -67,8 +67,9 @@ impl Database {
         // The router needs the topology, which serves the router's metrics.
         let measured = Arc::new(OnceLock::new());
         let access = topology(&data, &ports, started, users, Arc::clone(&measured)).await?;
-        started.shown.push(Shown::database(&spec, address, &access));
-        let preview = watch::Sender::default();
+        let shown = Shown::database(&spec, address, &access);
+        let preview = shown.preview.clone();
+        started.shown.push(shown);
         let instances = instances::Instances {
             data: data.clone(),
             per_shard: spec.instances(),
