@@ -6,7 +6,7 @@ use quartet_test_support::{Process, Signal, free_port, server_folder};
 
 /// Runs `dev` until it is ready or ends, and returns its output.
 async fn dev(folder: &Path, spec: &str) -> String {
-    let spec = format!("{{replicasPerShard: 0, users: [{{name: app}}], {spec}}}");
+    let spec = format!("{{replicasPerShard: 0, users: [{{name: app, database: app}}], {spec}}}");
     let manifest = format!("kind: ShardedDatabase\nmetadata: {{name: a}}\nspec: {spec}");
     let mut dev = Process::dev_database(folder, free_port(), &manifest);
     dev.command.env_remove("RUST_LOG");
@@ -22,7 +22,7 @@ async fn a_wrong_spec_is_named_and_can_be_corrected_but_fixed_fields_stay() {
     let folder = server_folder();
     for (spec, last_line) in [
         (
-            "shards: 1, parameters: {shared_preload_libraries: absent}",
+            "shards: 1, databases: [{name: app}], parameters: {shared_preload_libraries: absent}",
             "cannot start: could not access file \"absent\"",
         ),
         ("shards: 1, databases: [{name: app, locale: deutsch}]", "locale \"deutsch\" is unknown"),
@@ -31,7 +31,7 @@ async fn a_wrong_spec_is_named_and_can_be_corrected_but_fixed_fields_stay() {
             "shards: 1, databases: [{name: app, locale: fr}]",
             "spec.databases[app].locale cannot be changed from de to fr",
         ),
-        ("shards: 2", "spec.shards cannot be changed from 1 to 2"),
+        ("shards: 2, databases: [{name: app, locale: de}]", "spec.shards cannot be changed from 1 to 2"),
     ] {
         let output = dev(folder.path(), spec).await;
         assert!(!output.contains(" INFO ") && !output.contains(" WARN "), "logs need --verbose:\n{output}");

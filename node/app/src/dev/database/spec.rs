@@ -2,13 +2,14 @@
 
 mod fields;
 mod requests;
+mod schema;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use base64::Engine;
-use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode, VERSIONS};
+use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode};
 use quartet_client::moves::Layout;
 use quartet_client::parameters;
 use quartet_client::rights::{self, Level, Rights, UserRights};
@@ -40,7 +41,6 @@ pub(in crate::dev) struct Spec {
     /// Name of the resource.
     #[serde(skip)]
     pub(in crate::dev) name: String,
-    #[serde(deserialize_with = "version")]
     pub(super) version: Option<String>,
     pub(in crate::dev) shards: u16,
     replicas_per_shard: u16,
@@ -56,14 +56,6 @@ pub(in crate::dev) struct Spec {
     import: Option<ImportSpec>,
     #[serde(skip)]
     pub(super) requests: Requests,
-}
-
-fn version<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let version = serde_json::Value::deserialize(deserializer)?.to_string().replace('"', "");
-    if !VERSIONS.contains(&version.as_str()) {
-        return Err(serde::de::Error::custom(format!("must be one of {}", VERSIONS.join(", "))));
-    }
-    Ok(Some(version))
 }
 
 impl Default for Spec {
@@ -185,9 +177,7 @@ impl Spec {
             // Other objects of the manifest are ignored.
             let mut value = serde_norway::Value::deserialize(document)?;
             value.apply_merge()?;
-            let kind = value.get("kind").and_then(serde_norway::Value::as_str);
-            if matches!(kind, Some("ShardedDatabase" | "Secret")) {
-                fields::check(&value)?;
+            if let Some(value) = fields::accept(&value)? {
                 documents.push(serde_norway::from_value::<Document>(value)?);
             }
         }
@@ -208,9 +198,6 @@ impl Spec {
                     .with_context(|| format!("password of user {}", user.name))?,
                 None => user.name.clone(),
             };
-        }
-        if spec.shards > 16 || spec.replicas_per_shard > 4 {
-            bail!("at most 16 shards and 4 replicasPerShard");
         }
         spec.settings().check().map_err(|why| anyhow::anyhow!("spec.{why}"))?;
         parameters::read(&spec.parameters)
@@ -371,7 +358,7 @@ mod tests {
              apiVersion: quartet.dev/v1alpha1\nkind: ShardedDatabase\nmetadata: {name: store}\nspec:\n  shards: 3\n  \
              replication: {mode: sync, applyDelay: 5s}\n  reads: {from: replica, maxLag: 10s}\n  \
              sharding: [{table: t, column: id, hash: {}}]\n  \
-             users: [{name: me, database: db, passwordSecretRef: {name: s, key: pw}}]\n",
+             databases: [{name: db}]\n  users: [{name: me, database: db, passwordSecretRef: {name: s, key: pw}}]\n",
         )
         .unwrap();
         assert_eq!((spec.shards, spec.instances(), spec.apply_delay_ms()), (3, 2, 5000));
@@ -427,7 +414,10 @@ mod tests {
         assert!(refused("{reads: {maxLag: 10}}").contains("maxLag"));
         assert!(refused("{sharding: [{table: t, column: id}]}").contains("exactly one of"));
         assert!(
-            refused("{users: [{name: a, passwordSecretRef: {name: no}}]}").contains("Secret no not found")
+            refused(
+                "{databases: [{name: a}], users: [{name: a, database: a, passwordSecretRef: {name: no}}]}"
+            )
+            .contains("Secret no not found")
         );
         assert!(
             format!("{:#}", Spec::parse("kind: Secret\nmetadata: {name: a}").unwrap_err())
