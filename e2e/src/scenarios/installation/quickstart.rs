@@ -1,4 +1,4 @@
-//! Runs the commands in docs/quickstart.md, and compares their output with the page.
+//! Runs the commands in docs/quickstart.md and docs/tutorial.md, and compares their output with the page.
 
 use std::fmt::Write;
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,21 +12,28 @@ use crate::machine::packages;
 use crate::paths::Paths;
 use crate::stage::Stage;
 
-const PAGE: &str = "docs/quickstart.md";
+const QUICKSTART: &str = "docs/quickstart.md";
+const TUTORIAL: &str = "docs/tutorial.md";
 /// The section that all others need.
 const SETUP: &str = "Before you start";
 const FIRST_KIND: &str = "SyncCluster";
-const DEADLINE: Duration = Duration::from_mins(9);
+const DEADLINE: Duration = Duration::from_mins(15);
 
 pub(super) async fn first_kind(stage: Stage) -> Result<()> {
-    run(&stage, &Paths::find()?, |section| section == FIRST_KIND).await
+    run(&stage, &Paths::find()?, QUICKSTART, |section| section == FIRST_KIND).await
 }
 
 pub(super) async fn other_kinds(stage: Stage) -> Result<()> {
     let paths = Paths::find()?;
     packages::install(&paths, packages::QUICKSTART).await?;
     packages::install(&paths, packages::MARIADB_CLIENT).await?;
-    run(&stage, &paths, |section| section != FIRST_KIND).await
+    run(&stage, &paths, QUICKSTART, |section| section != FIRST_KIND).await
+}
+
+pub(super) async fn tutorial(stage: Stage) -> Result<()> {
+    let paths = Paths::find()?;
+    packages::install(&paths, &[("python3", "python3-venv")]).await?;
+    run(&stage, &paths, TUTORIAL, |_| true).await
 }
 
 /// An `sh` block, and the `text` block after it.
@@ -41,14 +48,14 @@ struct Step {
 }
 
 /// Runs the steps of these sections in one shell that stops at the first error.
-async fn run(stage: &Stage, paths: &Paths, is_wanted: fn(&str) -> bool) -> Result<()> {
+async fn run(stage: &Stage, paths: &Paths, file: &str, is_wanted: fn(&str) -> bool) -> Result<()> {
     let page =
-        std::fs::read_to_string(paths.checkout().join(PAGE)).with_context(|| format!("read {PAGE}"))?;
+        std::fs::read_to_string(paths.checkout().join(file)).with_context(|| format!("read {file}"))?;
     let mut steps = steps(&page);
     steps.retain(|step| step.section == SETUP || is_wanted(&step.section));
-    ensure!(steps.iter().any(|step| step.section != SETUP), "{PAGE} has no commands for this scenario");
+    ensure!(steps.iter().any(|step| step.section != SETUP), "{file} has no commands for this scenario");
     // Another program on a forwarded port would respond instead.
-    for port in steps.iter().filter_map(forwarded_port) {
+    for port in steps.iter().flat_map(forwarded_ports) {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("port {port} of this machine is in use"))?;
     }
@@ -62,7 +69,7 @@ async fn run(stage: &Stage, paths: &Paths, is_wanted: fn(&str) -> bool) -> Resul
     let printed = |at: usize| std::fs::read_to_string(outputs.join(at.to_string())).ok();
     let ran: Vec<_> = steps.iter().zip((0..).map_while(printed)).collect();
     for (Step { commands, output, .. }, printed) in &ran {
-        ensure!(shows(printed, output), "{commands}printed\n{printed}\nbut {PAGE} shows\n{output}");
+        ensure!(shows(printed, output), "{commands}printed\n{printed}\nbut {file} shows\n{output}");
     }
     let last = ran.last().map(|(step, printed)| format!("{}printed\n{printed}", step.commands));
     ended.context(last.unwrap_or_default())
@@ -79,20 +86,20 @@ fn script(steps: &[Step]) -> Result<String> {
             writeln!(script, "{block}")?;
         }
         // A person waits for this line, too.
-        if forwarded_port(step).is_some() {
+        for port in forwarded_ports(step) {
             writeln!(
                 script,
-                "until grep -q '^Forwarding' \"$OUTPUTS/{at}\"; do kill -0 $!; sleep 0.1; done"
+                "until grep -q '^Forwarding.*:{port} ' \"$OUTPUTS/{at}\"; do kill -0 $!; sleep 0.1; done"
             )?;
         }
     }
     Ok(script)
 }
 
-/// The local port in `kubectl port-forward SERVICE PORT`.
-fn forwarded_port(step: &Step) -> Option<u16> {
-    let (_, arguments) = step.commands.split_once("kubectl port-forward ")?;
-    arguments.split([' ', ':']).nth(1)?.parse().ok()
+/// The local port of each `kubectl port-forward SERVICE PORT`.
+fn forwarded_ports(step: &Step) -> impl Iterator<Item = u16> {
+    let commands = step.commands.split("kubectl port-forward ").skip(1);
+    commands.filter_map(|arguments| arguments.split([' ', ':']).nth(1)?.parse().ok())
 }
 
 /// Whether the lines of the page occur in this order. `…` stands for any text, and the width of spaces does not matter.
