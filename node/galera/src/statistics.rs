@@ -68,7 +68,7 @@ pub(crate) struct Samples {
 /// Never ends.
 pub(crate) async fn collect(sql: Sql, samples: watch::Sender<Samples>) {
     let values = |rows: Option<Vec<(String, String)>>| {
-        samples.send_modify(|it| it.values = rows.map(BTreeMap::from_iter))
+        samples.send_modify(|it| it.values = rows.map(BTreeMap::from_iter));
     };
     let databases = |rows| samples.send_modify(|it| it.databases = rows);
     tokio::join!(repeat(&sql, VALUES, INTERVAL, values), repeat(&sql, DATABASES, PAUSE_MAX, databases));

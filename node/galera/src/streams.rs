@@ -39,7 +39,7 @@ pub(crate) async fn mark_start(sql: &Sql, options: &Options) -> Result<(), SqlEr
         loop {
             match replace_new_logs(&mut connection, stem).await {
                 Err(Error::Server(error)) => {
-                    tracing::warn!(%error, "cannot prepare the binary log, retrying")
+                    tracing::warn!(%error, "cannot prepare the binary log, retrying");
                 }
                 done => return done,
             }

@@ -29,6 +29,7 @@ pub(crate) type Cluster = fixture::Cluster<Galera>;
 pub(crate) struct Galera {
     /// Secrets that the spec references.
     pub(crate) user_secrets: BTreeMap<String, Secret>,
+    pub(crate) import: Option<quartet_client::import::Progress>,
     pub(crate) storage_databases: BTreeMap<String, String>,
     /// The last acknowledged write set. Every Primary component must have it.
     pub(crate) acknowledged: Option<Point>,
@@ -121,6 +122,7 @@ pub(crate) fn cluster() -> Cluster {
     };
     let galera = Galera {
         user_secrets: BTreeMap::new(),
+        import: None,
         storage_databases: BTreeMap::new(),
         acknowledged: None,
         branches: Vec::new(),
@@ -176,6 +178,7 @@ impl Model for Galera {
             own_secrets: cluster.secrets.clone(),
             user_secrets: cluster.own.user_secrets.clone(),
             storage_databases: cluster.own.storage_databases.clone(),
+            import: cluster.own.import.clone(),
             ..LiveCluster::default()
         }
     }

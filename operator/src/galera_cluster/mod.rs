@@ -6,6 +6,7 @@
 pub mod build;
 pub mod call;
 mod config;
+mod import;
 pub mod observe;
 pub mod plan;
 pub mod status;
@@ -86,7 +87,7 @@ impl Kind for GaleraClusters {
     }
 
     fn plan(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster, inputs: &Inputs) -> Plan<Call> {
-        plan::next(obj, &storage_users::added(valid, &seen.storage_databases), seen, inputs)
+        plan::next(obj, &in_effect(obj, valid, seen), seen, inputs)
     }
 
     fn secured<'a>(obj: &'a GaleraCluster, seen: &'a LiveCluster) -> Option<Secured<'a>> {
@@ -111,9 +112,13 @@ impl Kind for GaleraClusters {
     }
 
     fn status(obj: &GaleraCluster, seen: &LiveCluster, verdict: &Verdict<'_, Self>) -> GaleraClusterStatus {
-        let valid = verdict.valid.map(|valid| storage_users::added(valid, &seen.storage_databases));
+        let valid = verdict.valid.map(|valid| in_effect(obj, valid, seen));
         status::status(obj, seen, &Verdict { valid: valid.as_ref(), ..*verdict })
     }
+}
+
+fn in_effect(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster) -> Valid {
+    import::restricted(obj, storage_users::added(valid, &seen.storage_databases))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use k8s_openapi::api::{
 };
 use quartet_client::{
     galera::{MemberReport, MemberState},
+    import::Progress,
     manager::ManagerClient,
 };
 use quartet_crds::{
@@ -17,7 +18,7 @@ use quartet_crds::{
     storage_cluster::StorageCluster,
 };
 
-use super::{LABEL, MEMBER, PROXY, storage_users};
+use super::{LABEL, MEMBER, PROXY, import, storage_users};
 use crate::{
     children::Parent,
     failure::Failure,
@@ -46,6 +47,8 @@ pub struct LiveCluster {
     pub user_secrets: BTreeMap<String, Secret>,
     /// StorageClusters that copy their metadata to this cluster, by name, with their databases.
     pub storage_databases: BTreeMap<String, String>,
+    /// What a member reports about an unfinished import.
+    pub import: Option<Progress>,
 }
 
 impl LiveCluster {
@@ -91,7 +94,7 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     );
     let others = future::try_join3(
         observe::own_secrets(ctx, &parent, generated(&obj.spec, name)),
-        secrets(ctx, namespace, referenced(&obj.spec), None),
+        secrets(ctx, namespace, referenced(obj, name), None),
         store::list_raw::<StorageCluster>(ctx, namespace),
     );
     let (observed, proxies, others) = Box::pin(future::try_join3(members, proxies, others)).await?;
@@ -103,7 +106,14 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let of_storage = storage_databases.keys().map(|cluster| names::user(name, &names::storage_user(cluster)));
     let missing = of_storage.filter(|secret| !own_secrets.contains_key(secret)).collect();
     own_secrets.extend(secrets(ctx, namespace, missing, Some(&parent)).await?);
+    let import = if import::is_unfinished(obj) {
+        let reports = observe::ask_all(ctx, &members, |member| async move { member.import().await }).await;
+        reports.into_values().flatten().next()
+    } else {
+        None
+    };
     Ok(LiveCluster {
+        import,
         members,
         differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),
         reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.member)).collect(),
@@ -119,14 +129,18 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
 /// Names of the Secrets that the operator creates for this spec. They are read by name, so that they are found even if
 /// a user removed their labels.
 fn generated(spec: &GaleraClusterSpec, name: &str) -> BTreeSet<String> {
-    let users = spec.users.iter().filter(|user| user.password_secret_ref.is_none());
-    let users = users.map(|user| names::user(name, &user.name));
+    let users = spec.users.iter().map(|user| names::user(name, &user.name));
     users.chain([names::passwords(name), names::proxy_stats(name)]).collect()
 }
 
-fn referenced(spec: &GaleraClusterSpec) -> BTreeSet<String> {
-    let passwords =
-        spec.users.iter().filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.clone()));
+/// A user with an own password may also have an own Secret under the usual name.
+fn referenced(obj: &GaleraCluster, name: &str) -> BTreeSet<String> {
+    let spec = &obj.spec;
+    let source =
+        spec.import.iter().filter(|_| import::is_unfinished(obj)).map(|it| it.uri_secret_ref.name.clone());
+    let passwords = spec.users.iter().filter_map(|user| {
+        Some([user.password_secret_ref.as_ref()?.name.clone(), names::user(name, &user.name)])
+    });
     let stats = spec.proxy.stats.credentials_secret_ref.iter().map(|stats| stats.name.clone());
-    passwords.chain(stats).collect()
+    passwords.flatten().chain(stats).chain(source).collect()
 }

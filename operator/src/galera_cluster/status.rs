@@ -17,7 +17,7 @@ use quartet_crds::{
 };
 
 use super::{
-    GaleraClusters, LABEL, LiveCluster, MEMBER,
+    GaleraClusters, LABEL, LiveCluster, MEMBER, import,
     plan::{self, ClusterView, resync, schema_reports},
     user_secrets,
 };
@@ -37,6 +37,8 @@ const LEAST_FREE_BYTES: u64 = 64 << 20;
 /// the second.
 const HELD_UP_FROM: f64 = 0.25;
 const HELD_UP_UNTIL: f64 = 0.1;
+/// How a member's message begins if its server cannot load `provider.c` of `quartet-galera`.
+const PLAIN_GALERA: &str = "runs plain Galera";
 
 pub fn status(
     obj: &GaleraCluster,
@@ -58,14 +60,18 @@ pub fn status(
     }));
     faults.extend(verdict.valid.iter().flat_map(|valid| user_secrets::faults(&valid.spec, seen)));
     faults.extend(view.as_ref().and_then(|view| resync::fault(obj, view)));
+    faults.extend(verdict.valid.and_then(|valid| import::fault_of(valid, seen)));
     let verdict = Verdict::<GaleraClusters> { faults: &faults, ..*verdict };
-    let observed = match &view {
+    let mut observed = match &view {
         Some(view) => Conditions { view, common: CommonConditions::new(&verdict) }.observations(),
         None => common::never_accepted(verdict.faults, &CONDITIONS),
     };
+    let (import, importing) = import::report(obj, seen, inputs.now).unzip();
+    observed.extend(importing);
     let generation = obj.metadata.generation;
     let mut after = GaleraClusterStatus {
         tls: crate::security::status(&seen.members),
+        import,
         backup: before.backup.clone(),
         observed_generation: generation,
         conditions: conditions::update(&before.conditions, &observed, generation, &Time(inputs.now)),
@@ -79,6 +85,7 @@ pub fn status(
         resync: view.as_ref().map_or_else(|| before.resync.clone(), |view| resync::progress(obj, view)),
         ..GaleraClusterStatus::default()
     };
+    after.conditions.retain(|it| after.import.is_some() || it.type_ != Type::Importing.as_str());
     if let Some(view) = &view {
         members::fill(&mut after, &before, view, obj.spec.replicas);
     }
@@ -108,8 +115,22 @@ impl Conditions<'_> {
         let (members, proxies) = (self.view.valid.replicas, self.view.valid.proxies);
         let settled = format!("All {members} members are Synced, and {proxies} proxies are ready.");
         let ready = self.common.ready(&accepted, &degraded, settled);
+        // Such a cluster works, so it stays Ready.
+        let degraded = self.plain_galera().filter(|_| degraded.status != Status::True).unwrap_or(degraded);
         let progressing = self.common.progressing();
         vec![accepted, progressing, available, degraded, ready, quorate, proxy, recovering, schema]
+    }
+
+    fn plain_galera(&self) -> Option<Observation> {
+        let mut reports = self.view.seen.reports();
+        let plain =
+            reports.find(|it| it.message.as_ref().is_some_and(|text| text.starts_with(PLAIN_GALERA)))?;
+        let message = format!(
+            "{} {PLAIN_GALERA}; its log says why. Users can gain the privileges of other accounts through DDL, and \
+             users[].replication and import do not work. Use the operator's image of MariaDB.",
+            self.view.name(plain.ordinal)
+        );
+        Some(Observation::new(Type::Degraded, true, Reason::ImageInvalid, message))
     }
 
     fn absent(&self) -> Option<(Reason, &'static str)> {

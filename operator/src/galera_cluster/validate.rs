@@ -52,6 +52,9 @@ pub fn validate(obj: &GaleraCluster, seen: &LiveCluster, inputs: &Inputs) -> Res
     all.extend(faults::of_image("spec.proxy.image", spec.proxy.image.as_deref()));
     all.extend(faults::of_pods(&spec.common));
     all.extend(of_users(spec));
+    if spec.import.is_some() && spec.common.restore.is_some() {
+        all.push(fault("spec.import", Reason::SpecInvalid, "cannot be combined with spec.restore"));
+    }
     let wrong = config::parse(&spec.config).err().unwrap_or_default();
     all.extend(wrong.into_iter().map(|why| fault("spec.config", Reason::SpecInvalid, why)));
     let outer = [("spec.service", &spec.service), ("spec.writerService", &spec.writer_service)];

@@ -7,6 +7,7 @@ mod changes;
 mod contention;
 mod flow_control;
 mod hung_server;
+mod import;
 mod interrupted_ddl;
 mod invalid_input;
 mod kills;
@@ -73,6 +74,8 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
 
     "galera-resync" = resync::from_one_member:
         "members with different rows get those of the annotated one, under load: no acknowledged write is lost";
+    "galera-import" = import::from_a_running_server, within_mins(20):
+        "a running server is imported under load, with TLS: users only read until the end, and no write is lost";
     "galera-input" = invalid_input::reported:
         "mistakes of users are reported in a condition, and the cluster keeps working";
     "galera-storage-growth" = volume_growth::of_galera_cluster:

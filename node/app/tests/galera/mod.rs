@@ -270,7 +270,7 @@ async fn small_tables(connection: &mut Conn) -> Tables {
 struct Load {
     connection: Conn,
     renames: u32,
-    /// By seqno.
+    /// The tables at each seqno.
     history: BTreeMap<u64, Tables>,
 }
 

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::{Consistency, MemberState, ResyncOrder};
 use quartet_client::manager::ManagerClient;
-use quartet_test_support::{until, until_true};
+use quartet_test_support::{PATIENCE, until, until_true, within};
 
 use super::member::Cluster;
 use super::to_a_time::{Life, state};
@@ -140,7 +140,8 @@ async fn no_time_is_offered_after_rows_that_a_slow_member_cannot_apply() {
     assert_eq!(life.cluster.expulsions(), 0);
     odd.disconnect().await.unwrap();
     until("a backup is asked for", async || life.archive().await?.needs_backup_after).await;
-    let restored = Box::pin(life.restore_all()).await;
+    let offered = life.archive().await.unwrap().until;
+    let restored = Box::pin(life.restore_until(offered)).await;
     assert_eq!(restored.rows(0, "SELECT COUNT(*) FROM other.odd").await, ["0"]);
 }
 
@@ -163,7 +164,7 @@ async fn differ(cluster: &Cluster, tables: &[&str]) {
         }
         found.iter().eq(tables).then_some(())
     };
-    until(&format!("{tables:?} differ"), reported).await;
+    assert!(within(5 * PATIENCE, reported).await.is_some(), "the members do not report {tables:?}");
 }
 
 /// Waits until each enabled event is on one member, and runs. The disabled ones have never run.

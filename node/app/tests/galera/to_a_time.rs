@@ -287,12 +287,19 @@ impl Life {
     }
 
     /// Returns the last restored cluster.
-    pub(super) async fn restore_all(mut self) -> Cluster {
+    pub(super) async fn restore_all(self) -> Cluster {
+        Box::pin(self.restore_until(None)).await
+    }
+
+    /// `end`: the time at which the last state is restored. Default: the newest point.
+    pub(super) async fn restore_until(mut self, end: Option<Timestamp>) -> Cluster {
         self.cluster.crash();
         let last = self.states.len() - 1;
         for (number, (time, wanted)) in self.states.iter().enumerate() {
-            let restore =
-                Restore { time: (number < last).then_some(*time), ..self.server.restore(KIND, LATEST) };
+            let restore = Restore {
+                time: (number < last).then_some(*time).or(end),
+                ..self.server.restore(KIND, LATEST)
+            };
             let mut cluster = Cluster::new(Shape { members: 1, ..self.shape }, &NEW).await;
             bucket::set_restore(cluster.folder(), &restore);
             cluster.archives = self.random.bool();

@@ -201,6 +201,8 @@ impl Importer {
         own.query_drop(RECORDS).await?;
         own.exec_drop("REPLACE INTO quartet.imports VALUES (?, ?, FALSE)", (database, id)).await?;
         let collation = identifier(&collation.unwrap_or_default());
+        // `CREATE OR REPLACE` alone can fail on foreign keys.
+        own.query_drop(format!("DROP DATABASE {name}")).await?;
         own.query_drop(format!("CREATE OR REPLACE DATABASE {name} COLLATE {collation}; USE {name}")).await?;
         let run = &self.members.options.run_dir;
         tokio::fs::write(run.join(CA), request.source.ca.clone().unwrap_or_default()).await?;

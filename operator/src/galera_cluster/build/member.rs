@@ -6,7 +6,7 @@ use k8s_openapi::api::{
 };
 use quartet_client::{
     admin,
-    galera::{CHECK_PORT, Shape},
+    galera::{CHECK_PORT, Privileges, Shape},
 };
 
 use super::{
@@ -116,6 +116,8 @@ fn environment(valid: &Valid) -> Vec<EnvVar> {
 /// Settings that the server reads only when it starts.
 pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
     let server = &valid.spec.server;
+    let has_consumers = valid.spec.users.iter().any(|user| user.replication);
+    let replication = if has_consumers { Privileges::REPLICATION_CONFIG } else { "" };
     // The CRD schema allows only valid sizes.
     let bytes = |size: &quartet_crds::quantity::Bytes| size.bytes().unwrap_or(128 << 20).to_string();
     let mut all = vec![
@@ -123,7 +125,7 @@ pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
         ("QUARTET_BUFFER_POOL_SIZE", bytes(&server.buffer_pool_size)),
         ("QUARTET_SNAPSHOT_ISOLATION", server.snapshot_isolation.to_string()),
         // Kubernetes replaces `$$` in environment variables by `$`.
-        ("QUARTET_SERVER_CONFIG", valid.server_config.replace('$', "$$")),
+        ("QUARTET_SERVER_CONFIG", valid.server_config.replace('$', "$$") + replication),
     ];
     all.extend(valid.spec.common.backup.iter().map(|_| ("QUARTET_RESTORE_POINT_INTERVAL", "5s".to_owned())));
     all

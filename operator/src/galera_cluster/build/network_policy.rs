@@ -1,5 +1,7 @@
 //! Builds the NetworkPolicies of members and proxies.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use quartet_client::{
     admin,
@@ -32,6 +34,15 @@ pub fn members(valid: &Valid, operator_namespace: &str) -> NetworkPolicy {
     ];
     let egress = vec![allow_to(Some(vec![members]), between())];
     policy(&valid.parent, valid.parent.name.clone(), selector(MEMBER), ingress, egress)
+}
+
+/// Lets members reach the port of an import's source. Behind a Service, a policy sees the usual port.
+pub(crate) fn with_source(mut policy: NetworkPolicy, port: Option<u16>) -> NetworkPolicy {
+    if let Some((spec, port)) = policy.spec.as_mut().zip(port) {
+        let ports = BTreeSet::from([CLIENT_PORT, port]);
+        spec.egress.get_or_insert_default().push(allow_to(None, ports.into_iter().map(tcp).collect()));
+    }
+    policy
 }
 
 /// Clients may also open the statistics page, which requires a password.

@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::galera::passwords;
+use quartet_client::{
+    galera::{Privileges, passwords},
+    import::FILE,
+};
 use quartet_crds::galera_cluster::User;
+use serde_json::json;
 
 use super::{
     super::{
-        CLIENT_PORT, LiveCluster,
+        CLIENT_PORT, LiveCluster, import,
         user_secrets::{self, PASSWORD, USERNAME},
         validate::Valid,
     },
@@ -26,17 +30,17 @@ pub fn passwords(valid: &Valid, seen: &LiveCluster, fresh: &str, now: Timestamp)
         .spec
         .users
         .iter()
-        .filter_map(|user| {
-            let password = match &user.password_secret_ref {
-                Some(secret) => user_secrets::value(&seen.user_secrets, &secret.name, &secret.key).ok(),
-                None => Some(generated(valid, seen, user, fresh)),
-            };
-            let password = password.or_else(|| user_secrets::kept(live?, &user.name))?;
-            Some((user.name.clone(), password))
-        })
+        .filter_map(|user| Some((user.name.clone(), password(valid, seen, user, fresh)?)))
         .collect();
     data.extend(valid.console.as_ref().map(|user| (USER.to_owned(), secrets::text(&user.password))));
     data.insert(passwords::SCHEMA.to_owned(), secrets::text(&settings::schema(valid)));
+    let privileges = Privileges { schema: settings::schema(valid), users: settings::privileges(valid) };
+    if !privileges.users.is_empty() {
+        data.insert(Privileges::FILE.to_owned(), secrets::text(&json!(privileges).to_string()));
+    }
+    if valid.spec.import.is_some() {
+        data.insert(FILE.to_owned(), secrets::text(&json!(import::request(valid, seen)).to_string()));
+    }
     let revision = revision(live, &data, now);
     data.insert(passwords::REVISION.to_owned(), secrets::text(&revision.to_string()));
     secrets::secret(&valid.parent, name, data, live)
@@ -57,6 +61,13 @@ fn revision(live: Option<&Secret>, data: &BTreeMap<String, ByteString>, now: Tim
     }
 }
 
+fn password(valid: &Valid, seen: &LiveCluster, user: &User, fresh: &str) -> Option<ByteString> {
+    let Some(secret) = &user.password_secret_ref else { return Some(generated(valid, seen, user, fresh)) };
+    let last =
+        || user_secrets::kept(seen.own_secrets.get(&names::passwords(&valid.parent.name))?, &user.name);
+    user_secrets::value(&seen.user_secrets, &secret.name, &secret.key).ok().or_else(last)
+}
+
 /// An existing password is never replaced. If its Secret was changed to an invalid value, the password in effect is
 /// restored.
 fn generated(valid: &Valid, seen: &LiveCluster, user: &User, fresh: &str) -> ByteString {
@@ -71,24 +82,34 @@ fn user_secret<'a>(valid: &Valid, seen: &'a LiveCluster, user: &User) -> Option<
     seen.own_secrets.get(&names::user(&valid.parent.name, &user.name))
 }
 
-/// Generated Secrets of users that were removed from the spec, or that now have a `passwordSecretRef`.
+/// Generated Secrets of users that were removed from the spec.
 pub fn obsolete<'a>(valid: &Valid, seen: &'a LiveCluster) -> impl Iterator<Item = &'a Secret> {
     let (prefix, users) = (names::user(&valid.parent.name, ""), &valid.spec.users);
-    let generated = users.iter().filter(|user| user.password_secret_ref.is_none());
-    let wanted: BTreeSet<_> = generated.map(|user| names::user(&valid.parent.name, &user.name)).collect();
+    let wanted: BTreeSet<_> = users.iter().map(|user| names::user(&valid.parent.name, &user.name)).collect();
     let left = move |(name, _): &(&String, &Secret)| name.starts_with(&prefix) && !wanted.contains(*name);
     seen.own_secrets.iter().filter(left).map(|(_, secret)| secret)
 }
 
-/// One Secret per user, with all that an application needs to connect.
+/// One Secret per user, with all that an application needs to connect. A user with a `passwordSecretRef` gets none if
+/// the name is in use for another Secret.
 pub fn user_credentials(valid: &Valid, seen: &LiveCluster, fresh: &str) -> Vec<Secret> {
     let parent = &valid.parent;
-    let users = valid.spec.users.iter().filter(|user| user.password_secret_ref.is_none());
+    let is_free = |name: &String| {
+        let mut references = valid.spec.users.iter().filter_map(|user| user.password_secret_ref.as_ref());
+        references.all(|secret| secret.name != *name)
+            && (seen.own_secrets.contains_key(name) || !seen.user_secrets.contains_key(name))
+    };
+    let users = valid.spec.users.iter();
     users
-        .map(|user| {
+        .filter(|user| user.password_secret_ref.is_none() || is_free(&names::user(&parent.name, &user.name)))
+        .filter_map(|user| {
+            let mut password = password(valid, seen, user, fresh)?;
+            if user.password_secret_ref.is_some() {
+                password = secrets::text(quartet_input::text::line(std::str::from_utf8(&password.0).ok()?));
+            }
             let mut data = BTreeMap::from([
                 (USERNAME.to_owned(), secrets::text(&user.name)),
-                (PASSWORD.to_owned(), generated(valid, seen, user, fresh)),
+                (PASSWORD.to_owned(), password),
                 ("host".to_owned(), secrets::text(&format!("{}.{}.svc", parent.name, parent.namespace))),
                 ("port".to_owned(), secrets::text(&CLIENT_PORT.to_string())),
             ]);
@@ -96,7 +117,7 @@ pub fn user_credentials(valid: &Valid, seen: &LiveCluster, fresh: &str) -> Vec<S
                 user.database.iter().map(|database| ("database".to_owned(), secrets::text(database))),
             );
             let live = user_secret(valid, seen, user);
-            secrets::secret(parent, names::user(&parent.name, &user.name), data, live)
+            Some(secrets::secret(parent, names::user(&parent.name, &user.name), data, live))
         })
         .collect()
 }

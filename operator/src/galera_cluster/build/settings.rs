@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use quartet_client::galera::{self, BegunFrom, Settings};
+use quartet_client::galera::{self, BegunFrom, Settings, UserPrivileges};
 use quartet_crds::{
+    common::Access,
     duration::Duration,
     galera_cluster::{Balance, Sst},
 };
@@ -84,8 +85,23 @@ fn users(valid: &Valid) -> Vec<galera::User> {
     let users = valid.spec.users.iter();
     let console = valid.console.as_ref();
     users
-        .map(|user| galera::User { name: user.name.clone(), database: user.database.clone() })
+        .map(|user| galera::User {
+            name: user.name.clone(),
+            database: user.database.clone().filter(|_| user.access.is_owner()),
+        })
         .chain(console.map(|_| galera::User { name: USER.to_owned(), database: console_database(valid) }))
+        .collect()
+}
+
+pub(super) fn privileges(valid: &Valid) -> Vec<UserPrivileges> {
+    let users = valid.spec.users.iter().filter(|user| user.replication || !user.access.is_owner());
+    users
+        .map(|user| UserPrivileges {
+            name: user.name.clone(),
+            database: user.database.clone().filter(|_| !user.access.is_owner()),
+            writes: user.access == Access::ReadWrite,
+            replication: user.replication,
+        })
         .collect()
 }
 
@@ -96,10 +112,12 @@ fn console_database(valid: &Valid) -> Option<String> {
 
 /// Changes exactly when databases or users change. Members report which schema they have applied.
 pub fn schema(valid: &Valid) -> String {
-    hash([
+    let lists = [
         serde_json::to_string(&databases(valid)).unwrap_or_default(),
         serde_json::to_string(&users(valid)).unwrap_or_default(),
-    ])
+    ];
+    let privileges = privileges(valid).into_iter().map(|user| serde_json::json!(user).to_string());
+    hash(lists.into_iter().chain(privileges))
 }
 
 /// `wsrep_cluster_name`: unique for every cluster that ever existed. A member whose address belonged to a member of

@@ -247,10 +247,27 @@ fn a_referenced_password_is_used_and_kept_when_its_secret_is_deleted() {
     seen.user_secrets.insert("mine".into(), secret(&[("word", "first")]));
     let passwords = passwords_secret(&valid, &seen, "fresh");
     assert_eq!(text(&passwords, "app"), "first");
-    assert!(secrets::user_credentials(&valid, &seen, "fresh").is_empty());
+    assert_eq!(text(&secrets::user_credentials(&valid, &seen, "fresh")[0], "password"), "first");
+    seen.user_secrets.insert("shop-user-app".into(), secret(&[]));
+    assert!(secrets::user_credentials(&valid, &seen, "fresh").is_empty(), "that name is in use");
     seen.own_secrets.insert("shop-passwords".into(), passwords);
     seen.user_secrets.clear();
     assert_eq!(text(&passwords_secret(&valid, &seen, "fresh"), "app"), "first");
+}
+
+#[test]
+fn an_earlier_manager_grants_nothing_to_a_reader_and_only_replication_restarts_members() {
+    let (owner, reader) =
+        (valid(|_| {}), valid(|spec| spec.users[0].access = quartet_crds::common::Access::ReadOnly));
+    assert!(!settings::text(&reader, 3, &settings::HistoryStart::default()).contains("\"database\""));
+    assert!(
+        text(&passwords_secret(&reader, &LiveCluster::default(), "fresh"), "privileges.json")
+            .contains("beauty")
+    );
+    assert_eq!(settings::restart_hash(&reader), settings::restart_hash(&owner));
+    let consumer = valid(|spec| spec.users[0].replication = true);
+    assert_ne!(settings::restart_hash(&consumer), settings::restart_hash(&owner));
+    assert_ne!(settings::schema(&consumer), settings::schema(&owner));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use quartet_crds::{conditions::Reason, galera_cluster::GaleraCluster};
 pub use settle::{schema_error, schema_reports};
 pub use view::ClusterView;
 
-use super::{Call, LiveCluster, MEMBER, build, validate::Valid};
+use super::{Call, LiveCluster, MEMBER, build, import, validate::Valid};
 use crate::{
     children::{claim, secrets::admin},
     members::{hibernate, pods::explain, rollout, volumes},
@@ -55,7 +55,16 @@ pub fn next(obj: &GaleraCluster, valid: &Valid, seen: &LiveCluster, inputs: &Inp
     let members = view.pods_wanted();
     let most_serve = 2 * view.unsynced(members).len() < usize::from(members);
     let max_delay = if most_serve || valid.spec.common.hibernated { IDLE } else { POLL_UNSYNCED };
-    let mut plan = step.backing_off(&view.status.conditions, inputs.now, max_delay);
+    let is_last = !step.has_steps() && matches!(step.reason, Reason::Settled | Reason::SchemaPending);
+    let mut plan = match import::report(obj, seen, inputs.now).filter(|_| is_last) {
+        Some((_, it)) if it.reason == Reason::ImportBlocked => {
+            Plan::wait(it.reason, it.message).after(plan::WAITING)
+        }
+        // The source's writers may be waiting, so there is no backoff until users have their privileges.
+        Some((_, it)) if import::is_unfinished(obj) => Plan::wait(Reason::Importing, it.message),
+        Some(_) => step,
+        None => step.backing_off(&view.status.conditions, inputs.now, max_delay),
+    };
     plan.taken = volumes::taken(&valid.parent.set(Some(MEMBER)), &seen.members);
     let consistency =
         Consistency { skip_comparison: !valid.spec.compare_rows, resync: resync::order(obj, &view) };
@@ -86,7 +95,10 @@ fn children(view: &ClusterView<'_>, consistency: &Consistency, plan: &mut Plan) 
         Child::new(build::services::clients(valid)),
         Child::new(build::services::writer(valid)),
         Child::new(build::services::stats(valid)),
-        Child::new(build::network_policy::members(valid, &inputs.settings.namespace)),
+        Child::new(build::network_policy::with_source(
+            build::network_policy::members(valid, &inputs.settings.namespace),
+            import::request(valid, seen).map(|request| request.source.port),
+        )),
         Child::new(build::network_policy::proxies(valid)),
     ];
     apply.extend(build::secrets::user_credentials(valid, seen, fresh).into_iter().map(Child::new));

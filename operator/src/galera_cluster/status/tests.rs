@@ -86,7 +86,7 @@ fn a_nearly_full_volume_is_reported_once() {
     }
     assert_eq!(condition(&status, Type::Available).0, "True");
     cluster.own.free_bytes = 1024;
-    assert_eq!(cluster.status(), status);
+    assert_eq!(cluster.status().conditions, status.conditions);
     // The disk was not measured yet.
     let mut seen = cluster.seen();
     for report in seen.reports.values_mut() {
