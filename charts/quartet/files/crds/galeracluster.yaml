@@ -53,7 +53,7 @@ spec:
                 properties:
                   keep:
                     default: 7
-                    description: Number of backups to keep, 1 to 200.
+                    description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
                     format: int32
                     maximum: 200.0
                     minimum: 1.0
@@ -62,12 +62,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -87,7 +87,7 @@ spec:
                     type: object
                   schedule:
                     default: 0 3 * * *
-                    description: Five fields as in cron, in UTC.
+                    description: Five fields as in cron, in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -219,10 +219,12 @@ spec:
                 type: array
               hibernated:
                 default: false
-                description: If true, all pods are stopped, one at a time. The volumes are kept.
+                description: |-
+                  If true, all pods are stopped, one at a time. Volumes and Services are kept, and the TTLs of locks stand still.
+                  Cannot change while `paused` is true.
                 type: boolean
               image:
-                description: 'Image of MariaDB. Default: the operator''s setting.'
+                description: 'Image of MariaDB, such as `mariadb:11.8`. Default: the operator''s setting.'
                 maxLength: 512
                 minLength: 1
                 nullable: true
@@ -243,8 +245,51 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              import:
+                description: |-
+                  Fills the database from a running server. Clients can only read until the import is done. Can be set only when the
+                  resource is created.
+                nullable: true
+                properties:
+                  finish:
+                    default: false
+                    description: Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
+                    type: boolean
+                  maxSourceWal:
+                    description: 'ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: `4Gi`.'
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
+                  uriSecretRef:
+                    description: |-
+                      A Secret with the source's URI, such as `postgresql://USER:PASSWORD@HOST/DATABASE` or `mysql://…`. If it also has
+                      `ca.crt`, the source must use TLS with a certificate of that CA.
+                    properties:
+                      key:
+                        default: uri
+                        description: The key that has the URI.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: The Secret's name.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                required:
+                - uriSecretRef
+                type: object
               inheritedMetadata:
-                description: Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+                description: |-
+                  Labels and annotations for all objects of the resource, also Secrets and claims. A claim gets them just after it is
+                  created. `podTemplate` and `service` have precedence. A change restarts the pods, one at a time.
                 nullable: true
                 properties:
                   annotations:
@@ -368,8 +413,8 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      If false, there are no NetworkPolicies: every pod can reach the ports between members, unless your own policies
-                      prevent it.
+                      If false, the operator creates no NetworkPolicies and deletes those that it has created. Every pod can then reach
+                      the ports between members, unless your own policies prevent it.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -377,7 +422,7 @@ spec:
                   rule: self.enabled || !has(self.clients.from)
               paused:
                 default: false
-                description: If true, the operator updates only the status.
+                description: If true, the operator updates only the status. Lost members are not replaced.
                 type: boolean
               podTemplate:
                 default: {}
@@ -451,6 +496,7 @@ spec:
                     description: Requests and limits of each proxy.
                     properties:
                       limits:
+                        description: 'Default: no limits.'
                         nullable: true
                         properties:
                           cpu:
@@ -467,6 +513,7 @@ spec:
                             x-kubernetes-int-or-string: true
                         type: object
                       requests:
+                        description: 'Default: enough for the default sizes.'
                         nullable: true
                         properties:
                           cpu:
@@ -555,6 +602,7 @@ spec:
                 description: Requests and limits of each member.
                 properties:
                   limits:
+                    description: 'Default: no limits.'
                     nullable: true
                     properties:
                       cpu:
@@ -571,6 +619,7 @@ spec:
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
+                    description: 'Default: enough for the default sizes.'
                     nullable: true
                     properties:
                       cpu:
@@ -601,12 +650,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -1142,6 +1191,7 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
+                    description: Labels that a node must have, as in a pod.
                     maxProperties: 32
                     type: object
                   priorityClassName:
@@ -1151,6 +1201,7 @@ spec:
                     nullable: true
                     type: string
                   tolerations:
+                    description: Tolerations, as in a pod.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -1308,7 +1359,7 @@ spec:
                     default: 128Mi
                     description: |-
                       Size of the recent transactions that each member keeps on its volume, at least 16Mi. A member that was away while more
-                      was written needs a full copy (SST).
+                      was written needs a full copy (SST). `storage.size` must be at least 256Mi larger.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
@@ -1363,7 +1414,7 @@ spec:
                 type: string
               sst:
                 default: mariabackup
-                description: How a new member receives a full copy of the data (SST). One of mariabackup, rsync, in any case.
+                description: How a new member receives a full copy of the data (SST). `rsync` blocks the member that sends it, and is refused with `tls`. One of mariabackup, rsync, in any case.
                 maxLength: 32
                 type: string
                 x-kubernetes-validations:
@@ -1403,11 +1454,11 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
                   required:
                     default: false
-                    description: If true, clients without TLS are refused.
+                    description: If true, clients without TLS are refused. Open connections to a database stay.
                     type: boolean
                   secretName:
                     description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
@@ -1438,7 +1489,7 @@ spec:
                         - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
                           rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                       schedule:
-                        description: 'When the window opens: five fields as in cron, in UTC.'
+                        description: 'When the window opens: five fields as in cron, in UTC, such as `0 2 * * 6`.'
                         maxLength: 128
                         minLength: 1
                         type: string
@@ -1451,8 +1502,15 @@ spec:
                 description: Users to create. Removing an entry drops the user.
                 items:
                   properties:
+                    access:
+                      description: 'What the user may do in the database. Default: `owner`. One of owner, readWrite, readOnly, in any case.'
+                      maxLength: 32
+                      type: string
+                      x-kubernetes-validations:
+                      - message: 'Unsupported value: must be one of owner, readWrite, readOnly'
+                        rule: self.lowerAscii() in ['owner', 'readwrite', 'readonly']
                     database:
-                      description: Database on which the user has all privileges. It has none on others.
+                      description: Database of the user, who has no privileges on others.
                       maxLength: 64
                       minLength: 1
                       nullable: true
@@ -1468,7 +1526,7 @@ spec:
                       - message: 'users: name must not be root, mysql, mariadb, quartet or public'
                         rule: '!(self in [''root'', ''mysql'', ''mariadb'', ''quartet'', ''public''])'
                     passwordSecretRef:
-                      description: 'Secret with the password. Default: a generated password in the Secret `RESOURCE-user-USER`.'
+                      description: 'Secret with the password. Default: a generated one. The Secret `RESOURCE-user-USER` has all that a client needs.'
                       nullable: true
                       properties:
                         key:
@@ -1483,6 +1541,11 @@ spec:
                       required:
                       - name
                       type: object
+                    replication:
+                      description: |-
+                        If true, the user may follow the binary log, **which has the changes of all databases and accounts**. The first
+                        such user restarts the members one at a time.
+                      type: boolean
                   required:
                   - name
                   type: object
@@ -1537,6 +1600,8 @@ spec:
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
             - message: restore can be set only when the resource is created; create a new resource
               rule: '!has(self.restore) || has(oldSelf.restore)'
+            - message: import can be set only when the resource is created; create a new resource
+              rule: '!has(self.__import__) || has(oldSelf.__import__)'
             - message: 'sst: rsync cannot be encrypted; with tls.enabled, only mariabackup is allowed'
               rule: '!self.tls.enabled || self.sst.lowerAscii() != ''rsync'''
             - message: 'storage.size must be at least 512Mi: MariaDB needs some of it for its own files'
@@ -1679,6 +1744,44 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              import:
+                description: The progress of `spec.import`.
+                nullable: true
+                properties:
+                  completedAt:
+                    description: When the import was done. The Secret is not needed afterwards.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  copiedBytes:
+                    default: 0
+                    description: The size of the data that has arrived.
+                    format: int64
+                    type: integer
+                  lagMs:
+                    description: All older writes of the source have arrived. Missing until all tables are copied.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  phase:
+                    default: ''
+                    description: Checking, Preparing, Copying, Following, Comparing, Finishing or Done. Or Blocked, Failed or Canceled.
+                    type: string
+                  sourceWalBytes:
+                    description: 'ShardedDatabase: the WAL that the source keeps for the import.'
+                    format: int64
+                    nullable: true
+                    type: integer
+                  summary:
+                    default: ''
+                    description: The phase, the bytes and the lag.
+                    type: string
+                  totalBytes:
+                    default: 0
+                    description: An estimate of the size of all data.
+                    format: int64
+                    type: integer
+                type: object
               lastBackupAttempt:
                 description: The backup that was started last.
                 nullable: true
@@ -1790,6 +1893,11 @@ spec:
                       description: Version of MariaDB.
                       nullable: true
                       type: string
+                    volumeUsedPercent:
+                      description: How full its volume is. Changes of less than 3 points are not written.
+                      format: int32
+                      nullable: true
+                      type: integer
                     wsrep_local_state_comment:
                       description: Galera's state of the member, such as `Synced`.
                       nullable: true
@@ -2016,7 +2124,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true

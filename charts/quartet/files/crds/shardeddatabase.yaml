@@ -56,7 +56,7 @@ spec:
                 properties:
                   keep:
                     default: 7
-                    description: Number of backups to keep, 1 to 200.
+                    description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
                     format: int32
                     maximum: 200.0
                     minimum: 1.0
@@ -65,12 +65,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -90,7 +90,7 @@ spec:
                     type: object
                   schedule:
                     default: 0 3 * * *
-                    description: Five fields as in cron, in UTC.
+                    description: Five fields as in cron, in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -102,7 +102,10 @@ spec:
                 items:
                   properties:
                     extensions:
-                      description: Extensions to create, such as `pg_trgm`. Removing an entry does not drop the extension.
+                      description: |-
+                        Extensions to create on every shard, in the schema `public` and before `initSql`, such as `pg_trgm`. The image has those of
+                        PostgreSQL's `contrib`, and from 17 on `vector` (pgvector), which users can also create themselves.
+                        Removing an entry does not drop the extension.
                       items:
                         maxLength: 63
                         minLength: 1
@@ -110,12 +113,12 @@ spec:
                       maxItems: 64
                       type: array
                     initSql:
-                      description: SQL that runs once, after the database was created. Its rows go to their shards.
+                      description: SQL that runs once, after the database was created and before clients can connect. Its rows go to their shards.
                       maxLength: 32768
                       nullable: true
                       type: string
                     locale:
-                      description: 'The order of text, such as `en-US` or `de_DE.UTF-8`. Default: by bytes. Immutable.'
+                      description: 'The order of text, such as `en-US` or `de_DE.UTF-8` (ICU). Default: by bytes. Immutable.'
                       maxLength: 63
                       minLength: 1
                       nullable: true
@@ -229,9 +232,27 @@ spec:
                   type: object
                 maxItems: 32
                 type: array
+              failover:
+                description: When a replica replaces a primary.
+                nullable: true
+                properties:
+                  leaseDuration:
+                    default: 2200ms
+                    description: 'How long a primary may be silent, 2s to 2m. Longer: fewer false failovers, and slower real ones.'
+                    maxLength: 24
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
+                    - message: failover.leaseDuration must be between 2s and 2m
+                      rule: duration(self.lowerAscii().replace(' ', '')) >= duration('2s') && duration(self.lowerAscii().replace(' ', '')) <= duration('2m')
+                type: object
               hibernated:
                 default: false
-                description: If true, all pods are stopped, one at a time. The volumes are kept.
+                description: |-
+                  If true, all pods are stopped, one at a time. Volumes and Services are kept, and the TTLs of locks stand still.
+                  Cannot change while `paused` is true.
                 type: boolean
               image:
                 description: 'Image of PostgreSQL. Default: the operator''s setting.'
@@ -255,8 +276,51 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              import:
+                description: |-
+                  Fills the database from a running server. Clients can only read until the import is done. Can be set only when the
+                  resource is created.
+                nullable: true
+                properties:
+                  finish:
+                    default: false
+                    description: Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
+                    type: boolean
+                  maxSourceWal:
+                    description: 'ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: `4Gi`.'
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
+                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
+                  uriSecretRef:
+                    description: |-
+                      A Secret with the source's URI, such as `postgresql://USER:PASSWORD@HOST/DATABASE` or `mysql://…`. If it also has
+                      `ca.crt`, the source must use TLS with a certificate of that CA.
+                    properties:
+                      key:
+                        default: uri
+                        description: The key that has the URI.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        description: The Secret's name.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                required:
+                - uriSecretRef
+                type: object
               inheritedMetadata:
-                description: Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+                description: |-
+                  Labels and annotations for all objects of the resource, also Secrets and claims. A claim gets them just after it is
+                  created. `podTemplate` and `service` have precedence. A change restarts the pods, one at a time.
                 nullable: true
                 properties:
                   annotations:
@@ -277,9 +341,33 @@ spec:
                   enabled: false
                 description: Moves of the data to new shards.
                 properties:
+                  allowRefusedCode:
+                    description: If true, the data moves even though the new shards refuse some functions, procedures or triggers.
+                    type: boolean
                   enabled:
                     default: false
                     description: If true, a change of `shards`, `version` or a filled table's rule moves the data to new pods and volumes.
+                    type: boolean
+                  giveUpAfter:
+                    description: 'A move fails if clients'' transactions or writes hold up one of its steps for this long, 1s to 168h. Default: `30m`.'
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
+                  maxPause:
+                    description: 'The longest that clients wait for a switch, 1s to 5m. It must be longer than their transactions. Default: `5s`.'
+                    maxLength: 24
+                    nullable: true
+                    pattern: ^(([0-9]{1,8}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
+                      rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
+                  preview:
+                    description: If true, such a change starts no move. The old shards serve, and `status.move.preview` shows what it would do.
                     type: boolean
                 type: object
               networkPolicy:
@@ -390,8 +478,8 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      If false, there are no NetworkPolicies: every pod can reach the ports between members, unless your own policies
-                      prevent it.
+                      If false, the operator creates no NetworkPolicies and deletes those that it has created. Every pod can then reach
+                      the ports between members, unless your own policies prevent it.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -405,7 +493,7 @@ spec:
                 type: object
               paused:
                 default: false
-                description: If true, the operator updates only the status.
+                description: If true, the operator updates only the status. Lost members are not replaced.
                 type: boolean
               podTemplate:
                 default: {}
@@ -437,7 +525,7 @@ spec:
                 properties:
                   from:
                     default: primary
-                    description: One of primary, replica, in any case.
+                    description: With `replica`, reads outside of transactions go to replicas. One of primary, replica, in any case.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -496,7 +584,9 @@ spec:
                       rule: duration(self.lowerAscii().replace(' ', '')) <= duration('1h')
                   mode:
                     default: async
-                    description: One of async, sync, in any case.
+                    description: |-
+                      `async`: a failover can lose the last writes. `sync`: a write is confirmed when a replica has it on disk, too,
+                      which needs at least one replica per shard. One of async, sync, in any case.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -508,6 +598,7 @@ spec:
                 description: Requests and limits of each instance.
                 properties:
                   limits:
+                    description: 'Default: no limits.'
                     nullable: true
                     properties:
                       cpu:
@@ -524,6 +615,7 @@ spec:
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
+                    description: 'Default: enough for the default sizes.'
                     nullable: true
                     properties:
                       cpu:
@@ -554,12 +646,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -612,6 +704,7 @@ spec:
                     description: Requests and limits of each router.
                     properties:
                       limits:
+                        description: 'Default: no limits.'
                         nullable: true
                         properties:
                           cpu:
@@ -628,6 +721,7 @@ spec:
                             x-kubernetes-int-or-string: true
                         type: object
                       requests:
+                        description: 'Default: enough for the default sizes.'
                         nullable: true
                         properties:
                           cpu:
@@ -1175,6 +1269,7 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
+                    description: Labels that a node must have, as in a pod.
                     maxProperties: 32
                     type: object
                   priorityClassName:
@@ -1184,6 +1279,7 @@ spec:
                     nullable: true
                     type: string
                   tolerations:
+                    description: Tolerations, as in a pod.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -1363,6 +1459,7 @@ spec:
                   description: Distribution of a table over the shards.
                   properties:
                     column:
+                      description: The column whose value, the shard key, decides the shard of a row.
                       maxLength: 63
                       minLength: 1
                       type: string
@@ -1371,15 +1468,17 @@ spec:
                       nullable: true
                       type: object
                     list:
-                      description: By values.
+                      description: Distributes the rows by lists of values.
                       items:
                         properties:
                           shard:
+                            description: Number of the shard, from 0.
                             format: int32
                             maximum: 15.0
                             minimum: 0.0
                             type: integer
                           values:
+                            description: 'The keys on this shard: whole numbers or text.'
                             items:
                               maxLength: 256
                               x-kubernetes-int-or-string: true
@@ -1395,20 +1494,23 @@ spec:
                       nullable: true
                       type: array
                     range:
-                      description: By ranges of whole numbers.
+                      description: Distributes the rows by ranges of whole numbers.
                       items:
-                        description: From `from` up to, but not including, `to`. A missing end is open.
+                        description: The keys from `from` up to, but not including, `to`. A missing end is open.
                         properties:
                           from:
+                            description: 'The lowest key of the range. Default: no lower end.'
                             format: int64
                             nullable: true
                             type: integer
                           shard:
+                            description: Number of the shard, from 0.
                             format: int32
                             maximum: 15.0
                             minimum: 0.0
                             type: integer
                           to:
+                            description: 'The first key above the range. Default: no upper end.'
                             format: int64
                             nullable: true
                             type: integer
@@ -1423,6 +1525,7 @@ spec:
                       nullable: true
                       type: array
                     table:
+                      description: Name of the table, with or without its schema.
                       maxLength: 127
                       minLength: 1
                       type: string
@@ -1451,7 +1554,7 @@ spec:
               storage:
                 default:
                   size: 2Gi
-                description: Volume of each instance.
+                description: Volume of each instance. Without this field, its size is `2Gi`.
                 properties:
                   size:
                     default: 1Gi
@@ -1482,11 +1585,11 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
                   required:
                     default: false
-                    description: If true, clients without TLS are refused.
+                    description: If true, clients without TLS are refused. Open connections to a database stay.
                     type: boolean
                   secretName:
                     description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
@@ -1517,7 +1620,7 @@ spec:
                         - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
                           rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                       schedule:
-                        description: 'When the window opens: five fields as in cron, in UTC.'
+                        description: 'When the window opens: five fields as in cron, in UTC, such as `0 2 * * 6`.'
                         maxLength: 128
                         minLength: 1
                         type: string
@@ -1527,11 +1630,18 @@ spec:
                     type: object
                 type: object
               users:
-                description: Users to create.
+                description: Users to create. A user that is removed cannot log in; its role and its Secret stay.
                 items:
                   properties:
+                    access:
+                      description: 'What the user may do in the database. Default: `owner`. One of owner, readWrite, readOnly, in any case.'
+                      maxLength: 32
+                      type: string
+                      x-kubernetes-validations:
+                      - message: 'Unsupported value: must be one of owner, readWrite, readOnly'
+                        rule: self.lowerAscii() in ['owner', 'readwrite', 'readonly']
                     database:
-                      description: Database of the user, who owns it.
+                      description: Database of the user.
                       maxLength: 63
                       minLength: 1
                       type: string
@@ -1561,6 +1671,9 @@ spec:
                       required:
                       - name
                       type: object
+                    replication:
+                      description: If true, the user may follow the changes of the database with logical replication.
+                      type: boolean
                   required:
                   - database
                   - name
@@ -1585,6 +1698,8 @@ spec:
               rule: '!self.paused || self.hibernated == oldSelf.hibernated'
             - message: restore can be set only when the resource is created; create a new resource
               rule: '!has(self.restore) || has(oldSelf.restore)'
+            - message: import can be set only when the resource is created; create a new resource
+              rule: '!has(self.__import__) || has(oldSelf.__import__)'
             - message: 'storage.size must be at least 512Mi: PostgreSQL needs some of it for its own files'
               rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('512Mi')) >= 0
             - message: 'users: database must be one of databases'
@@ -1594,11 +1709,11 @@ spec:
             - message: 'sharding: shard must be less than shards: they are numbered from 0'
               rule: '!has(self.sharding) || self.sharding.all(s, (!has(s.range) || s.range.all(r, r.shard < self.shards)) && (!has(s.list) || s.list.all(l, l.shard < self.shards)))'
             - message: shards is immutable unless moves.enabled is true, which moves the data to new shards
-              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || self.shards == oldSelf.shards
+              rule: (has(self.moves) && (self.moves.enabled || has(self.moves.preview) && self.moves.preview)) || (has(oldSelf.moves) && (oldSelf.moves.enabled || has(oldSelf.moves.preview) && oldSelf.moves.preview)) || self.shards == oldSelf.shards
             - message: version is immutable unless moves.enabled is true, which moves the data to new shards
-              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || self.version == oldSelf.version
+              rule: (has(self.moves) && (self.moves.enabled || has(self.moves.preview) && self.moves.preview)) || (has(oldSelf.moves) && (oldSelf.moves.enabled || has(oldSelf.moves.preview) && oldSelf.moves.preview)) || self.version == oldSelf.version
             - message: 'sharding: the rule of a table is immutable, and the table cannot be removed from the list, unless moves.enabled is true, which moves the data to new shards'
-              rule: (has(self.moves) && self.moves.enabled) || (has(oldSelf.moves) && oldSelf.moves.enabled) || !has(oldSelf.sharding) || oldSelf.sharding.all(o, has(self.sharding) && o in self.sharding)
+              rule: (has(self.moves) && (self.moves.enabled || has(self.moves.preview) && self.moves.preview)) || (has(oldSelf.moves) && (oldSelf.moves.enabled || has(oldSelf.moves.preview) && oldSelf.moves.preview)) || !has(oldSelf.sharding) || oldSelf.sharding.all(o, has(self.sharding) && o in self.sharding)
           status:
             default:
               conditions:
@@ -1715,6 +1830,44 @@ spec:
                 items:
                   type: string
                 type: array
+              import:
+                description: The progress of `spec.import`.
+                nullable: true
+                properties:
+                  completedAt:
+                    description: When the import was done. The Secret is not needed afterwards.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  copiedBytes:
+                    default: 0
+                    description: The size of the data that has arrived.
+                    format: int64
+                    type: integer
+                  lagMs:
+                    description: All older writes of the source have arrived. Missing until all tables are copied.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  phase:
+                    default: ''
+                    description: Checking, Preparing, Copying, Following, Comparing, Finishing or Done. Or Blocked, Failed or Canceled.
+                    type: string
+                  sourceWalBytes:
+                    description: 'ShardedDatabase: the WAL that the source keeps for the import.'
+                    format: int64
+                    nullable: true
+                    type: integer
+                  summary:
+                    default: ''
+                    description: The phase, the bytes and the lag.
+                    type: string
+                  totalBytes:
+                    default: 0
+                    description: An estimate of the size of all data.
+                    format: int64
+                    type: integer
+                type: object
               lastBackupAttempt:
                 description: The backup that was started last.
                 nullable: true
@@ -1774,8 +1927,85 @@ spec:
                     type: integer
                   phase:
                     default: ''
-                    description: Checking, Creating, Preparing, Copying, Comparing, Switching, Switched or Finishing. Or Blocked, or Failed.
+                    description: Checking, Creating, Preparing, Copying, Comparing, Switching, Switched or Finishing. Or Preview, Blocked or Failed.
                     type: string
+                  preview:
+                    description: What the move would do. Each list has at most 64 entries.
+                    nullable: true
+                    properties:
+                      checkedAt:
+                        description: When the databases were last checked. Until the first check, `obstacles`, `refusedCode` and `tables` are not known.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      obstacles:
+                        default: []
+                        description: What would block the move, and what to do about it.
+                        items:
+                          type: string
+                        type: array
+                      plannedStatements:
+                        default: 0
+                        description: How many executed statements the routers have planned under the new rules since they started.
+                        format: int64
+                        type: integer
+                      refusedCode:
+                        default: []
+                        description: Functions, procedures and triggers that the new shards would refuse.
+                        items:
+                          type: string
+                        type: array
+                      skippedStatements:
+                        default: 0
+                        description: How many they have not planned, because of their limits on memory and time.
+                        format: int64
+                        type: integer
+                      statements:
+                        default: []
+                        description: Statements of clients that would be refused, or would need all shards.
+                        items:
+                          properties:
+                            count:
+                              description: How often it ran.
+                              format: int64
+                              type: integer
+                            database:
+                              type: string
+                            refusal:
+                              description: Why it would be refused. Missing if it would run, but on all shards.
+                              nullable: true
+                              type: string
+                            text:
+                              description: The statement without its values and comments.
+                              type: string
+                          required:
+                          - count
+                          - database
+                          - text
+                          type: object
+                        type: array
+                      tables:
+                        default: []
+                        description: The sharded tables, largest first.
+                        items:
+                          properties:
+                            database:
+                              type: string
+                            rows:
+                              description: The rows on each new shard. Large tables are sampled.
+                              items:
+                                format: int64
+                                type: integer
+                              type: array
+                            table:
+                              type: string
+                          required:
+                          - database
+                          - rows
+                          - table
+                          type: object
+                        type: array
+                    type: object
                   summary:
                     default: ''
                     description: The phase, the bytes and the lag.
@@ -1801,6 +2031,7 @@ spec:
                           description: Distribution of a table over the shards.
                           properties:
                             column:
+                              description: The column whose value, the shard key, decides the shard of a row.
                               maxLength: 63
                               minLength: 1
                               type: string
@@ -1809,15 +2040,17 @@ spec:
                               nullable: true
                               type: object
                             list:
-                              description: By values.
+                              description: Distributes the rows by lists of values.
                               items:
                                 properties:
                                   shard:
+                                    description: Number of the shard, from 0.
                                     format: int32
                                     maximum: 15.0
                                     minimum: 0.0
                                     type: integer
                                   values:
+                                    description: 'The keys on this shard: whole numbers or text.'
                                     items:
                                       maxLength: 256
                                       x-kubernetes-int-or-string: true
@@ -1833,20 +2066,23 @@ spec:
                               nullable: true
                               type: array
                             range:
-                              description: By ranges of whole numbers.
+                              description: Distributes the rows by ranges of whole numbers.
                               items:
-                                description: From `from` up to, but not including, `to`. A missing end is open.
+                                description: The keys from `from` up to, but not including, `to`. A missing end is open.
                                 properties:
                                   from:
+                                    description: 'The lowest key of the range. Default: no lower end.'
                                     format: int64
                                     nullable: true
                                     type: integer
                                   shard:
+                                    description: Number of the shard, from 0.
                                     format: int32
                                     maximum: 15.0
                                     minimum: 0.0
                                     type: integer
                                   to:
+                                    description: 'The first key above the range. Default: no upper end.'
                                     format: int64
                                     nullable: true
                                     type: integer
@@ -1861,6 +2097,7 @@ spec:
                               nullable: true
                               type: array
                             table:
+                              description: Name of the table, with or without its schema.
                               maxLength: 127
                               minLength: 1
                               type: string
@@ -2051,6 +2288,7 @@ spec:
                       description: Distribution of a table over the shards.
                       properties:
                         column:
+                          description: The column whose value, the shard key, decides the shard of a row.
                           maxLength: 63
                           minLength: 1
                           type: string
@@ -2059,15 +2297,17 @@ spec:
                           nullable: true
                           type: object
                         list:
-                          description: By values.
+                          description: Distributes the rows by lists of values.
                           items:
                             properties:
                               shard:
+                                description: Number of the shard, from 0.
                                 format: int32
                                 maximum: 15.0
                                 minimum: 0.0
                                 type: integer
                               values:
+                                description: 'The keys on this shard: whole numbers or text.'
                                 items:
                                   maxLength: 256
                                   x-kubernetes-int-or-string: true
@@ -2083,20 +2323,23 @@ spec:
                           nullable: true
                           type: array
                         range:
-                          description: By ranges of whole numbers.
+                          description: Distributes the rows by ranges of whole numbers.
                           items:
-                            description: From `from` up to, but not including, `to`. A missing end is open.
+                            description: The keys from `from` up to, but not including, `to`. A missing end is open.
                             properties:
                               from:
+                                description: 'The lowest key of the range. Default: no lower end.'
                                 format: int64
                                 nullable: true
                                 type: integer
                               shard:
+                                description: Number of the shard, from 0.
                                 format: int32
                                 maximum: 15.0
                                 minimum: 0.0
                                 type: integer
                               to:
+                                description: 'The first key above the range. Default: no upper end.'
                                 format: int64
                                 nullable: true
                                 type: integer
@@ -2111,6 +2354,7 @@ spec:
                           nullable: true
                           type: array
                         table:
+                          description: Name of the table, with or without its schema.
                           maxLength: 127
                           minLength: 1
                           type: string
@@ -2164,6 +2408,11 @@ spec:
                             - Joining
                             - Down
                             type: string
+                          volumeUsedPercent:
+                            description: How full its volume is. Changes of less than 3 points are not written.
+                            format: int32
+                            nullable: true
+                            type: integer
                         required:
                         - name
                         - role
@@ -2225,7 +2474,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true

@@ -101,7 +101,7 @@ spec:
                 properties:
                   keep:
                     default: 7
-                    description: Number of backups to keep, 1 to 200.
+                    description: Number of backups to keep, 1 to 200. Older backups are removed when so many newer ones are verified.
                     format: int32
                     maximum: 200.0
                     minimum: 1.0
@@ -110,12 +110,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -135,7 +135,7 @@ spec:
                     type: object
                   schedule:
                     default: 0 3 * * *
-                    description: Five fields as in cron, in UTC.
+                    description: Five fields as in cron, in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -183,7 +183,7 @@ spec:
                       rule: duration(self.lowerAscii().replace(' ', '')) >= duration('100ms') && duration(self.lowerAscii().replace(' ', '')) <= duration('1m')
                   maxBytes:
                     default: 64Mi
-                    description: Maximum size of each member's cache, at least 1Mi.
+                    description: Maximum size of each member's cache, at least 1Mi. At most half of the memory limit has an effect.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
@@ -283,7 +283,9 @@ spec:
                 type: array
               hibernated:
                 default: false
-                description: If true, all pods are stopped, one at a time. The volumes are kept.
+                description: |-
+                  If true, all pods are stopped, one at a time. Volumes and Services are kept, and the TTLs of locks stand still.
+                  Cannot change while `paused` is true.
                 type: boolean
               image:
                 description: 'Image of the members. Default: the operator''s setting.'
@@ -308,7 +310,9 @@ spec:
                 maxItems: 8
                 type: array
               inheritedMetadata:
-                description: Labels and annotations for all objects of the resource. A change restarts the pods, one at a time.
+                description: |-
+                  Labels and annotations for all objects of the resource, also Secrets and claims. A claim gets them just after it is
+                  created. `podTemplate` and `service` have precedence. A change restarts the pods, one at a time.
                 nullable: true
                 properties:
                   annotations:
@@ -327,6 +331,7 @@ spec:
               lock:
                 default:
                   defaultTtl: 30s
+                description: Settings of all locks.
                 properties:
                   defaultTtl:
                     default: 30s
@@ -448,8 +453,8 @@ spec:
                   enabled:
                     default: true
                     description: |-
-                      If false, there are no NetworkPolicies: every pod can reach the ports between members, unless your own policies
-                      prevent it.
+                      If false, the operator creates no NetworkPolicies and deletes those that it has created. Every pod can then reach
+                      the ports between members, unless your own policies prevent it.
                     type: boolean
                 type: object
                 x-kubernetes-validations:
@@ -457,7 +462,7 @@ spec:
                   rule: self.enabled || !has(self.clients.from)
               partitions:
                 default: 8
-                description: Number of Raft groups that names are distributed over, 1 to 64. Immutable.
+                description: Number of Raft groups that locks, queues and cache keys are distributed over, 1 to 64. Immutable.
                 format: int32
                 maximum: 64.0
                 minimum: 1.0
@@ -469,7 +474,7 @@ spec:
                   rule: self == oldSelf
               paused:
                 default: false
-                description: If true, the operator updates only the status.
+                description: If true, the operator updates only the status. Lost members are not replaced.
                 type: boolean
               podTemplate:
                 default: {}
@@ -501,7 +506,9 @@ spec:
                 properties:
                   maxBytes:
                     default: 256Mi
-                    description: Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429.
+                    description: |-
+                      Maximum size of all queues of a partition, at least 1Mi. Beyond it, publishing returns 429. The volume and the memory
+                      also limit all partitions together.
                     maxLength: 24
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
                     type: string
@@ -572,9 +579,10 @@ spec:
                   rule: self in [1, 3, 5, 7]
               resources:
                 default: {}
-                description: Requests and limits of each member.
+                description: Requests and limits of each member. All containers of a pod get them, so that pods can meet quotas and be `Guaranteed`.
                 properties:
                   limits:
+                    description: 'Default: no limits.'
                     nullable: true
                     properties:
                       cpu:
@@ -591,6 +599,7 @@ spec:
                         x-kubernetes-int-or-string: true
                     type: object
                   requests:
+                    description: 'Default: enough for the default sizes.'
                     nullable: true
                     properties:
                       cpu:
@@ -621,12 +630,12 @@ spec:
                     description: A place in an S3 bucket.
                     properties:
                       bucket:
-                        description: The bucket must exist.
+                        description: The bucket must exist. A StorageCluster can provide it.
                         maxLength: 63
                         minLength: 3
                         type: string
                       prefix:
-                        description: A folder in the bucket. Several resources can share it.
+                        description: 'A folder in the bucket: letters, digits, `/`, `_`, `.` and `-`. Several resources can share it.'
                         maxLength: 256
                         type: string
                       secretRef:
@@ -1162,6 +1171,7 @@ spec:
                     additionalProperties:
                       maxLength: 63
                       type: string
+                    description: Labels that a node must have, as in a pod.
                     maxProperties: 32
                     type: object
                   priorityClassName:
@@ -1171,6 +1181,7 @@ spec:
                     nullable: true
                     type: string
                   tolerations:
+                    description: Tolerations, as in a pod.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -1376,11 +1387,11 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: If true, members use mutual TLS, and clients can use TLS. The CA is `ca.crt` in the Secret `NAME-ca`.
+                    description: If true, members use mutual TLS, and clients can use TLS on the same ports. The CA is `ca.crt` in the Secret `NAME-ca`.
                     type: boolean
                   required:
                     default: false
-                    description: If true, clients without TLS are refused.
+                    description: If true, clients without TLS are refused. Open connections to a database stay.
                     type: boolean
                   secretName:
                     description: 'A Secret with `tls.crt`, `tls.key` and optionally `ca.crt`: the certificate that clients see.'
@@ -1411,7 +1422,7 @@ spec:
                         - message: must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h
                           rule: self.matches('^(([0-9]{1,8}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([mM][sS]|[smhSMH]) ?){1,4}$')
                       schedule:
-                        description: 'When the window opens: five fields as in cron, in UTC.'
+                        description: 'When the window opens: five fields as in cron, in UTC, such as `0 2 * * 6`.'
                         maxLength: 128
                         minLength: 1
                         type: string
@@ -1817,7 +1828,7 @@ spec:
         - message: 'metadata.name must be a DNS label: lower-case letters, digits and ''-'', beginning with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'storage.size may not shrink: only the current value or a larger one is allowed'
-          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False' || c.reason == 'ResizingVolumes'))
+          rule: quantity(self.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(oldSelf.spec.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki'))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Accepted' && c.status == 'False')) || (has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))
         - message: storage.storageClassName is immutable
           rule: '(has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''') || (has(oldSelf.status) && oldSelf.status.replicas == 0 && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Accepted'' && c.reason == ''StorageClassNotFound''))'
     served: true
