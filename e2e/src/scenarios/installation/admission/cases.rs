@@ -182,9 +182,22 @@ pub(super) fn storage_cluster() -> Cases {
     })
 }
 
+/// The cases of both databases.
+fn database() -> Cases {
+    let users = json!([{"name": "app", "database": "app", "access": "admin"}]);
+    common().with(Cases {
+        refused: vec![(json!({"databases": [{"name": "app"}], "users": users}), "one of owner, readWrite")],
+        refused_changes: vec![(
+            json!({"import": {"uriSecretRef": {"name": "old"}}}),
+            "import can be set only",
+        )],
+        ..Cases::default()
+    })
+}
+
 pub(super) fn galera_cluster() -> Cases {
     let user = |database: &str| json!({"databases": [{"name": "beauty"}], "users": [{"name": "app", "database": database}]});
-    common().with(replicas()).with(bootstrap_from()).with(Cases {
+    database().with(replicas()).with(bootstrap_from()).with(Cases {
         refused: vec![
             (json!({"version": "10.6"}), "version must be 10.11, 11.4 or 11.8"),
             (json!({"version": "11.4"}), "11.4 needs an image"),
@@ -229,9 +242,10 @@ pub(super) fn sharded_database() -> Cases {
         json!({"sharding": [table]})
     };
     let user = |name: &str, database: &str| json!({"databases": [{"name": "app"}], "users": [{"name": name, "database": database}]});
-    common().with(Cases {
+    database().with(Cases {
         refused: vec![
             (json!({"version": "16"}), "version must be \"15\""),
+            (json!({"failover": {"leaseDuration": "1s"}}), "failover.leaseDuration must be between"),
             (json!({"shards": 17}), "shards must be between 1 and 16"),
             (json!({"replicasPerShard": 5}), "replicasPerShard must be between 0 and 4"),
             (json!({"router": {"replicas": 2}}), "router.replicas must be 1, or between 3 and 16"),
