@@ -70,7 +70,7 @@ watchNamespace: ""
 # -- Number of operator replicas. One is active; the others take over if it fails.
 replicas: 2
 
-# -- Number of resources of one kind that are reconciled at the same time, 1 to 64.
+# -- Number of resources of one kind that are reconciled at the same time, 1 to 64. Just changed resources get as many slots again, and those with silent members twice as many.
 concurrency: 8
 
 updates:

@@ -69,7 +69,7 @@ pub async fn run<K: Kind>(with: Controller) {
                 Ok(Event::Apply(object)) => {
                     let before = known.get(&ObjectRef::from_obj(object));
                     if before.is_none_or(|it| it.metadata.generation != object.metadata.generation) {
-                        notified.slots.mark_urgent(key(object));
+                        notified.slots.mark_urgent(&key(object));
                     }
                 }
                 _ => {}
@@ -80,6 +80,7 @@ pub async fn run<K: Kind>(with: Controller) {
             tracing::warn!(%error, kind = K::LABEL, "watch interrupted");
         })
         .default_backoff()
+        .modify(|object| (object.metadata.managed_fields, object.metadata.annotations) = (None, None))
         .reflect(writer)
         .touched_objects()
         .map_ok(|object| ReconcileRequest::from(ObjectRef::from_obj(&object)));
@@ -91,7 +92,7 @@ pub async fn run<K: Kind>(with: Controller) {
     let (slots, known) = (Arc::clone(&worker.slots), store.clone());
     let children = children.map(move |parent| {
         if let Some(object) = known.get(&parent) {
-            slots.mark_urgent(key(&*object));
+            slots.mark_urgent(&key(&*object));
         }
         Ok(ReconcileRequest::from(parent))
     });
@@ -128,9 +129,15 @@ impl Worker {
     async fn reconcile<K: Kind>(&self, object: &Watched<K>) -> Duration {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let key = key(object);
-        let Some(slot) = self.stop.run_until_cancelled(self.slots.take(&key)).await else { return RESYNC };
         let span = tracing::info_span!("reconcile", kind = K::LABEL, namespace, name);
-        slot.run(Box::pin(self.attempt::<K>(&key, &namespace, &name))).instrument(span).await
+        let attempt = async {
+            if self.stop.is_cancelled() {
+                RESYNC
+            } else {
+                Box::pin(self.attempt::<K>(&key, &namespace, &name)).await
+            }
+        };
+        self.slots.run(&key, attempt).instrument(span).await
     }
 
     async fn attempt<K: Kind>(&self, key: &str, namespace: &str, name: &str) -> Duration {

@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use futures::future;
+use futures::{TryFutureExt, future};
 use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope};
 use kube::{
     Api, Resource,
@@ -22,6 +22,9 @@ use crate::{
     failure::{Class, Failure},
     plan::ObjectKind,
 };
+
+/// Each concurrent request needs its own connection to the API server.
+pub(crate) const READS_AT_ONCE: usize = 8;
 
 pub async fn get<K>(ctx: &Context, namespace: &str, name: &str) -> Result<Option<K>, Failure>
 where
@@ -71,9 +74,14 @@ pub fn api_resource(kind: ObjectKind) -> ApiResource {
 
 /// Reads live all that this context has taken from the cache. Returns whether all of it is unchanged.
 pub(crate) async fn confirm(ctx: &Context) -> Result<bool, Failure> {
-    let used = ctx.cache.take_used();
-    let live = future::try_join_all(used.iter().map(|(key, _)| fetch(ctx, key))).await?;
-    Ok(used.iter().zip(live).all(|((_, cached), (_, live))| *cached == live))
+    for used in ctx.cache.take_used().chunks(READS_AT_ONCE) {
+        let live =
+            future::try_join_all(used.iter().map(|(key, _)| fetch(ctx, key).map_ok(|(_, it)| it))).await?;
+        if used.iter().zip(live).any(|((_, cached), live)| *cached != live) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 pub(super) fn named(resource: ApiResource, namespace: &str, name: &str) -> Key {

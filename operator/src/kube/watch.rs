@@ -47,9 +47,9 @@ pub struct Touched {
 pub type Routes = HashMap<&'static str, mpsc::Sender<Touched>>;
 
 /// If the host of the API server disappears, the connection stays open without data. So each watch is restarted after
-/// 45 seconds.
+/// 45 seconds. Pages are small, because parsed managed fields take much memory.
 pub fn watching() -> watcher::Config {
-    watcher::Config::default().timeout(45)
+    watcher::Config::default().timeout(45).page_size(50)
 }
 
 /// Watches children in `scope` (a namespace, or all if empty) until dropped.

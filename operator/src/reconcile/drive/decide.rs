@@ -4,7 +4,6 @@ use futures::future;
 
 use super::{Situation, prepare, spec_of};
 use crate::{
-    controller::slots,
     failure::Failure,
     kube::{Context, accepted, store, unchanged::is_unchanged},
     reconcile::{Kind, common},
@@ -20,13 +19,13 @@ pub(super) async fn decide<K: Kind>(
         else {
             return Ok(None);
         };
-        let checks = situation.plan.apply.iter().map(|child| is_unchanged(&cached, &situation.parent, child));
-        situation.unchanged = future::join_all(checks).await;
-        if only_reports(&situation) {
-            return Ok(Some(situation));
+        for children in situation.plan.apply.chunks(store::READS_AT_ONCE) {
+            let parent = &situation.parent;
+            let checks = children.iter().map(|child| is_unchanged(&cached, parent, child));
+            let unchanged = future::join_all(checks).await;
+            situation.unchanged.extend(unchanged);
         }
-        slots::begin_changes().await;
-        if store::confirm(&cached).await? {
+        if only_reports(&situation) || store::confirm(&cached).await? {
             return Ok(Some(situation));
         }
     }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::namespace::{CORE, Namespace};
 use crate::{
     fixture::random,
+    galera_cluster::GaleraClusters,
     members::{Members, rollout::restart, volumes::resizing},
     plan::Plan,
     reconcile::{
@@ -77,6 +78,18 @@ async fn a_pod_is_stopped_only_if_it_can_return() {
     namespace.api.put("/apis/events.k8s.io/v1/namespaces/default/events/a", event);
     namespace.operate().await;
     assert!(namespace.condition("Ready").ends_with("StatefulSet demo: exceeded quota: team"));
+}
+
+#[tokio::test]
+async fn a_spec_whose_proxies_cannot_be_created_shows_the_cause() {
+    let namespace = Namespace::new::<GaleraClusters>(json!({})).await;
+    namespace.settle().await;
+    let failure = json!({"type": "ReplicaFailure", "status": "True", "message": "exceeded quota: team"});
+    namespace
+        .api
+        .edit(&namespace.api.paths("/deployments/")[0], |it| it["status"] = json!({"conditions": [failure]}));
+    namespace.operate().await;
+    assert!(namespace.condition("Ready").ends_with("Deployment demo-proxy: exceeded quota: team"));
 }
 
 #[tokio::test]
