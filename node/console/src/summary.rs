@@ -8,8 +8,10 @@ use crate::fleet::{Backups, Detail, Endpoint, Member, Members, Notice, Resource,
 use crate::page;
 
 /// What can become full, with the metrics of its use and of its limit.
-const LIMITS: [(&str, &str, &str); 4] = [
-    ("Messages and locks", "state_bytes", "state_capacity_bytes"),
+type Limit = (&'static str, &'static str, &'static str);
+
+const SYNC_LIMITS: &[Limit] = &[("Messages and locks", "state_bytes", "state_capacity_bytes")];
+const STORAGE_LIMITS: &[Limit] = &[
     ("Volume", "storage_volume_used_bytes", "storage_volume_limit_bytes"),
     ("Inodes", "storage_volume_used_inodes", "storage_volume_limit_inodes"),
     ("Memory for names", "storage_records_bytes", "storage_records_limit_bytes"),
@@ -40,7 +42,8 @@ pub(crate) fn health(resource: &Resource, stale: Option<&str>) -> Markup {
 
 pub(crate) async fn cards(api: &Api, resource: &Resource) -> Markup {
     let usage = match &resource.detail {
-        Detail::SyncCluster(cluster) | Detail::StorageCluster(cluster) => measure(api, cluster).await,
+        Detail::SyncCluster(cluster) => measure(api, cluster, SYNC_LIMITS).await,
+        Detail::StorageCluster(cluster) => measure(api, cluster, STORAGE_LIMITS).await,
         Detail::GaleraCluster(_) | Detail::ShardedDatabase(_) => resource.summary.volumes.clone(),
     };
     html! {
@@ -61,24 +64,24 @@ pub(crate) async fn cards(api: &Api, resource: &Resource) -> Markup {
 }
 
 /// Asks all members. Those that do not answer are left out.
-async fn measure(api: &Api, cluster: &Members) -> Vec<Usage> {
+async fn measure(api: &Api, cluster: &Members, limits: &[Limit]) -> Vec<Usage> {
     let Ok(http) = api.http_of(cluster) else { return Vec::new() };
     let ask = async |member: &Member| {
         let answer = http.get(format!("{}/metrics", member.url)).timeout(TIMEOUT).send().await.ok()?;
-        Some(usage(&member.name, &answer.text().await.ok()?))
+        Some(usage(limits, &member.name, &answer.text().await.ok()?))
     };
     join_all(cluster.members.iter().map(ask)).await.into_iter().flatten().flatten().collect()
 }
 
-fn usage(member: &str, metrics: &str) -> Vec<Usage> {
+fn usage(limits: &[Limit], member: &str, metrics: &str) -> Vec<Usage> {
     let value = |name: &str| {
         metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok())
     };
-    let usage = |(what, used, limit): (&str, &str, &str)| {
+    let usage = |(what, used, limit): Limit| {
         let percent = value(used)?.saturating_mul(100).checked_div(value(limit)?)?;
         Some(Usage { what: what.to_owned(), member: member.to_owned(), percent })
     };
-    LIMITS.into_iter().filter_map(usage).collect()
+    limits.iter().copied().filter_map(usage).collect()
 }
 
 /// Shows the member that is closest to each limit.
@@ -137,10 +140,12 @@ mod tests {
 
     #[test]
     fn the_fullest_member_is_shown_and_a_silent_one_is_not_empty() {
-        let of = |member, used| usage(member, &format!("state_bytes {used}\nstate_capacity_bytes 200\n"));
+        let of = |member, used| {
+            usage(SYNC_LIMITS, member, &format!("state_bytes {used}\nstate_capacity_bytes 200\n"))
+        };
         let shown = fullest(&[of("a", 20), of("b", 170), of("c", 40)].concat()).0;
         assert!(shown.contains("85 %") && shown.contains("on b") && !shown.contains("on a"), "{shown}");
-        assert!(fullest(&usage("a", "")).0.contains("Unknown"));
+        assert!(fullest(&usage(SYNC_LIMITS, "a", "")).0.contains("Unknown"));
     }
 
     #[test]
