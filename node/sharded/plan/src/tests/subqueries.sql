@@ -18,6 +18,9 @@ WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) FROM s
   -- any instance of [0, 1, 2]
   -- each: WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) AS quartet_0 FROM s
   -- merge: SELECT max(c0) FROM ((SELECT * FROM (WITH s AS (SELECT k, sum(a) FROM orders GROUP BY 1) SELECT max(sum) AS quartet_0 FROM s) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1)) AS q(c0)
+SELECT array_agg(i.a) FROM orders o, countries c, items i WHERE o.k = c.a AND i.k = c.a GROUP BY c.a
+  -- any instance of [0, 1, 2]
+  -- Rows
 DELETE FROM orders o WHERE NOT EXISTS (SELECT FROM items i WHERE i.k = o.k)
   -- primary of [0, 1, 2]
   -- Modify
@@ -37,6 +40,10 @@ SELECT count(*) FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY i.k
   -- any instance of [0, 1, 2]
   -- each: SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1
   -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT i.k AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN items i ON i.k = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0
+SELECT count(*) FROM orders o LEFT JOIN countries c ON c.a = o.k GROUP BY c.a
+  -- any instance of [0, 1, 2]
+  -- each: SELECT c.a AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN countries c ON c.a = o.k GROUP BY 1
+  -- merge: SELECT COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT c.a AS quartet_0, count(*) AS quartet_1 FROM orders o LEFT JOIN countries c ON c.a = o.k GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0
 SELECT 1 FROM orders, (SELECT a FROM countries LIMIT 1) c
   -- any instance of [0, 1, 2]
   -- from each: SELECT  FROM "orders" AS "orders"

@@ -6,7 +6,7 @@ DO $$ BEGIN
     CREATE TYPE quartet.activity_row AS (
       shard int, pid int, datname name, usename name, application_name text, state text, wait_event_type text, wait_event text,
       blocked_by int[], backend_start timestamptz, xact_start timestamptz, query_start timestamptz, state_change timestamptz,
-      backend_xid xid, backend_xmin xid, leader_pid int, backend_type text, query_id int8, query text, own_pid int);
+      xid_age int, xmin_age int, leader_pid int, backend_type text, query_id int8, query text, own_pid int);
     CREATE TYPE quartet.tables_row AS (
       shard int, schemaname name, relname name, distribution text, estimated_rows int8, table_bytes int8, index_bytes int8,
       total_bytes int8, seq_scan int8, idx_scan int8, n_tup_ins int8, n_tup_upd int8, n_tup_del int8, n_live_tup int8, n_dead_tup int8,
@@ -34,7 +34,7 @@ DECLARE
 BEGIN RETURN QUERY
   SELECT shard, pid, datname, usename, application_name, state, wait_event_type, wait_event,
     CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) WHEN state IS NOT NULL THEN '{}' END,
-    backend_start, xact_start, query_start, state_change, backend_xid, backend_xmin, leader_pid, backend_type, query_id, query,
+    backend_start, xact_start, query_start, state_change, age(backend_xid), age(backend_xmin), leader_pid, backend_type, query_id, query,
     pg_backend_pid()
   FROM pg_stat_activity;
 END $$;

@@ -19,6 +19,8 @@
 5 SELECT * FROM orders WHERE no > (SELECT max(no) FROM orders) - 3
 4 SELECT * FROM orders WHERE no = (SELECT no FROM orders ORDER BY user_id DESC LIMIT 1)
 2 SELECT no FROM orders WHERE user_id = (SELECT id FROM users WHERE name = 'User 9')
+2 SELECT * FROM (SELECT no, name FROM orders LEFT JOIN users ON id = user_id) joined WHERE no = 8
+2 SELECT * FROM (SELECT user_id, count(*) FROM orders GROUP BY 1) counted WHERE user_id IN (7, 8)
 1500 SELECT sum(no) FROM orders JOIN users ON id = user_id WHERE id <= 600
 
 -- The catalog says which functions a shard may run

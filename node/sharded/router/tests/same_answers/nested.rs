@@ -14,7 +14,7 @@ const VIEWS: &str =
     "CREATE VIEW turned AS SELECT n AS customer, customer AS id, id AS n FROM orders WHERE id > 1;
     CREATE VIEW summed AS SELECT customer, min(id) AS id, max(n) AS n FROM items GROUP BY 1";
 /// Each `{name}` is replaced. `{c}` is a column of the query's FROM, `{o}` one of the enclosing query.
-const QUERIES: [&str; 17] = [
+const QUERIES: [&str; 18] = [
     "SELECT {c} AS customer, {c} AS id, {value} AS n {from}",
     "SELECT {alias}.* {from}",
     "SELECT {alias}.* {from}",
@@ -27,6 +27,8 @@ const QUERIES: [&str; 17] = [
     "SELECT {aggregate} AS customer, {aggregate} AS id, {aggregate} AS n {from}",
     "SELECT {c} AS customer, rank() OVER (PARTITION BY {c} ORDER BY {c}) AS id, {c} AS n {from}",
     "SELECT DISTINCT count(*) AS customer, 1 AS id, 2 AS n {from} GROUP BY {c}",
+    "SELECT c.id AS customer, count(l.n) AS id, max(r.n) AS n FROM {table} l {join} countries c ON c.id = l.{column} \
+     {join} {table} r ON r.{column} = c.id GROUP BY 1",
     "({query}) UNION ALL SELECT {c}, NULL, '7' {from}",
     "({query}) EXCEPT SELECT {c}, 1, {aggregate} {from} GROUP BY 1 ORDER BY 1, 2, 3 LIMIT 9",
     "WITH items AS ({query}) SELECT {alias}.* {from}",
@@ -75,7 +77,7 @@ impl Generator {
     fn query(&mut self, depth: usize, outer: &[String]) -> String {
         let own: Vec<String> =
             (0..self.pick(&[1, 1, 1, 2, 2, 3])).map(|at| format!("t{depth}_{at}")).collect();
-        let template = self.pick(&QUERIES[..if depth == 0 { 12 } else { QUERIES.len() }]);
+        let template = self.pick(&QUERIES[..if depth == 0 { 13 } else { QUERIES.len() }]);
         // A WITH query and the other side of a set do not see FROM.
         let first = if template.contains("{query}") { self.query(depth - 1, outer) } else { String::new() };
         self.fill(&template.replace("{query}", &first), depth, &own, outer)

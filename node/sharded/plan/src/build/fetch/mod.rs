@@ -26,7 +26,7 @@ use quartet_pgwire::SqlError;
 
 use lineage::Lineage;
 use mentions::{Mentions, listed_tables, written_path};
-use source::{Source, union};
+use source::{Guess, Source, union};
 
 use crate::bind::binder::bind;
 use crate::bind::bound::Bound;
@@ -89,10 +89,13 @@ impl Fetcher<'_> {
             scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
         let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
             && self.schema.implied(scan) == Effects::default();
-        if is_needed && is_harmless && (2..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
+        if is_needed && is_harmless && sources.len() <= RESTRICTED_SOURCES_MAX {
             for (source, restriction) in
                 restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
             {
+                if restriction.drivers.is_empty() {
+                    sources[source].guess = sources[source].guess.min(Guess::Filtered);
+                }
                 sources[source].restrictions.push(restriction);
             }
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pg_query::protobuf::{SelectStmt, SubLink, SubLinkType};
+use pg_query::protobuf::{AExprKind, SelectStmt, SubLink, SubLinkType};
 use pg_query::{Node, NodeEnum};
 use postgres_protocol::escape::escape_identifier;
 
@@ -13,7 +13,7 @@ use super::lineage::{Lineage, Trace, Value};
 use super::pushdown::{is_call, is_plain};
 use super::source::Restriction;
 use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
-use crate::parse::expression::{is_aggregate, is_random};
+use crate::parse::expression::{is_aggregate, is_one_of, is_random};
 use crate::parse::node::{conjuncts, integer, items, names, parts, parts_mut, sides};
 use crate::parse::print::{parse, sql};
 use crate::route::conditions::{Condition, relation_conditions};
@@ -80,6 +80,7 @@ impl Finder<'_> {
             self.add_test(relation, link);
         }
         self.add_with_subqueries(relation, condition);
+        self.add_constant(relation, condition);
         for ((own, other), is_left) in sides(condition).zip([true, false]) {
             let value = bound.column(other).map(Value::Column).or_else(|| {
                 let Some(NodeEnum::SubLink(link)) = &other.node else { return None };
@@ -96,6 +97,26 @@ impl Finder<'_> {
                 None => self.add_computed(relation, condition, [own, other]),
             };
         }
+    }
+
+    /// A comparison of a subquery's column with constants. It needs no driver, and is not true for NULL.
+    fn add_constant(&mut self, relation: RelationId, condition: &Node) -> Option<()> {
+        use AExprKind::{AexprBetween, AexprIn, AexprOp, AexprOpAny};
+        let (bound, Some(NodeEnum::AExpr(test))) = (self.bound, &condition.node) else { return None };
+        let own = bound.column(test.lexpr.as_deref()?).filter(|it| it.relation == relation)?;
+        let (mut columns, mut links) = (BTreeSet::new(), 0);
+        self.collect(test.rexpr.as_deref()?, &mut columns, &mut links)?;
+        // With `transform_null_equals`, `= NULL` means IS NULL.
+        let is_null = matches!(&test.rexpr.as_ref()?.node, Some(NodeEnum::AConst(it)) if it.isnull);
+        let is_strict = !is_null
+            && matches!(test.kind(), AexprOp | AexprOpAny | AexprIn | AexprBetween)
+            && is_one_of("= < > <= >= BETWEEN", &names(&test.name).concat());
+        (is_strict && links == 0 && columns.is_empty() && bound.table(relation).is_none()).then_some(())?;
+        let Trace { source, name, .. } = self.lineage.trace(bound, Value::Column(own))?;
+        let name = name?;
+        let condition = sql(&bound.references.renamed(condition, |_| name.clone())).ok()?;
+        self.found.push((source, Restriction { drivers: BTreeSet::new(), condition }));
+        Some(())
     }
 
     /// IN and EXISTS.

@@ -5,9 +5,10 @@ use pg_query::{Node, NodeEnum};
 
 use super::scope::{ANCHORED, Distribution, Row, Scope, ShardKey};
 use super::{Calls, Proof};
-use crate::bind::bound::{BoundTable, Join, Origin, Query, RelationId};
+use crate::bind::bound::{BoundTable, ColumnId, Join, Origin, Query, RelationId};
 use crate::parse::node::{conjuncts, names, sides};
 use crate::schema::database::Location;
+use crate::schema::shape::Column;
 
 impl Proof<'_> {
     /// Adds the items to the row of `scope`. The result has at most one group.
@@ -18,6 +19,7 @@ impl Proof<'_> {
             row = row.and(next);
         }
         row.unite(self.links(query.condition, Scope { row: &row, ..scope })?);
+        self.pass_keys_on(query.condition, &mut row);
         (row.groups.len() <= 1).then_some(row)
     }
 
@@ -78,6 +80,7 @@ impl Proof<'_> {
             _ => return None,
         };
         row.unite(needed);
+        self.pass_keys_on(join.node.quals.as_deref().filter(|_| padded == [false, false]), &mut row);
         Some(row)
     }
 
@@ -105,6 +108,32 @@ impl Proof<'_> {
             );
         }
         Some(links)
+    }
+
+    /// In the rows that meet the condition, a column of a reference table that equals a key is a key too.
+    fn pass_keys_on(&self, condition: Option<&Node>, row: &mut Row) {
+        for (left, right) in condition.into_iter().flat_map(conjuncts).flat_map(sides) {
+            if let Some((own, other)) = self.bound.column(left).zip(self.bound.column(right))
+                && let Some(key) = row.key(other).filter(|key| key.group != ANCHORED)
+                && let Some((Location::Reference, column)) = self.stored(own)
+                && self.stored(other).is_some_and(|(_, it)| it.compares_exactly_with(column))
+                && let Some(place) = row.relations.get_mut(&own.relation).and_then(|it| it.get_mut(own.at))
+            {
+                let known = *place.get_or_insert(key);
+                row.unite(Vec::from_iter(self.link(Some(known), Some(key))));
+            }
+        }
+    }
+
+    /// The table's column that a column shows.
+    fn stored(&self, column: ColumnId) -> Option<(Location, &Column)> {
+        match &self.bound.relations[column.relation].origin {
+            Origin::Table(table) => Some((table.location, self.bound.definition(column)?)),
+            Origin::Subquery(query) | Origin::With(query) => {
+                self.stored(self.bound.queries[*query].output(column.at)?.field.column?)
+            }
+            Origin::Join(_) | Origin::Other => None,
+        }
     }
 
     /// The groups of two keys, if equal values of them are on the same shard.

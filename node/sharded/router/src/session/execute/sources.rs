@@ -3,6 +3,7 @@
 //! All rows must come from one snapshot. If the transaction has none, one last query reads all sources, also the small ones
 //! again. Its rows count only if those have not changed.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
@@ -297,10 +298,22 @@ impl Executor<'_> {
 
 /// False if a view or a policy of the statement may call a volatile function.
 pub(super) fn can_read_twice(Planned { execution, catalog, .. }: Planned<'_>) -> bool {
-    let mut uses = catalog.snapshot.relations.iter().flat_map(|it| &it.uses);
-    let mut shapes =
-        execution.statement.scan.relations.iter().map(|(_, name)| catalog.schema.shapes.get(name));
-    shapes.all(|it| it.is_some_and(|it| it.is_plain)) || !uses.any(|it| it.part == Part::Read && it.volatile)
+    let is_plain = |name: &str| catalog.schema.shapes.get(name).is_some_and(|it| it.is_plain);
+    let mut open: Vec<&String> = execution.statement.scan.relations.iter().map(|(_, name)| name).collect();
+    let mut seen = BTreeSet::new();
+    while let Some(name) = open.pop() {
+        if is_plain(name) || !seen.insert(name) {
+            continue;
+        }
+        let named = catalog.snapshot.relations.iter().filter(|it| it.name == *name);
+        for used in named.flat_map(|it| &it.uses).filter(|it| it.part == Part::Read) {
+            if used.volatile {
+                return false;
+            }
+            open.extend((!used.function).then_some(&used.name));
+        }
+    }
+    true
 }
 
 /// A restriction can fail for rows that the statement would never look at, for example in a cast.
