@@ -54,6 +54,8 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
         "reads, memory and CPU time of the operator with 500 resources, and a recovery while members are silent (QUARTET_RESOURCES)";
     "router" = router::run:
         "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients";
+    "router-lookups" = router::lookups::run:
+        "index lookups that need two shards, in 20,000 and 200,000 rows, compared with one server; the rows that move";
     "router-tpch" = router::tpch::run:
         "the 22 queries of TPC-H on two shards, compared with one server; highest memory of the router (QUARTET_TPCH_SCALE)";
     "storage" = storage::run:

@@ -4,6 +4,7 @@
 //! Each shard has an asynchronous replica.
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
+pub(super) mod lookups;
 pub(super) mod moves;
 mod servers;
 pub(super) mod tpch;

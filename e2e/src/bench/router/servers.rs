@@ -20,7 +20,7 @@ pub(super) struct Process(Child);
 #[derive(Clone, Copy)]
 pub(super) struct Layout {
     pub(super) shards: usize,
-    /// Of each shard, with its primary.
+    /// The number of instances of each shard, with its primary.
     pub(super) instances: usize,
     /// TLS is required of clients, and is mutual between the router and the shards.
     pub(super) is_secured: bool,
@@ -84,6 +84,7 @@ fn write_settings(folder: &Path, layout: Layout, topology: &str) -> Result<()> {
     let hashed = |table: &str, column: &str| json!({"table": table, "column": column, "hash": {}});
     let mut router = json!({"shards": layout.shards, "routers": 1, "topology": [topology], "users": ["app"], "tables": [
         {"table": "data", "column": "id", "range": [{"shard": 0, "to": 100_001}, {"shard": 1, "from": 100_001}]},
+        {"table": "purchases", "column": "customer", "range": [{"shard": 0, "to": 500}, {"shard": 1, "from": 500}]},
         hashed("sharded_accounts", "id"), hashed("sharded_tellers", "id"), hashed("sharded_branches", "id"),
         hashed("sharded_history", "account"), hashed("sharded_copied", "id"),
         hashed("orders", "o_orderkey"), hashed("lineitem", "l_orderkey"),
