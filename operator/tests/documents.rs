@@ -53,7 +53,8 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn all_links_are_valid() {
     let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "e2e/README.md"];
-    let folders = ["docs", "examples", "operator"].into_iter().flat_map(|folder| pages(&checkout().join(folder)));
+    let folders =
+        ["docs", "examples", "operator"].into_iter().flat_map(|folder| pages(&checkout().join(folder)));
     let mut broken = Vec::new();
     for page in folders.chain(others.map(|page| checkout().join(page))) {
         let text = std::fs::read_to_string(&page).unwrap();
