@@ -96,7 +96,7 @@ the deployment has an annotation with the omitted names, and upgrades omit only 
 {{- $deployment := lookup "apps/v1" "Deployment" .Release.Namespace (include "quartet.name" .) -}}
 {{- $before := dig "metadata" "annotations" "quartet.dev/foreign-crds" "" $deployment | splitList " " -}}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" -}}
-{{- $name := (fromYaml ($root.Files.Get $path)).metadata.name -}}
+{{- $name := (fromYaml (include "quartet.withoutSchemas" ($root.Files.Get $path))).metadata.name -}}
 {{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name -}}
 {{- $marks := list
   (dig "metadata" "labels" "app.kubernetes.io/managed-by" "" $live)
@@ -117,7 +117,7 @@ The kinds as RBAC resources with a suffix: (list . "/status"). Kinds without thi
 {{- $root := index . 0 -}}{{- $suffix := index . 1 -}}
 {{- $all := list -}}
 {{- range $path, $_ := $root.Files.Glob "files/crds/*.yaml" -}}
-{{- $spec := (fromYaml ($root.Files.Get $path)).spec -}}
+{{- $spec := (fromYaml (include "quartet.withoutSchemas" ($root.Files.Get $path))).spec -}}
 {{- $subresources := (first $spec.versions).subresources -}}
 {{- if or (has $suffix (list "" "/finalizers")) (hasKey $subresources (trimPrefix "/" $suffix)) -}}
 {{- $all = append $all (printf "%s%s" $spec.names.plural $suffix) -}}
@@ -156,4 +156,15 @@ seccompProfile: {type: RuntimeDefault}
         matchLabels: {app: istiod}
   ports:
     - {port: 15012, protocol: TCP}
+{{- end -}}
+
+{{/*
+The text of a CRD without its schemas. Parsing them would take most of the time of rendering.
+*/}}
+{{- define "quartet.withoutSchemas" -}}
+{{- $parts := list -}}
+{{- range splitList "\n    served:" . -}}
+{{- $parts = append $parts (splitList "\n    schema:" . | first) -}}
+{{- end -}}
+{{- join "\n    served:" $parts -}}
 {{- end -}}

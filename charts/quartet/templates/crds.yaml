@@ -6,7 +6,7 @@ types. They are passed on as text: through fromYaml and toYaml their large integ
 {{- $foreign := include "quartet.foreignCrds" . | splitList " " }}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
 {{- $text := $.Files.Get $path }}
-{{- $metadata := (fromYaml $text).metadata }}
+{{- $metadata := (fromYaml (include "quartet.withoutSchemas" $text)).metadata }}
 {{- if or $metadata.annotations $metadata.labels }}
 {{- fail (printf "%s has annotations or labels of its own: this template would write them twice" $path) }}
 {{- end }}
