@@ -148,7 +148,7 @@ class Access(unittest.TestCase):
             refused += [post(form, url=f"{MEMBERS[0]}/site", bucket=bucket) for bucket in (None, B, "site")]
             for key, seconds in ("app", -9), ("reader", 900), ("limited", 900), ("unknown", 900):
                 refused.append(post(client(key, signature_version=version).generate_presigned_post("site", "form", ExpiresIn=seconds)))
-            self.assertEqual({answer.status for answer in refused}, {403})
+            self.assertEqual({(answer.status, answer.headers["connection"]) for answer in refused}, {(403, "close")})
         self.assertEqual([post(form, KEY="other").status, post(form, **{"x-ignore-a": "a" * (1 << 20)}).status], [400, 400])
         parts = [f'--b\r\ncontent-disposition: form-data; name="{name}"\r\n\r\n{value}\r\n' for name, value in {**form["fields"], "file": "cut"}.items()]
         self.assertEqual(http.request("POST", form["url"], body="".join(parts), headers={"content-type": "multipart/form-data; boundary=b"}).status, 400)

@@ -93,6 +93,7 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     let is_head = request.method() == Method::HEAD;
     let waits_to_send = request.headers().contains_key(header::EXPECT);
     let is_empty = request.headers().get(header::CONTENT_LENGTH).is_some_and(|length| length == "0");
+    let has_body = !axum::body::HttpBody::is_end_stream(request.body());
     let host = api.host(&request);
     let hint = host.as_ref().ok().and_then(Host::hint);
     let answer = match host {
@@ -109,7 +110,9 @@ async fn serve(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     }
     // Neither gets "100 Continue". A refused client does not send its body, and its next request would be read as that.
     // The AWS CLI also takes this status for that of its next upload on the connection.
-    if waits_to_send && (is_empty || !response.status().is_success()) {
+    // A body that was not read ends the connection too, and a client that is not told would send its next request there.
+    let is_refused = !response.status().is_success();
+    if (waits_to_send && (is_empty || is_refused)) || (has_body && is_refused) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if is_head
