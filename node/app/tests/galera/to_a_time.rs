@@ -108,8 +108,9 @@ async fn a_time_without_logs_is_refused_and_a_new_backup_continues_the_archive()
     let load = life.load().await;
     bucket::back_up(&life.cluster.admin(0), &life.target).await.unwrap();
     life.remember(load).await;
-    for archives in [false, true] {
-        life.cluster.archives = archives;
+    // Consumers would keep the log on.
+    for (archives, config) in [(false, ""), (true, life.cluster.config)] {
+        (life.cluster.archives, life.cluster.config) = (archives, config);
         life.crash().await;
     }
     let load = life.load().await;
