@@ -16,6 +16,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Most reconciliations of {{ $labels.kind }} resources fail
+      - alert: QuartetMoveOrImportBlocked
+        expr: |-
+          max by (kind, resource_namespace, resource) (quartet_condition{reason=~"MoveBlocked|ImportBlocked"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: a move or an import is blocked or has failed"
   - name: quartet-backups
     rules:
       - alert: QuartetNotBackedUp
@@ -194,13 +201,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.resource }}: shard {{ $labels.shard }} accepts no writes"
-      - alert: QuartetMoveOrImportBlocked
-        expr: |-
-          max by (kind, resource_namespace, resource) (quartet_condition{reason=~"MoveBlocked|ImportBlocked"}) == 1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }}: a move or an import is blocked or has failed"
       - alert: QuartetInstanceOut
         expr: postgres_primary + postgres_standby == 0
         for: 10m
