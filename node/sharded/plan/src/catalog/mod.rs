@@ -5,13 +5,14 @@ mod faults;
 mod oids;
 pub mod snapshot;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use code::Code;
 pub use faults::Fault;
 use faults::Survey;
 pub use oids::Oids;
+pub use snapshot::Placements;
 use snapshot::{Part, Relation, Snapshot};
 
 use crate::code::routines::Source;
@@ -32,9 +33,6 @@ pub const DESCRIBE_SQL: &str = concat!(
     include_str!("describe.sql"),
     include_str!("identity.sql")
 );
-
-/// The distributed tables, by their OID on shard 0.
-pub type Placements = BTreeMap<u32, Placement>;
 
 #[derive(Debug, Default)]
 pub struct Catalog {

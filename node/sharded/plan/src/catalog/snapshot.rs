@@ -11,6 +11,9 @@ use crate::schema::shape::Column;
 
 pub const DESCRIBE: &str = "SELECT quartet.describe()";
 
+/// The distributed tables, by their OID on shard 0.
+pub type Placements = BTreeMap<u32, Placement>;
+
 /// Fields with a default are missing until a router has replaced the functions of an earlier version.
 #[derive(Debug, Default, Deserialize)]
 pub struct Snapshot {
@@ -199,7 +202,7 @@ impl Snapshot {
     }
 
     /// The placements that are stored with the tables.
-    pub fn stored(&self) -> BTreeMap<u32, Placement> {
+    pub fn stored(&self) -> Placements {
         self.relations.iter().filter_map(|relation| Some((relation.oid, relation.placement()?))).collect()
     }
 
