@@ -117,7 +117,7 @@ pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     list(&object["status"]["conditions"]).iter().find(|it| it["type"] == kind).unwrap_or(&Value::Null)
 }
 
-/// For a pod or a resource.
+/// Whether a pod or a resource is Ready, and is not being deleted.
 pub(crate) fn is_ready(object: &Value) -> bool {
     condition(object, "Ready")["status"] == "True" && object["metadata"]["deletionTimestamp"].is_null()
 }

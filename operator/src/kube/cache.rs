@@ -70,7 +70,7 @@ pub(super) struct Stored {
 }
 
 struct State {
-    /// By the plural name of the type.
+    /// The cached types, by their plural name.
     types: HashMap<String, Type>,
     /// Counts changes, so that an answer that was under way during one is not kept.
     clock: u64,

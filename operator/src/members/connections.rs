@@ -15,7 +15,7 @@ use crate::security::Files;
 
 const RESOURCES_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
-/// By the UID of the members' Secret.
+/// The connections to members, by the UID of their Secret.
 pub struct Connections(Mutex<LruCache<String, Kept>>);
 
 struct Kept {

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, Layout, connect_as};
 const USERS: [&str; 3] = ["app", "second-user", "cdc"];
 pub(super) const TABLES: &str = "CREATE TABLE data (id bigserial PRIMARY KEY, n int); \
     CREATE SCHEMA other; CREATE TABLE other.notes (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY); CREATE VIEW other.seen AS TABLE other.notes";
-/// With the levels that may run them.
+/// Statements, each with the levels that may run it.
 const STATEMENTS: [(&str, &[Level]); 14] = [
     ("SELECT count(*) FROM data a JOIN data b ON a.n = b.id, other.seen", &[Owner, ReadWrite, ReadOnly]),
     ("SELECT last_value FROM data_id_seq", &[Owner, ReadWrite, ReadOnly]),

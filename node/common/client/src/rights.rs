@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The file with the [`UserRights`], in the folder of passwords. It may be missing. No user can have this name.
 pub const FILE: &str = "rights.json";
 
-/// By the name of the user.
+/// The rights of each user, by name.
 pub type UserRights = BTreeMap<String, Rights>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

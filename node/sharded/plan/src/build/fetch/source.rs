@@ -46,7 +46,7 @@ pub(super) enum Guess {
 }
 
 impl Source {
-    /// For EXPLAIN.
+    /// The text that EXPLAIN shows for this source.
     pub fn shown(&self) -> String {
         let needed = self.values.iter().filter(|value| !value.starts_with("CAST(NULL"));
         format!("SELECT {} {}", needed.cloned().collect::<Vec<_>>().join(", "), self.rest(&BTreeSet::new()))

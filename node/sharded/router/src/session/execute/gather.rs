@@ -254,7 +254,7 @@ impl Executor<'_> {
         Ok(format!("SELECT {count}"))
     }
 
-    /// For a query that needs no common snapshot.
+    /// Runs a query that needs no common snapshot.
     async fn one_by_one(
         &mut self,
         planned: Planned<'_>,
