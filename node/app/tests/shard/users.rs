@@ -13,13 +13,14 @@ const USERS: [&str; 3] = ["app", "second-user", "cdc"];
 pub(super) const TABLES: &str = "CREATE TABLE data (id bigserial PRIMARY KEY, n int); \
     CREATE SCHEMA other; CREATE TABLE other.notes (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY); CREATE VIEW other.seen AS TABLE other.notes";
 /// Statements, each with the levels that may run it.
-const STATEMENTS: [(&str, &[Level]); 14] = [
+const STATEMENTS: [(&str, &[Level]); 15] = [
     ("SELECT count(*) FROM data a JOIN data b ON a.n = b.id, other.seen", &[Owner, ReadWrite, ReadOnly]),
     ("SELECT last_value FROM data_id_seq", &[Owner, ReadWrite, ReadOnly]),
     ("INSERT INTO data (n) VALUES (1), (2), (3)", &[Owner, ReadWrite]),
     ("UPDATE data SET n = n + 1", &[Owner, ReadWrite]),
     ("DELETE FROM data WHERE n > 3", &[Owner, ReadWrite]),
     ("INSERT INTO other.notes DEFAULT VALUES", &[Owner, ReadWrite]),
+    ("INSERT INTO quartet.decisions (id) VALUES (gen_random_uuid())", &[Owner, ReadWrite]),
     ("TRUNCATE other.notes", &[Owner]),
     ("ALTER TABLE data ALTER n SET DEFAULT 1", &[Owner]),
     ("CREATE TABLE more (); DROP TABLE more", &[Owner]),
@@ -101,7 +102,9 @@ async fn users_have_exactly_their_levels_after_any_change() {
 
     let mut random = random();
     let drawn = (0..sized(1, 20)).map(|_| [(); 3].map(|()| [Owner, ReadWrite, ReadOnly][random.usize(..3)]));
-    for levels in [[ReadWrite, ReadOnly, ReadOnly], [ReadOnly, Owner, ReadWrite]].into_iter().chain(drawn) {
+    let up_and_down =
+        [[ReadWrite, ReadOnly, ReadOnly], [ReadOnly, Owner, ReadWrite], [ReadOnly, ReadOnly, ReadWrite]];
+    for levels in up_and_down.into_iter().chain(drawn) {
         println!("{levels:?}");
         set_levels(&cluster, levels);
         check_levels(&cluster, levels).await;

@@ -36,6 +36,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         ensure_user(&session, name, password).await.map_err(failed(&format!("user {name}")))?;
     }
     rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
+    rights::remove_levels_of_owners(&session, inputs).await.map_err(failed("owners"))?;
     for database in &inputs.settings.databases {
         let (readers, members): (Vec<_>, Vec<_>) = users
             .iter()

@@ -57,6 +57,21 @@ pub(crate) async fn apply_replication(session: &Session, inputs: &Inputs) -> Res
     Ok(())
 }
 
+/// Takes their earlier level from users who become owners. Their sessions end, because routers would otherwise keep
+/// connections that they have checked for that level.
+pub(crate) async fn remove_levels_of_owners(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
+    let owners: Vec<_> = inputs.settings.users.iter().map(|user| &user.name).collect();
+    let levels = "SELECT pg_get_userbyid(member)::text, format('REVOKE %s FROM %s', roleid::regrole, member::regrole) \
+        FROM pg_auth_members \
+        WHERE pg_get_userbyid(member) = ANY ($1::text[]) AND pg_get_userbyid(roleid) ~ '^read(Only|Write):'";
+    for row in session.query(levels, &[&owners]).await? {
+        let (name, revoke): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
+        session.batch_execute(revoke).await?;
+        session.execute(END_SESSIONS, &[&vec![name]]).await?;
+    }
+    Ok(())
+}
+
 /// Gives the database and the objects of its previous owner to `owner`, and takes all rights from users with a new level.
 pub(crate) async fn transfer(
     local: &Local,

@@ -21,6 +21,18 @@ BEGIN
   END LOOP;
 END $$;
 
+-- Clients' sessions insert decisions. A user who only reads must not decide the transaction of another.
+CREATE OR REPLACE FUNCTION quartet.may_decide() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF EXISTS (SELECT FROM pg_auth_members
+             WHERE member = quote_ident(session_user)::regrole AND starts_with(pg_get_userbyid(roleid), 'readOnly:')) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'a readOnly user cannot commit writes on several shards';
+  END IF;
+  RETURN true;
+END $$;
+ALTER TABLE quartet.decisions ALTER committed SET DEFAULT quartet.may_decide();
+
 -- The time of a transaction is that of its first shard. The router sets `quartet.now` on the others.
 CREATE OR REPLACE FUNCTION quartet.now() RETURNS timestamptz STABLE PARALLEL SAFE
   RETURN coalesce(nullif(current_setting('quartet.now', true), '')::timestamptz, now());
