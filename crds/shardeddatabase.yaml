@@ -1764,13 +1764,13 @@ spec:
                       format: int64
                       type: integer
                     completedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When it was complete.
                       format: date-time
                       type: string
                     name:
                       type: string
                     startedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When the backup began.
                       format: date-time
                       type: string
                     verified:
@@ -2180,7 +2180,7 @@ spec:
                     maxItems: 32
                     type: array
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operation began.
                     format: date-time
                     nullable: true
                     type: string
@@ -2225,12 +2225,12 @@ spec:
                     nullable: true
                     type: string
                   chosenAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operator chose the backup.
                     format: date-time
                     nullable: true
                     type: string
                   completedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When all data was restored.
                     format: date-time
                     nullable: true
                     type: string
@@ -2239,7 +2239,7 @@ spec:
                     nullable: true
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the restore began.
                     format: date-time
                     type: string
                 required:

@@ -1592,13 +1592,13 @@ spec:
                       format: int64
                       type: integer
                     completedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When it was complete.
                       format: date-time
                       type: string
                     name:
                       type: string
                     startedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When the backup began.
                       format: date-time
                       type: string
                     verified:
@@ -1810,7 +1810,7 @@ spec:
                     maxItems: 32
                     type: array
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operation began.
                     format: date-time
                     nullable: true
                     type: string
@@ -1862,7 +1862,7 @@ spec:
                   position:
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the recovery began.
                     format: date-time
                     type: string
                 required:
@@ -1893,12 +1893,12 @@ spec:
                     nullable: true
                     type: string
                   chosenAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operator chose the backup.
                     format: date-time
                     nullable: true
                     type: string
                   completedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When all data was restored.
                     format: date-time
                     nullable: true
                     type: string
@@ -1907,7 +1907,7 @@ spec:
                     nullable: true
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the restore began.
                     format: date-time
                     type: string
                 required:

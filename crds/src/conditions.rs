@@ -68,8 +68,8 @@ words! {
             => "Set the old size again, or set `allowVolumeExpansion` on the StorageClass if its driver supports it.",
         ResourcesImpossible: "A resource request is zero or higher than its limit."
             => "Correct the field that the message names.",
-        ImageInvalid: "`image` is not a valid image reference."
-            => "Correct it.",
+        ImageInvalid: "`image` is not a valid image reference, or its MariaDB cannot load Quartet's library."
+            => "Correct `image`, or remove it to use the default.",
         ImageTooOld: "Members run a version of Quartet that ignores a field of the spec."
             => "Use a newer `image`, or remove the field. If the update of the pods is waiting, set the annotation `quartet.dev/restart`.",
         NameInvalid: "The resource's name cannot be used in the names of its objects."

@@ -45,6 +45,7 @@ pub enum OperationKind {
 pub struct RecoveryStatus {
     pub member: String,
     pub position: String,
+    /// When the recovery began.
     pub started_at: Time,
     /// What may be missing.
     pub message: String,

@@ -100,7 +100,9 @@ pub struct BackupStatus {
 #[serde(rename_all = "camelCase")]
 pub struct StoredBackup {
     pub name: String,
+    /// When the backup began.
     pub started_at: Time,
+    /// When it was complete.
     pub completed_at: Time,
     /// What this backup added to the bucket.
     pub bytes: i64,
@@ -136,6 +138,7 @@ pub struct BackupAttempt {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreStatus {
+    /// When the restore began.
     pub started_at: Time,
     /// The backup that was chosen. It does not change afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,8 +146,10 @@ pub struct RestoreStatus {
     /// GaleraCluster and ShardedDatabase: the restore point that was chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
+    /// When the operator chose the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chosen_at: Option<Time>,
+    /// When all data was restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
 }

@@ -338,6 +338,7 @@ pub struct Operation<Kind, Own> {
     pub from: Option<i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<i32>,
+    /// When the operation began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     #[serde(flatten)]

@@ -371,7 +371,7 @@ pub enum Sst {
 #[serde(rename_all = "camelCase")]
 pub struct RecoverySpec {
     /// Continue with the data of this member. **Newer transactions on other members are lost.** Members with newer data
-    /// cannot rejoin until you delete their PersistentVolumeClaims and pods; all others rejoin automatically. Make sure that
+    /// cannot rejoin until you replace their volumes; all others rejoin automatically. Make sure that
     /// members that do not answer are off: they could still be serving clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap_from: Option<BootstrapFrom>,

@@ -565,7 +565,7 @@ spec:
                   bootstrapFrom:
                     description: |-
                       Continue with the data of this member. **Newer transactions on other members are lost.** Members with newer data
-                      cannot rejoin until you delete their PersistentVolumeClaims and pods; all others rejoin automatically. Make sure that
+                      cannot rejoin until you replace their volumes; all others rejoin automatically. Make sure that
                       members that do not answer are off: they could still be serving clients.
                     nullable: true
                     properties:
@@ -1672,13 +1672,13 @@ spec:
                       format: int64
                       type: integer
                     completedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When it was complete.
                       format: date-time
                       type: string
                     name:
                       type: string
                     startedAt:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: When the backup began.
                       format: date-time
                       type: string
                     verified:
@@ -1966,7 +1966,7 @@ spec:
                     nullable: true
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operation began.
                     format: date-time
                     nullable: true
                     type: string
@@ -2016,12 +2016,12 @@ spec:
                     nullable: true
                     type: string
                   chosenAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the operator chose the backup.
                     format: date-time
                     nullable: true
                     type: string
                   completedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When all data was restored.
                     format: date-time
                     nullable: true
                     type: string
@@ -2030,7 +2030,7 @@ spec:
                     nullable: true
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: When the restore began.
                     format: date-time
                     type: string
                 required:
