@@ -9,7 +9,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use crate::parse::node::{as_reference, name_node, parts_mut};
 use crate::schema::database::Location;
 use crate::schema::functions::Functions;
-use crate::schema::shape::Shape;
+use crate::schema::shape::{Column, Shape};
 
 /// An index into [`Bound::queries`].
 pub(crate) type QueryId = usize;
@@ -21,6 +21,8 @@ pub(crate) struct Bound<'a> {
     /// A query comes before the queries inside of it.
     pub(crate) queries: Vec<Query<'a>>,
     pub(crate) relations: Vec<Relation<'a>>,
+    /// The functions in FROM.
+    pub(crate) function_items: Vec<(RelationId, &'a Node)>,
     pub(crate) references: References,
     pub(crate) functions: Arc<Functions>,
 }
@@ -185,8 +187,19 @@ impl<'a> Bound<'a> {
     }
 
     /// The definition of a table's column.
-    pub(crate) fn definition(&self, column: ColumnId) -> Option<&'a crate::schema::shape::Column> {
+    pub(crate) fn definition(&self, column: ColumnId) -> Option<&'a Column> {
         self.table(column.relation)?.shape?.columns.get(column.at)
+    }
+
+    /// The table's column that a column shows.
+    pub(crate) fn stored(&self, column: ColumnId) -> Option<(Location, &'a Column)> {
+        match &self.relations[column.relation].origin {
+            Origin::Table(table) => Some((table.location, self.definition(column)?)),
+            Origin::Subquery(query) | Origin::With(query) => {
+                self.stored(self.queries[*query].output(column.at)?.field.column?)
+            }
+            Origin::Join(_) | Origin::Other => None,
+        }
     }
 
     /// The column that gives a column of USING its value. Any other column is its own source.

@@ -92,7 +92,16 @@ impl Merge {
 
     /// The statement for each shard. `output`: the columns of the whole statement.
     pub fn partial(&self, output: &[Column]) -> Result<String, SqlError> {
-        if output.len() != self.width || (self.is_distinct() && self.sorted.contains(&None)) {
+        if output.len() == self.width {
+            self.for_each_shard()
+        } else {
+            Err(multi_shard_error("this select list"))
+        }
+    }
+
+    /// [`Self::partial`], before the columns are known.
+    pub(crate) fn for_each_shard(&self) -> Result<String, SqlError> {
+        if self.is_distinct() && self.sorted.contains(&None) {
             return Err(multi_shard_error("this select list"));
         }
         let mut select = self.select.clone();
@@ -303,7 +312,7 @@ fn sorted_outputs(bound: &Bound<'_>, query: &Query<'_>) -> Vec<Option<usize>> {
     query.order.iter().map(output).collect()
 }
 
-fn target(value: Node, name: &str) -> Node {
+pub(crate) fn target(value: Node, name: &str) -> Node {
     let target = ResTarget { name: name.to_owned(), val: Some(Box::new(value)), ..Default::default() };
     Node { node: Some(NodeEnum::ResTarget(Box::new(target))) }
 }

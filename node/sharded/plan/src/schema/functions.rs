@@ -45,6 +45,10 @@ impl Functions {
         self.class(name).is_some() || only_reads(name)
     }
 
+    pub(crate) fn is_of_many_rows(&self, name: &str) -> bool {
+        self.class(name) == Some(Class::ManyRows)
+    }
+
     /// Random values and the aggregates that can be merged count as portable.
     pub(crate) fn is_portable(&self, node: &Node) -> bool {
         self.operands(node).is_some_and(|all| all.into_iter().all(|it| self.is_portable(it)))

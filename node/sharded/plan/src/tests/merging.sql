@@ -39,9 +39,9 @@ SELECT a, count(*) FROM orders GROUP BY ROLLUP (a)
   -- Fetched: SELECT a, count(*) FROM  (SELECT "a" FROM pg_catalog.unnest($1::orders[]) AS quartet_rows ("k", "a", "b")) AS "orders"  GROUP BY ROLLUP (a)
 SELECT count(*) FROM countries c LEFT JOIN orders o ON o.a = c.k
   -- any instance of [0, 1, 2]
+  -- from each, restricted by {1}: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE (true) GROUP BY 1) AS result
   -- from one: SELECT "c"."k" FROM "countries" AS "c"
-  -- from each, restricted by {0}: SELECT "o"."a" FROM "orders" AS "o"
-  -- Fetched: SELECT count(*) FROM  (SELECT "k" FROM pg_catalog.unnest($1::countries[]) AS quartet_rows ("k", "a", "b"))  c LEFT JOIN  (SELECT "a" FROM pg_catalog.unnest($2::orders[]) AS quartet_rows ("k", "a", "b"))  o ON o.a = c.k
+  -- Fetched:  SELECT COALESCE(sum(COALESCE(o.quartet_partial0, 1)), 0)::int8 AS count FROM  (SELECT "k" FROM pg_catalog.unnest($3::countries[]) AS quartet_rows ("k", "a", "b"))  c LEFT JOIN ( SELECT c0 AS "a", c1 AS "quartet_partial0" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) o ON o.a = c.k
 SELECT count(*) FROM orders JOIN events USING (k)
   -- any instance of [0, 1, 2]
   -- from each, restricted by {1}: SELECT "orders"."k" FROM "orders" AS "orders"

@@ -69,6 +69,11 @@ SELECT (SELECT count(*) FROM orders o WHERE o.a = h.k) FROM home h
   -- from each, restricted by {1}: SELECT result.* FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE (true) GROUP BY 1) AS result
   -- from one: SELECT "h"."k" FROM "home" AS "h"
   -- Fetched:  SELECT (SELECT (SELECT COALESCE(quartet_.quartet_1, 0) AS count)) FROM  (SELECT "k" FROM pg_catalog.unnest($3::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "quartet_0", c1 AS "quartet_1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8 FROM ((SELECT * FROM (SELECT o.a AS quartet_0, count(*) AS quartet_1 FROM orders o WHERE true GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2)) AS q(c0, c1) GROUP BY q.c0) AS merged (c0, c1) ) quartet_ ON quartet_.quartet_0 = h.k
+SELECT h.a, count(*), sum(o.k) FROM home h LEFT JOIN orders o ON o.a = h.k AND o.b > 1 GROUP BY 1
+  -- any instance of [0, 1, 2]
+  -- from each, restricted by {1}: SELECT result.* FROM (SELECT a AS quartet_0, count(*) AS quartet_1, sum(o.k) AS quartet_2 FROM orders o WHERE (o.b > 1) GROUP BY 1) AS result
+  -- from one: SELECT "h"."k", "h"."a" FROM "home" AS "h"
+  -- Fetched:  SELECT h.a AS a, COALESCE(sum(COALESCE(o.quartet_partial0, 1)), 0)::int8 AS count, sum(o.quartet_partial1) AS sum FROM  (SELECT "k", "a" FROM pg_catalog.unnest($4::home[]) AS quartet_rows ("k", "a", "b"))  h LEFT JOIN ( SELECT c0 AS "a", c1 AS "quartet_partial0", c2 AS "quartet_partial1" FROM (SELECT q.c0, COALESCE(sum(c1), 0)::int8, sum(c2)::int8 FROM ((SELECT * FROM (SELECT a AS quartet_0, count(*) AS quartet_1, sum(o.k) AS quartet_2 FROM orders o WHERE o.b > 1 GROUP BY 1) AS p LIMIT 0) UNION ALL SELECT pg_catalog.unnest($1), pg_catalog.unnest($2), pg_catalog.unnest($3)) AS q(c0, c1, c2) GROUP BY q.c0) AS merged (c0, c1, c2) ) o ON o.a = h.k AND true GROUP BY 1
 
 INSERT INTO items SELECT * FROM orders WHERE a > 1 OR b > 1
   -- primary of [0, 1, 2]

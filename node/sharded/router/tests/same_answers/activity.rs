@@ -1,5 +1,7 @@
 //! Finding a slow query: `quartet.activity`, `quartet.tables` and EXPLAIN ANALYZE.
 
+use quartet_test_support::until;
+
 use crate::fetching::{add_role, lines};
 use crate::lookups::moved;
 use crate::sessions::{ids, refused, run, test};
@@ -14,12 +16,11 @@ fn a_blocked_query_is_seen_and_canceled_by_those_whom_postgresql_allows() {
         run(&holder, "BEGIN; UPDATE data SET value = 'held' WHERE id = 8").await;
         for (function, code) in [("pg_cancel_backend", "57014"), ("pg_terminate_backend", "57P01")] {
             let cancel = async {
-                cluster.shards[1]
-                    .until("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'transactionid')")
-                    .await;
                 let sql = "SELECT w.shard, w.pid FROM quartet.activity w JOIN QUARTET.\"activity\" h
                     ON h.shard = w.shard AND h.pid = ANY (w.blocked_by) WHERE h.query LIKE $1 AND w.query_start <= now()";
-                let found = client.query_one(sql, &[&"%held%"]).await.unwrap();
+                let found =
+                    until("the query waits", async || client.query_opt(sql, &[&"%held%"]).await.unwrap())
+                        .await;
                 assert_eq!(found.get::<_, i32>(0), 1);
                 let from =
                     format!("FROM quartet.activity WHERE shard = 1 AND pid = {}", found.get::<_, i32>(1));
@@ -36,6 +37,12 @@ fn a_blocked_query_is_seen_and_canceled_by_those_whom_postgresql_allows() {
             };
             assert_eq!(tokio::join!(refused(&waiter, "DELETE FROM data WHERE id = 8"), cancel).0, code);
         }
+        // Only shard 1 uses these transaction IDs, so only there the holder's ID is that old.
+        let direct = cluster.shards[1].superuser().await;
+        run(&holder, "DECLARE held CURSOR FOR SELECT * FROM data WHERE id = 8").await;
+        run(&direct, &"SELECT pg_current_xact_id(); COMMIT;".repeat(500)).await;
+        let ages = "SELECT shard FROM quartet.activity WHERE usename = 'app' AND xid_age BETWEEN 500 AND 999 AND xmin_age BETWEEN 500 AND 999";
+        assert_eq!(lines(&client, ages).await, ["1"]);
         let own = "SELECT shard FROM quartet.activity WHERE pid = pg_backend_pid() ORDER BY 1";
         assert_eq!(lines(&client, own).await, ["0", "1"]);
         assert_eq!(refused(&client, &format!("{own}; TABLE kept")).await, "0A000");

@@ -22,6 +22,25 @@
 2 SELECT * FROM (SELECT no, name FROM orders LEFT JOIN users ON id = user_id) joined WHERE no = 8
 2 SELECT * FROM (SELECT user_id, count(*) FROM orders GROUP BY 1) counted WHERE user_id IN (7, 8)
 1500 SELECT sum(no) FROM orders JOIN users ON id = user_id WHERE id <= 600
+3 SELECT name FROM orders JOIN named ON id = user_id WHERE no = 8
+
+-- So do the rows that the statement gives
+2 SELECT note FROM orders JOIN (VALUES (7), (8)) v (no) USING (no)
+2 WITH v (a, b) AS (VALUES (7, 7), (8, 108)) SELECT note FROM v LEFT JOIN orders ON customer = a AND no = b
+2 SELECT note FROM orders WHERE (customer, no) IN (VALUES (7, 7), (8, 108))
+2 SELECT note FROM orders WHERE no IN (SELECT unnest('{7,8}'::int[]))
+4 SELECT at, name FROM unnest(ARRAY[8, 7]) WITH ORDINALITY v (n, at) JOIN orders ON no = n JOIN users ON id = user_id
+- SELECT count(note) FROM (VALUES (1 + (random() * 9999)::int), (1 + (random() * 9999)::int)) v (n) JOIN orders ON no = n
+- SELECT note FROM first_users() v (n) JOIN orders ON no = n
+
+-- Two values that one collation tells apart find the same row
+3 SELECT customer, word FROM spellings JOIN items ON sku = word WHERE word > ''
+1 SELECT customer, word FROM (VALUES ('a7'), ('A7')) v (word) JOIN items ON sku = word
+
+-- Only the groups of a table move
+200 SELECT name, count(no), avg(no) FROM users LEFT JOIN orders ON customer = id AND note LIKE '%cats' WHERE id < 100 GROUP BY 1
+2 SELECT name, count(*) FROM users JOIN orders ON user_id = id WHERE id = 7 GROUP BY 1
+2 SELECT count(*) FROM orders JOIN (SELECT no, max(id) FROM tickets WHERE id = 7 GROUP BY 1) t ON t.no = user_id
 
 -- The catalog says which functions a shard may run
 1 SELECT no FROM orders WHERE to_tsvector('english', note) @@ plainto_tsquery('english', 'word5 cat') AND no < 99

@@ -47,7 +47,11 @@ impl<'a> Binder<'a> {
                     Some(NodeEnum::JsonTable(it)) => (Some("json_table".into()), it.alias.as_ref()),
                     _ => (None, None),
                 };
-                self.add(Origin::Other, name, alias, vec![None])
+                // The alias names the first columns. More may follow.
+                let named = alias.into_iter().flat_map(|it| names(&it.colnames)).map(Some);
+                let relation = self.add(Origin::Other, name, alias, named.chain([None]).collect());
+                self.bound.function_items.extend(node.map(|node| (relation, node)));
+                relation
             }
         }
     }

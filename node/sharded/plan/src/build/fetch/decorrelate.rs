@@ -45,7 +45,8 @@ pub(super) fn as_join(bound: &Bound<'_>, scan: &Scan, select: &SelectStmt) -> Op
     None
 }
 
-fn add_items<'a>(node: &'a mut Node, items: &mut Vec<&'a mut Node>) -> Option<()> {
+/// Collects the items inside of joins. `None` if a join merges or renames columns.
+pub(super) fn add_items<'a>(node: &'a mut Node, items: &mut Vec<&'a mut Node>) -> Option<()> {
     match node {
         Node { node: Some(NodeEnum::JoinExpr(join)) } => {
             (!join.is_natural && join.using_clause.is_empty() && join.alias.is_none()).then_some(())?;
@@ -131,24 +132,26 @@ fn is_harmless(node: &Node) -> bool {
     !may_fail && parts(node).into_iter().flatten().all(is_harmless)
 }
 
-struct Table<'a> {
-    bound: &'a Bound<'a>,
-    relation: RelationId,
-    range: &'a RangeVar,
+/// One mention of a table.
+#[derive(Clone, Copy)]
+pub(super) struct Table<'a> {
+    pub(super) bound: &'a Bound<'a>,
+    pub(super) relation: RelationId,
+    pub(super) range: &'a RangeVar,
 }
 
 impl<'a> Table<'a> {
-    fn of(bound: &'a Bound<'a>, item: &'a Node) -> Option<Self> {
+    pub(super) fn of(bound: &'a Bound<'a>, item: &'a Node) -> Option<Self> {
         let Some(NodeEnum::RangeVar(range)) = &item.node else { return None };
         let is_plain = range.inh && range.alias.iter().all(|it| it.colnames.is_empty());
         is_plain.then_some(Self { bound, relation: bound.references.table(range)?, range })
     }
 
-    fn alias(&self) -> &'a str {
+    pub(super) fn alias(&self) -> &'a str {
         self.range.alias.as_ref().map_or(&self.range.relname, |alias| &alias.aliasname)
     }
 
-    fn sql(&self) -> String {
+    pub(super) fn sql(&self) -> String {
         let path = super::mentions::written_path(self.range);
         self.range
             .alias
@@ -156,7 +159,7 @@ impl<'a> Table<'a> {
             .fold(path, |path, alias| format!("{path} AS {}", escape_identifier(&alias.aliasname)))
     }
 
-    fn column(&self, node: &Node) -> Option<&'a Column> {
+    pub(super) fn column(&self, node: &Node) -> Option<&'a Column> {
         self.bound.definition(self.bound.column(node).filter(|it| it.relation == self.relation)?)
     }
 

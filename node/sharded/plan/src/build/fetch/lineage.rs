@@ -8,7 +8,7 @@ use quartet_pgwire::Type;
 use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
 use crate::schema::shape::Column;
 
-/// The source of each table and subquery that has one.
+/// The source of each table and subquery that has one. Numbers after the last source stand for `constants`.
 #[derive(Default)]
 pub(super) struct Lineage {
     pub(super) tables: HashMap<RelationId, usize>,
@@ -34,6 +34,8 @@ pub(super) struct Trace {
     pub(super) path: Vec<RelationId>,
     /// Its name in the source's own query. Set only if leaving out rows by this column changes no rows with other values.
     pub(super) name: Option<[String; 2]>,
+    /// Whether its collation compares bytes, if that is known.
+    pub(super) is_deterministic: Option<bool>,
 }
 
 impl Lineage {
@@ -47,7 +49,9 @@ impl Lineage {
                     can_filter &= column.is_some_and(|it| passes_filters(bound, query, it));
                     if let Some(&source) = self.results.get(&query) {
                         let name = column.filter(|_| can_filter).and_then(|it| qualified(bound, it));
-                        return Some(Trace { source, at, path, name });
+                        let is_deterministic =
+                            column.and_then(|it| bound.stored(it)).map(|(_, it)| it.deterministic);
+                        return Some(Trace { source, at, path, name, is_deterministic });
                     }
                     Value::Column(column?)
                 }
@@ -59,7 +63,14 @@ impl Lineage {
                             can_filter &= !bound.queries[bound.relations[relation].query].is_compared;
                             let name = [table.alias().to_owned(), bound.definition(column)?.name.clone()];
                             let source = *self.tables.get(&relation)?;
-                            return Some(Trace { source, at, path, name: can_filter.then_some(name) });
+                            let is_deterministic = Some(bound.definition(column)?.deterministic);
+                            return Some(Trace {
+                                source,
+                                at,
+                                path,
+                                name: can_filter.then_some(name),
+                                is_deterministic,
+                            });
                         }
                         Origin::Subquery(query) => Value::Output(*query, at),
                         Origin::With(query) => {
@@ -73,7 +84,15 @@ impl Lineage {
                                 join.using[at][join.padded().iter().position(|is_padded| !is_padded)?]?,
                             )
                         }
-                        Origin::Other => return None,
+                        Origin::Other => {
+                            return Some(Trace {
+                                source: *self.tables.get(&relation)?,
+                                at,
+                                path,
+                                name: None,
+                                is_deterministic: None,
+                            });
+                        }
                     }
                 }
             };

@@ -6,11 +6,13 @@
 //!
 //! Small sources can be read before that, and restrict the others: see `restrictions` and `schedule`.
 
+mod constants;
 mod decorrelate;
 mod grouping;
 mod index;
 mod lineage;
 mod mentions;
+mod partial_groups;
 mod pushdown;
 mod restrictions;
 pub(crate) mod schedule;
@@ -36,7 +38,7 @@ use crate::parse::expression::multi_shard_error;
 use crate::parse::statement::{Statement, read_one};
 use crate::schema::database::Schema;
 
-/// Planning begins again after each subquery that has become a join.
+/// Planning begins again after each subquery that has become a join, and each table that is grouped before one.
 const JOINS_MAX: usize = 16;
 /// A statement with more sources gets no restrictions. Finding and trying them would take too long.
 const RESTRICTED_SOURCES_MAX: usize = 128;
@@ -89,10 +91,12 @@ impl Fetcher<'_> {
             scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
         let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
             && self.schema.implied(scan) == Effects::default();
-        if is_needed && is_harmless && sources.len() <= RESTRICTED_SOURCES_MAX {
-            for (source, restriction) in
+        if is_needed && is_harmless && (1..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
+            constants::add_constants(self.bound, &mut self.lineage, sources.len());
+            for (source, mut restriction) in
                 restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
             {
+                restriction.drivers.retain(|it| *it < sources.len());
                 if restriction.drivers.is_empty() {
                     sources[source].guess = sources[source].guess.min(Guess::Filtered);
                 }
@@ -110,7 +114,7 @@ impl Fetcher<'_> {
 
 impl Fetch {
     pub fn new(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
-        let (mut text, mut joins) = (text.to_owned(), 0);
+        let (mut text, mut joins, mut undescribed) = (text.to_owned(), 0, Vec::new());
         loop {
             let statement = &read_one(&text)?;
             let bound = &statement.depth.with_stack(|| bind(schema, statement, Some(site.temporary)));
@@ -121,12 +125,12 @@ impl Fetch {
                 site,
                 mentions: Mentions::of(&text),
                 lineage: Lineage::default(),
-                fetch: Self::default(),
+                fetch: Self { undescribed, ..Self::default() },
             };
             if let Some(better) =
                 statement.depth.with_stack(|| fetcher.add_subqueries()).filter(|_| joins < JOINS_MAX)
             {
-                (text, joins) = (better, joins + 1);
+                (text, joins, undescribed) = (better, joins + 1, fetcher.fetch.undescribed);
                 continue;
             }
             statement.depth.with_stack(|| fetcher.add_tables().and_then(|()| fetcher.add_statistics()))?;

@@ -10,7 +10,7 @@ use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::Type;
 
 use super::source::Guess;
-use crate::bind::bound::{Bound, BoundTable, ColumnId, Origin, RelationId, Term};
+use crate::bind::bound::{Bound, BoundTable, ColumnId, Origin, Query, RelationId, Term};
 use crate::build::merge::first_rows;
 use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, parts, sides};
@@ -23,6 +23,8 @@ use crate::schema::shape::Shape;
 pub(super) struct Findings {
     /// Rows for which one is not true do not change the result.
     pub(super) conditions: Vec<String>,
+    /// The parts of WHERE and ON that are among the conditions.
+    pub(super) applied: Vec<Node>,
     /// ORDER BY, LIMIT and FOR UPDATE, if the query returns the table's first rows that meet the conditions.
     pub(super) first_rows: String,
     /// GROUP BY, if equal rows count only once.
@@ -31,9 +33,9 @@ pub(super) struct Findings {
 }
 
 /// All rows of a table without findings are needed.
-pub(super) fn findings(bound: &Bound<'_>) -> HashMap<RelationId, Findings> {
+pub(super) fn findings(bound: &Bound<'_>, queries: &[Query<'_>]) -> HashMap<RelationId, Findings> {
     let mut found = HashMap::new();
-    for query in bound.queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::MergeStmt(_)))) {
+    for query in queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::MergeStmt(_)))) {
         let conditions = query.condition.map(conjuncts).unwrap_or_default();
         for item in &query.from {
             add_item(bound, *item, &conditions, &conditions, &mut found);
@@ -87,7 +89,8 @@ impl Table<'_> {
         let own = filters.iter().filter(|it| self.bound.functions.is_portable(it) && self.is_own(it));
         let printed =
             |node: &&Node| sql(&self.bound.references.renamed(node, |column| self.name(column))).ok();
-        let mut conditions: Vec<String> = own.filter_map(printed).collect();
+        let (mut conditions, applied): (Vec<String>, Vec<Node>) =
+            own.filter_map(|it| Some((printed(it)?, Node::clone(it)))).unzip();
         let is_whole = conditions.len() == filters.len();
         conditions.extend(filters.iter().filter_map(|filter| self.implied(filter, known)));
         let first_rows = is_whole.then(|| self.first_rows()).flatten().unwrap_or_default();
@@ -104,7 +107,7 @@ impl Table<'_> {
             () if given.is_empty() => Guess::Filtered,
             () => Guess::Equality,
         };
-        Findings { conditions, first_rows, groups: self.groups().unwrap_or_default(), guess }
+        Findings { conditions, applied, first_rows, groups: self.groups().unwrap_or_default(), guess }
     }
 
     /// EXISTS and IN need each row once.

@@ -43,12 +43,15 @@ pub(super) fn restrictions(bound: &Bound<'_>, lineage: &Lineage, prefix: &str) -
         }
     }
     let Finder { alias, equalities, mut found, .. } = finder;
-    for ([(target, _), (driver, _)], (width, equalities)) in equalities {
+    for ([(target, _), (driver, _)], Equalities { width, all, may_mix_collations }) in equalities {
         let columns = (0..width).map(|at| format!("{alias}{at}")).collect::<Vec<_>>().join(", ");
+        // For a semi-join, PostgreSQL may make the driver's values distinct by their own collation, not by that of the
+        // comparison, and then repeats or loses rows. IS TRUE prevents the semi-join.
+        let end = if may_mix_collations { " IS TRUE" } else { "" };
         let condition = format!(
-            "EXISTS (SELECT FROM ({}) AS {alias} ({columns}) WHERE {})",
+            "EXISTS (SELECT FROM ({}) AS {alias} ({columns}) WHERE {}){end}",
             lineage.rows[&driver],
-            Vec::from_iter(equalities).join(" AND ")
+            Vec::from_iter(all).join(" AND ")
         );
         found.push((target, Restriction { drivers: [driver].into(), condition }));
     }
@@ -58,13 +61,20 @@ pub(super) fn restrictions(bound: &Bound<'_>, lineage: &Lineage, prefix: &str) -
 /// The restricted source and the driver, each with its [`Trace::path`].
 type Pair = [(usize, Vec<RelationId>); 2];
 
+#[derive(Default)]
+struct Equalities {
+    /// The number of the driver's columns that need a name.
+    width: usize,
+    all: BTreeSet<String>,
+    may_mix_collations: bool,
+}
+
 struct Finder<'a> {
     bound: &'a Bound<'a>,
     lineage: &'a Lineage,
     /// The name of the driver's rows. With a number, it names a column.
     alias: String,
-    /// With the number of the driver's columns that need a name.
-    equalities: BTreeMap<Pair, (usize, BTreeSet<String>)>,
+    equalities: BTreeMap<Pair, Equalities>,
     found: Vec<(usize, Restriction)>,
 }
 
@@ -158,19 +168,21 @@ impl Finder<'_> {
         let name = own.name.clone()?.map(|it| escape_identifier(&it)).join(".");
         let mut both = [name, self.driver_column(other.at).join(".")];
         both.rotate_left(usize::from(!is_left));
-        self.add_equality(own, other, both.join(" = "))
+        let may_mix = own.is_deterministic != Some(true) && other.is_deterministic != Some(false);
+        self.add_equality(own, other, both.join(" = "), may_mix)
     }
 
     fn driver_column(&self, at: usize) -> [String; 2] {
         [self.alias.clone(), format!("{}{at}", self.alias)]
     }
 
-    fn add_equality(&mut self, own: Trace, other: Trace, sql: String) -> Option<()> {
+    fn add_equality(&mut self, own: Trace, other: Trace, sql: String, may_mix: bool) -> Option<()> {
         let is_usable = own.source != other.source && self.lineage.rows.contains_key(&other.source);
         (is_usable && own.name?[0] != self.alias).then_some(())?;
-        let (width, all) =
+        let Equalities { width, all, may_mix_collations } =
             self.equalities.entry([(own.source, own.path), (other.source, other.path)]).or_default();
         *width = (other.at + 1).max(*width);
+        *may_mix_collations |= may_mix;
         all.insert(sql);
         Some(())
     }
@@ -197,7 +209,24 @@ impl Finder<'_> {
                 self.driver_column(it.at)
             }
         });
-        self.add_equality(own, other, format!("({})", sql(&renamed).ok()?))
+        self.add_equality(own, other, format!("({})", sql(&renamed).ok()?), !self.is_deterministic(condition))
+    }
+
+    /// Whether all collations in the expression compare bytes. A cast to a domain can set one.
+    fn is_deterministic(&self, node: &Node) -> bool {
+        let is_own = match &node.node {
+            Some(NodeEnum::ColumnRef(_)) => self
+                .bound
+                .column(node)
+                .and_then(|it| self.bound.definition(it))
+                .is_some_and(|it| it.deterministic),
+            Some(NodeEnum::TypeCast(cast)) => {
+                let mut words = cast.type_name.iter().flat_map(|it| names(&it.names));
+                words.next().is_some_and(|it| is_one_of("pg_catalog text uuid date int4 int8", &it))
+            }
+            other => !matches!(other, Some(NodeEnum::CollateClause(_))),
+        };
+        is_own && parts(node).into_iter().flatten().all(|it| self.is_deterministic(it))
     }
 
     /// A condition on one table and on single values of subqueries, such as `no > (SELECT max(no) FROM orders) - 10`.

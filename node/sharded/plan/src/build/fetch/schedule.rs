@@ -44,7 +44,7 @@ impl<'a> Schedule<'a> {
                 (_, 2..) => return None,
                 (Guess::WholeTable, 0) => 1,
                 (Guess::WholeTable, _) if self.sources[at].is_in_place => return None,
-                (Guess::WholeTable | Guess::WholeResult, _) => 3,
+                (Guess::WholeTable | Guess::WholeResult | Guess::PartialGroups, _) => 3,
                 (_, attempts) => 2 * attempts,
             };
             (!state.has_ended && self.is_useful(at)).then_some((round, state.guess, at))

@@ -43,6 +43,8 @@ pub(super) enum Guess {
     WholeTable,
     /// A shard may have to compute all of the subquery to return its first row.
     WholeResult,
+    /// The groups of a table that has no selective condition.
+    PartialGroups,
 }
 
 impl Source {

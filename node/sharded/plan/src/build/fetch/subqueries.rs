@@ -8,6 +8,7 @@ use pg_query::{Node, NodeEnum, NodeRef};
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::Type;
 
+use super::partial_groups::{grouped_first, is_partial};
 use super::source::Guess;
 use super::{Fetcher, Source, decorrelate};
 use crate::bind::binder::bind;
@@ -36,8 +37,9 @@ impl<'a> Fetcher<'a> {
         let selects = bound.queries.iter().enumerate().filter_map(|(id, it)| Some((id, it, it.select()?)));
         for (id, query, select) in selects.filter(|(_, it, _)| !it.from.is_empty()).take(SUBQUERIES_MAX) {
             let Some((_, rest)) = proof.query(id) else {
-                let joined = decorrelate::as_join(bound, &statement.scan, select);
-                if let Some(text) = joined
+                let better = decorrelate::as_join(bound, &statement.scan, select)
+                    .or_else(|| self.with_partial_groups(id));
+                if let Some(text) = better
                     .and_then(|sql| Some(self.mentions.text_with(self.mentions.of_query(select)?, &sql)))
                 {
                     return Some(text);
@@ -67,6 +69,18 @@ impl<'a> Fetcher<'a> {
         None
     }
 
+    /// The statement may have waited for an ALTER TABLE, so PostgreSQL must confirm the types that the catalog gives.
+    fn with_partial_groups(&mut self, query: QueryId) -> Option<String> {
+        let bound = self.bound;
+        let (sql, table) = grouped_first(bound, &self.statement.scan, query)?;
+        let (shape, used) =
+            (bound.table(table.relation)?.shape?, &bound.relations[table.relation].uses.columns);
+        let columns = used.iter().map(|at| &shape.columns[*at]).filter(|it| !it.domain);
+        let list: Vec<_> = columns.clone().map(|it| escape_identifier(&it.name)).collect();
+        let described = self.columns_of(&format!("SELECT {} FROM {}", list.join(", "), table.sql()));
+        described.is_none_or(|all| all.iter().map(|it| it.oid).eq(columns.map(|it| it.oid))).then_some(sql)
+    }
+
     fn add_first_row(&mut self, query: &str) -> Option<String> {
         let first = read_one(&format!("SELECT true FROM ({query}) AS tested LIMIT 1")).ok()?;
         self.add_result(&first.text, &bind(self.schema, &first, None), 0, Rest::Order)
@@ -75,9 +89,9 @@ impl<'a> Fetcher<'a> {
     /// Returns the query that reads the result.
     fn add_result(&mut self, text: &str, bound: &Bound<'_>, query: QueryId, rest: Rest) -> Option<String> {
         let (merge, site) = (Merge::new(bound, query, rest).ok()?, self.site);
-        let output = self.columns_of(text)?;
-        let partial = merge.partial(output).ok()?;
-        let columns = self.columns_of(&partial)?;
+        let partial = merge.for_each_shard().ok()?;
+        // Both are asked for at once, because each round of descriptions plans the statement again.
+        let (output, columns) = self.columns_of(text).zip(self.columns_of(&partial))?;
         let carrier =
             |it: &Column| Some(Carrier::Column { element: it.oid, array: (site.array_of)(it.oid)? });
         let carriers = columns.iter().map(carrier).collect::<Option<_>>()?;
@@ -104,7 +118,13 @@ impl<'a> Fetcher<'a> {
             carriers,
             values: vec!["result.*".into()],
             from: format!("FROM ({partial}) AS result"),
-            guess: if is_few { Guess::Few } else { Guess::WholeResult },
+            guess: if is_few {
+                Guess::Few
+            } else if is_partial(&bound.queries[query]) {
+                Guess::PartialGroups
+            } else {
+                Guess::WholeResult
+            },
             ..Source::default()
         };
         // The query of `add_first_row` is no part of the statement.

@@ -22,7 +22,7 @@ impl Fetcher<'_> {
         let Self { schema, statement, bound, site, .. } = *self;
         // A shard would run the code of an operator or a cast a second time.
         let findings = if schema.implied(&statement.scan) == Effects::default() {
-            findings(bound)
+            findings(bound, &bound.queries)
         } else {
             HashMap::new()
         };

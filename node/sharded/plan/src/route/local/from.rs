@@ -5,10 +5,9 @@ use pg_query::{Node, NodeEnum};
 
 use super::scope::{ANCHORED, Distribution, Row, Scope, ShardKey};
 use super::{Calls, Proof};
-use crate::bind::bound::{BoundTable, ColumnId, Join, Origin, Query, RelationId};
+use crate::bind::bound::{BoundTable, Join, Origin, Query, RelationId};
 use crate::parse::node::{conjuncts, names, sides};
 use crate::schema::database::Location;
-use crate::schema::shape::Column;
 
 impl Proof<'_> {
     /// Adds the items to the row of `scope`. The result has at most one group.
@@ -115,24 +114,13 @@ impl Proof<'_> {
         for (left, right) in condition.into_iter().flat_map(conjuncts).flat_map(sides) {
             if let Some((own, other)) = self.bound.column(left).zip(self.bound.column(right))
                 && let Some(key) = row.key(other).filter(|key| key.group != ANCHORED)
-                && let Some((Location::Reference, column)) = self.stored(own)
-                && self.stored(other).is_some_and(|(_, it)| it.compares_exactly_with(column))
+                && let Some((Location::Reference, column)) = self.bound.stored(own)
+                && self.bound.stored(other).is_some_and(|(_, it)| it.compares_exactly_with(column))
                 && let Some(place) = row.relations.get_mut(&own.relation).and_then(|it| it.get_mut(own.at))
             {
                 let known = *place.get_or_insert(key);
                 row.unite(Vec::from_iter(self.link(Some(known), Some(key))));
             }
-        }
-    }
-
-    /// The table's column that a column shows.
-    fn stored(&self, column: ColumnId) -> Option<(Location, &Column)> {
-        match &self.bound.relations[column.relation].origin {
-            Origin::Table(table) => Some((table.location, self.bound.definition(column)?)),
-            Origin::Subquery(query) | Origin::With(query) => {
-                self.stored(self.bound.queries[*query].output(column.at)?.field.column?)
-            }
-            Origin::Join(_) | Origin::Other => None,
         }
     }
 

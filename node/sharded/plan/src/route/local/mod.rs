@@ -115,8 +115,9 @@ impl<'a> Proof<'a> {
             let (mut left, right) = (self.nested(left, scope)?, self.nested(right, scope)?);
             // Their types may change.
             left.keys.fill(None);
-            let appends = select.all && select.op() == SetOperation::SetopUnion && !is_sorted;
-            return (appends && left.is_spread == right.is_spread).then_some((left, Rest::Nothing));
+            let appends = select.all && select.op() == SetOperation::SetopUnion;
+            let is_local = left.is_spread == right.is_spread && (appends || !left.is_spread);
+            return (is_local && !is_sorted).then_some((left, Rest::Nothing));
         }
         let row = self.from(query, scope)?;
         let (scope, mut calls) = (Scope { row: &row, ..scope }, Calls::default());

@@ -168,6 +168,9 @@ impl Executor<'_> {
                 return Ok(fetching);
             }
             for query in &fetching.plan.undescribed {
+                if fetching.described.contains_key(query) {
+                    continue;
+                }
                 let description = self
                     .ask_at(connections[0], query, types, planned.catalog)
                     .await
