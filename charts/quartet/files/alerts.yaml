@@ -220,7 +220,11 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }}: the volume has no room for more data"
       - alert: QuartetShardConnectionsHigh
-        expr: sum by (namespace, resource, pod) (postgres_connections) / max by (namespace, resource, pod) (postgres_connections_max) > 0.8
+        # Full pools can use less than 80 % of max_connections.
+        expr: |-
+          sum by (namespace, resource, pod) (postgres_connections) / max by (namespace, resource, pod) (postgres_connections_max) > 0.8
+            or sum by (namespace, resource, pod) (router_pool_sessions{state=~"active|pinned"})
+              / max by (namespace, resource, pod) (router_pool_size) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
