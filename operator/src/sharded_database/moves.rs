@@ -137,8 +137,12 @@ impl Moves {
 
     /// A restart of a primary would start the copy again.
     pub fn allows_restarts(&self) -> bool {
-        self.import.allows_restarts()
-            && (self.record.r#move.is_none() || self.phase().is_some_and(|phase| phase <= Phase::Creating))
+        self.import.allows_restarts() && !self.has_begun()
+    }
+
+    /// Whether a move may have frozen the schema. Routers of another version would start its copy again.
+    pub(super) fn has_begun(&self) -> bool {
+        self.record.r#move.is_some() && self.phase().is_none_or(|phase| phase > Phase::Creating)
     }
 
     fn progress(&self) -> Option<&Progress> {

@@ -98,8 +98,16 @@ fn step(
     {
         return hibernate::step(&shard.members);
     }
-    let routers =
+    let mut routers =
         rebuild::step(&obj.status.clone().unwrap_or_default(), valid, seen, view).map_calls(Call::Router);
+    if routers.reason == Reason::RollingOut
+        && view.unhealthy().is_empty()
+        && view.operation().is_none()
+        && seen.moves.has_begun()
+    {
+        // The rolling update waits for the move.
+        routers = Plan::wait(Reason::Settled, "");
+    }
     // Also while a router is down.
     if !routers.has_steps()
         && let Some(step) = seen.moves.advance(&obj.spec, view.inputs.now)

@@ -109,6 +109,19 @@ fn a_move_changes_no_pod_that_serves_and_creates_its_own_after_the_check() {
 }
 
 #[test]
+fn the_update_of_the_routers_waits_for_a_move_that_has_begun() {
+    for (phase, restarts) in
+        [(Phase::Blocked, 1), (Phase::Failed, 1), (Phase::Preparing, 0), (Phase::Copying, 0)]
+    {
+        let mut store = Store::moving();
+        for pod in store.seen.routers.members.pods.values_mut() {
+            pod.metadata.labels.get_or_insert_default().insert(crate::names::REVISION.into(), "old".into());
+        }
+        assert_eq!(store.reports(1, phase).deleted_at(100).len(), restarts, "{phase:?}");
+    }
+}
+
+#[test]
 fn only_tables_with_rows_are_moved_and_only_if_moves_are_enabled() {
     for (table, enabled, moves) in [("empty", true, false), ("filled", false, false), ("filled", true, true)]
     {

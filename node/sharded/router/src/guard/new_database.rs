@@ -34,8 +34,8 @@ pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
     loop {
         let first = match &instance.value(&state).await?[..] {
             "current" => return Ok(()),
-            // One router at a time.
-            "old" => "LOCK quartet.state IN EXCLUSIVE MODE;".to_owned(),
+            // One router at a time, and also while a move has frozen the schema.
+            "old" => "LOCK quartet.state IN EXCLUSIVE MODE; SET LOCAL quartet.moving = on;".to_owned(),
             "foreign" => {
                 let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
                 return Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)
