@@ -1,6 +1,6 @@
 //! Reads the sizes of tables and the running queries of one member.
 //!
-//! Both need the privilege PROCESS. It shows the values in all users' statements, so an administrator must grant it.
+//! Both need the privilege PROCESS, which members of an earlier release do not grant.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -25,9 +25,9 @@ pub(super) async fn read(
 ) -> Result<(Vec<TableSize>, Vec<RunningQuery>), Failure> {
     let sizes = conn.query_map(SIZES, |(table, bytes)| TableSize { table, shard: None, bytes }).await;
     let sizes = sizes.map_err(|error| match error {
-        mysql_async::Error::Server(error) if error.code == ACCESS_DENIED => Failure::Unavailable(
-            "The console may not see this. To allow it, run as root: GRANT PROCESS ON *.* TO 'quartet-console'".into(),
-        ),
+        mysql_async::Error::Server(error) if error.code == ACCESS_DENIED => {
+            Failure::Unavailable("The console lacks the privilege PROCESS. Update the members' image.".into())
+        }
         other => failure(other),
     })?;
     let select = format!(

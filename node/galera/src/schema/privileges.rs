@@ -16,6 +16,8 @@ const READ: &str = "SELECT, SHOW VIEW";
 const WRITE: &str =
     "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES";
 const REPLICATION: &str = "REPLICATION SLAVE, BINLOG MONITOR ON *.*";
+/// The operator's user for the console, which shows running queries and sizes.
+const CONSOLE: &str = "quartet-console";
 const NO_SUCH_GRANT: u16 = 1141;
 
 /// A session keeps the privileges that it has begun with. So each member disconnects the users in `quartet.revoked`.
@@ -33,7 +35,8 @@ impl Session {
         user: &User,
         privileges: Option<&UserPrivileges>,
     ) -> Result<(), Interrupted> {
-        let wanted = self.wanted_grants(field, privileges).await?;
+        let mut wanted = self.wanted_grants(field, privileges).await?;
+        wanted.extend((user.name == CONSOLE).then(|| "PROCESS ON *.*".to_owned()));
         let read = "SELECT what, is_done FROM quartet.grants WHERE name = ?";
         let known: Vec<(String, bool)> = within(LIMIT, self.connection.exec(read, (&user.name,))).await?;
         if known.len() == wanted.len()
