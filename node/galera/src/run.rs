@@ -25,7 +25,7 @@ use crate::server::config::SOCKET;
 use crate::server::installed::{Installed, Version, refusal};
 use crate::server::sql::Sql;
 use crate::server::{Children, provider};
-use crate::unreplicated::Unreplicated;
+use crate::unreplicated::{Unreplicated, majority};
 use crate::volume::{Volume, VolumeError};
 use crate::{admin, service, statistics, streams, tls};
 
@@ -61,6 +61,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let children = Children::default();
     children.adopt();
     let installed = fit_to_server(&children, &mut options).await?;
+    let library = majority::listen(&options.run_dir).map_err(RunError::Config)?;
     let peers = Peers::new(options.ordinal, security.clone()).map_err(RunError::Client)?;
     peers.watch(&inputs.borrow().settings);
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
@@ -101,7 +102,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         published: published.clone(),
     };
     let (comparing, repairing) =
-        (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run()));
+        (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run(library)));
     let for_members = members.router().merge(compare::router(&options, Arc::clone(&volume)));
     let (measured, samples) = watch::channel(statistics::Samples::default());
     let measuring = tokio::spawn(statistics::collect(members.sql.clone(), measured));

@@ -109,8 +109,12 @@ impl Import {
     async fn finish(&mut self) {
         self.reaches(Phase::Following, "set import.finish", true).await;
         self.on_source(DDL).await;
+        // The comparison waits for this lock, so the write happens during it.
+        let mut late = self.source.connect().await;
+        late.query_drop("LOCK TABLES shop.keyless WRITE").await.unwrap();
         self.request(true);
-        self.reaches(Phase::Following, "until nobody writes", true).await;
+        self.reaches(Phase::Comparing, "", false).await;
+        late.query_drop("INSERT INTO shop.keyless VALUES (-1); UNLOCK TABLES").await.unwrap();
         self.reaches(Phase::Done, "", false).await;
         let (wanted, cluster) = (checksums(&mut self.source.connect().await, TABLES).await, &self.cluster);
         for member in 0..cluster.addresses.len() {

@@ -124,7 +124,7 @@ impl Cluster {
             format!("ssl://{address}:4567;socket.ssl=YES;{}", files.replace("RUN", run.to_str().unwrap()))
         };
         format!(
-            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcs.vote_policy=1;gcache.size=16M;\
+            "bind_address = {address}\nevent_scheduler = ON\nwsrep_provider_options = \"pc.recovery=no;gcache.size=16M;\
              ist.recv_addr={address}:4568;gmcast.listen_addr={listen}\"\n{}",
             self.config
         )
@@ -176,7 +176,7 @@ impl Cluster {
         (0..self.shape.members)
             .filter_map(|member| self.manager(member))
             .for_each(|manager| signal(manager, Signal::KILL));
-        for process in &mut self.processes {
+        for process in self.processes.iter_mut().filter(|process| process.id().is_some()) {
             process.child().wait().unwrap();
             process.kill();
         }
@@ -305,7 +305,8 @@ impl Cluster {
     }
 
     pub(super) fn expulsions(&self) -> usize {
-        (0..self.shape.members).map(|member| self.log(member).matches("Inconsistency detected").count()).sum()
+        let logs: String = (0..self.shape.members).map(|member| self.log(member)).collect();
+        logs.matches("Inconsistency detected").count() + logs.matches("is inconsistent with group").count()
     }
 
     /// Connects with all privileges.

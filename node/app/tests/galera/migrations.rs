@@ -1,8 +1,10 @@
 //! Generated migrations, with random settings of the session, on random members. The members are each other's oracle,
 //! and that of the restores.
 
+use std::time::Duration;
+
 use mysql_async::prelude::Queryable;
-use quartet_test_support::{PATIENCE, within};
+use quartet_test_support::{PATIENCE, until_true, within};
 
 use super::OLD;
 use super::to_a_time::{Life, state};
@@ -77,7 +79,7 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
     let wide = (0..40).map(|column| format!("c{column} VARCHAR(60)")).collect::<Vec<_>>().join(", ");
     // The first of these fails only on the writer, and the last succeeds only there.
     let mut known = [(0, 0), (1, 1), (3, 2), (1, 3), (1, 15), (1, 16)].into_iter();
-    for round in 1..=3 {
+    for round in 1..=3_u64 {
         let load = life.load().await;
         for step in 0..10 {
             let (member, settings, migration) = if let Some((setting, migration)) = known.next() {
@@ -89,9 +91,17 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
             let (settings, migration) =
                 (settings.join(", "), migration.replace('#', &life.random.u8(..2).to_string()));
             let mut connection = life.connect(member).await;
-            let result =
-                connection.query_drop(format!("SET {settings}; {}", migration.replace("WIDE", &wide))).await;
+            let id = 200_000 + round * 10 + step;
+            let statements = format!("SET {settings}; {}; {}", migration.replace("WIDE", &wide), insert(id));
+            let running = tokio::spawn(async move { connection.query_drop(statements).await });
+            if step == 9 {
+                tokio::time::sleep(Duration::from_millis(life.random.u64(..100))).await;
+                life.cluster.kill(member);
+                life.cluster.start(member);
+            }
+            let result = running.await.unwrap();
             println!("member {member}: SET {settings}; {migration}: {result:?}");
+            confirmed.extend(result.is_ok().then_some(id));
             confirmed.extend(write_everywhere(&life, round * 10 + step).await);
         }
         let journal = load.stop().await;
@@ -115,6 +125,78 @@ async fn members_stay_equal_and_all_times_are_restored_whatever_a_session_sets()
     Box::pin(life.restore_all()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_that_only_its_member_can_apply_is_never_confirmed() {
+    const DDL: &str =
+        "SET @n = 7; ALTER TABLE items ADD added INT DEFAULT (@n) CHECK (added IS NOT NULL) AFTER id";
+    const WRITE: &str = "INSERT INTO items (id, added, amount) VALUES (2, 8, 2)";
+    let mut life = Box::pin(Life::begin(3)).await;
+    life.connect(2).await.query_drop("INSERT INTO items VALUES (1, 1)").await.unwrap();
+    life.connect(2).await.query_drop("CREATE TABLE slow (id SERIAL)").await.unwrap();
+    let wanted = state(&life.cluster, 0).await;
+    for crashes in [true, false] {
+        // The others stay Synced, but apply nothing.
+        let (mut client, mut locks) = (life.connect(2).await, Vec::new());
+        for member in 0..2 {
+            life.cluster.rows(member, "SELECT id FROM shop.slow").await;
+            locks.push(life.cluster.connect_as_manager(member).await);
+            locks[member].query_drop("FLUSH TABLES shop.slow WITH READ LOCK").await.unwrap();
+        }
+        client.query_drop("INSERT INTO slow VALUES (); DELETE FROM slow").await.unwrap();
+        let (mut writer, mut observer) = (life.connect(2).await, life.connect(2).await);
+        let altering = tokio::spawn(async move { client.query_drop(DDL).await });
+        until_true("the column exists", async || {
+            observer.query_drop("SELECT added FROM items").await.is_ok()
+        })
+        .await;
+        let writing = tokio::spawn(async move { writer.query_drop(WRITE).await });
+        let waiting = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT%' AND TIME > 0";
+        until_true("the write waits", async || observer.query_first(waiting).await.unwrap() == Some(1)).await;
+        if crashes {
+            life.cluster.kill(2);
+            life.cluster.start(2);
+        }
+        for lock in locks {
+            lock.disconnect().await.unwrap();
+        }
+        altering.await.unwrap().unwrap_err();
+        writing.await.unwrap().unwrap_err();
+        let is_back = async || {
+            life.cluster
+                .connect(2, "app", OLD.password)
+                .await
+                .ok()?
+                .query_drop("SELECT id FROM items")
+                .await
+                .ok()
+        };
+        within(5 * PATIENCE, is_back).await.unwrap();
+        life.synced().await;
+        for member in 0..3 {
+            assert_eq!(state(&life.cluster, member).await, wanted, "member {member}");
+        }
+    }
+    assert!((0..2).all(|member| !life.cluster.log(member).contains("Inconsistency detected")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_waits_for_a_paused_majority_while_writes_continue() {
+    let life = Box::pin(Life::begin(2)).await;
+    let (mut client, mut paused) = (life.connect(0).await, life.cluster.connect_as_manager(1).await);
+    paused.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+    client.query_drop("SET STATEMENT max_statement_time = 0.2 FOR DROP TABLE keyless").await.unwrap_err();
+    let altering = tokio::spawn(async move { client.query_drop("ALTER TABLE keyless ADD added INT").await });
+    life.connect(0).await.query_drop("DO SLEEP(1); INSERT INTO keyless VALUES (1, '')").await.unwrap();
+    assert!(!altering.is_finished());
+    paused.disconnect().await.unwrap();
+    altering.await.unwrap().unwrap();
+    assert_eq!(state(&life.cluster, 0).await, state(&life.cluster, 1).await);
+}
+
+fn insert(id: u64) -> String {
+    format!("REPLACE INTO big (id, phone, mail) VALUES ({id}, 'phone', 'mail')")
+}
+
 /// Returns the IDs of the new rows. After the first write of each member, all earlier votes are decided. After the
 /// second one, an expelled member is back.
 async fn write_everywhere(life: &Life, step: u64) -> Vec<u64> {
@@ -123,10 +205,7 @@ async fn write_everywhere(life: &Life, step: u64) -> Vec<u64> {
         let write = async || {
             life.cluster.recover().await;
             let mut connection = life.cluster.connect(member, "app", OLD.password).await.ok()?;
-            connection
-                .query_drop(format!("REPLACE INTO big (id, phone, mail) VALUES ({id}, 'phone', 'mail')"))
-                .await
-                .ok()
+            connection.query_drop(insert(*id)).await.ok()
         };
         within(5 * PATIENCE, write).await.expect("the member accepts no write");
     }

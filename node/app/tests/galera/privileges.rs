@@ -14,7 +14,7 @@ const SPEC: Spec = Spec {
         CREATE SEQUENCE s NOCACHE; CREATE SEQUENCE other.s NOCACHE; \
         CREATE FUNCTION f() RETURNS INT RETURN 1; CREATE FUNCTION other.f() RETURNS INT RETURN 1; \
         CREATE ROLE boss, builder; GRANT ALL ON *.* TO boss; GRANT ALL ON other.* TO builder; GRANT builder TO app",
-    users: &["app", "reader", "writer"],
+    users: &["app", "reader", "writer", "quartet-console"],
     ..OLD
 };
 /// `#` is a new number, `DB` a database, and `WHO` an account.
@@ -78,33 +78,6 @@ async fn what_a_member_refuses_has_no_effect_on_any_member() {
 
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_are_kept_that_depend_on_ddl_which_works_only_in_its_session() {
-    let mut cluster = Cluster::new(Shape { members: 3, sst: "mariabackup", tls: Mode::Off }, &SPEC).await;
-    cluster.start_all().await;
-    let mut client = connect(&cluster, 2, "app").await;
-    let migration = "INSERT INTO t VALUES (1, 1); SET @n = 7; \
-        ALTER TABLE t ADD added INT DEFAULT (@n) CHECK (added IS NOT NULL)";
-    client.query_drop(migration).await.unwrap();
-    let is_confirmed = client.query_drop("INSERT INTO t VALUES (2, 2, 8)").await.is_ok();
-    for member in 0..3 {
-        let read = async || {
-            cluster.recover().await;
-            cluster
-                .connect(member, "app", SPEC.password)
-                .await
-                .ok()?
-                .query::<u8, _>("SELECT added FROM t ORDER BY id")
-                .await
-                .ok()
-        };
-        let rows = quartet_test_support::within(5 * quartet_test_support::PATIENCE, read).await.unwrap();
-        assert!(rows == [7, 8] || !is_confirmed && rows == [7], "{rows:?}");
-    }
-    assert_eq!(cluster.expulsions(), 2);
-}
-
-#[cfg(feature = "long")]
-#[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_the_library_serves_says_so_and_lets_no_consumer_in() {
     let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &SPEC).await;
     cluster.config = Privileges::REPLICATION_CONFIG;
@@ -129,6 +102,10 @@ async fn access_levels(cluster: &Cluster) {
     cluster.limit_users(&[("reader", false, false), ("writer", true, false)]).await;
     for session in &mut earlier {
         until_true("the session ends", async || session.ping().await.is_err()).await;
+    }
+    for (user, is_allowed) in [("quartet-console", true), ("app", false)] {
+        let sizes = "SELECT file_size FROM information_schema.innodb_sys_tablespaces";
+        assert_eq!(connect(cluster, 1, user).await.query_drop(sizes).await.is_ok(), is_allowed, "{user}");
     }
     // Each statement with the number of users who may run it.
     for (statement, allowed) in [

@@ -125,6 +125,15 @@ async fn a_member_keeps_its_dump_and_its_values_of_sequences_and_misses_no_faile
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_time_is_offered_after_rows_that_a_slow_member_cannot_apply() {
+    Box::pin(back_up_an_odd_member(false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_time_is_offered_after_rows_that_an_absent_member_cannot_apply() {
+    Box::pin(back_up_an_odd_member(true)).await;
+}
+
+async fn back_up_an_odd_member(is_absent: bool) {
     let mut life = Box::pin(Life::begin(3)).await;
     let (mut writer, mut odd) =
         (life.cluster.connect_as_manager(0).await, life.cluster.connect_as_manager(1).await);
@@ -136,9 +145,12 @@ async fn no_time_is_offered_after_rows_that_a_slow_member_cannot_apply() {
     life.record(0).await;
     // The member stays Synced, but applies nothing for the time of several restore points.
     odd.query_drop("SET wsrep_on = ON; FLUSH TABLES other.odd WITH READ LOCK").await.unwrap();
+    if is_absent {
+        life.cluster.kill(1);
+    }
     writer.query_drop("UPDATE other.odd SET id = 2; DO SLEEP(4)").await.unwrap();
     assert_eq!(life.cluster.expulsions(), 0);
-    odd.disconnect().await.unwrap();
+    drop(odd);
     until("a backup is asked for", async || life.archive().await?.needs_backup_after).await;
     let offered = life.archive().await.unwrap().until;
     let restored = Box::pin(life.restore_until(offered)).await;

@@ -271,7 +271,9 @@ impl Life {
         for _ in 0..2 {
             let later = async || {
                 manager.query_drop(format!("INSERT INTO other.t{number} () VALUES ()")).await.ok()?;
-                if self.backs_up_after_gaps && self.archive().await?.needs_backup_after.is_some() {
+                let Archive { problem, needs_backup_after, .. } = self.archive().await?;
+                let is_copied = problem.is_some_and(|it| it.contains("has got a full copy"));
+                if (self.backs_up_after_gaps || is_copied) && needs_backup_after.is_some() {
                     bucket::back_up(&self.cluster.admin(member), &self.target).await.ok()?;
                     until("the backup is found", async || {
                         self.archive().await.filter(|it| it.needs_backup_after.is_none())

@@ -26,6 +26,7 @@ use crate::server::installed::{Version, VersionError};
 use crate::server::status::Status;
 use crate::server::{CONFIG, Children};
 use crate::unreplicated::Unreplicated;
+use crate::unreplicated::origin::Origin;
 use crate::unreplicated::sequences::Reservation;
 use archive::{Archiver, Point, Store};
 use program::Program;
@@ -53,6 +54,8 @@ struct Details {
     position: Option<Position>,
     /// The restore point at which the archive continues the backup.
     point: Option<Point>,
+    /// None in a backup of an earlier release.
+    origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sequences: Vec<Reservation>,
 }
@@ -70,6 +73,7 @@ impl Source for Databases {
             .await
             .map_err(|_| Error::new("the member is shutting down"))?;
         let _logs = OptionFuture::from(self.archiver.as_ref().map(|archiver| archiver.backup.lock())).await;
+        let origin = Some(self.members.origin().map_err(|error| failed(&error))?);
         let mut program = Program::spawn(&self.children, &mut self.command())?;
         let output = program.child.stdout.take().ok_or_else(|| Error::new("mariadb-backup has no output"))?;
         let (to, from) = tokio::io::duplex(pump::CHUNK_BYTES);
@@ -89,7 +93,7 @@ impl Source for Databases {
                 completed.inspect_err(|error| tracing::warn!(%error, "the backup has no restore point")).ok();
         }
         let sequences = self.members.all_reservations().await;
-        Ok(json!(Details { version, position, point, sequences }))
+        Ok(json!(Details { version, position, point, origin, sequences }))
     }
 
     async fn choose(&self, backup: &Reader, wanted: &Restore) -> Result<Option<String>, Error> {

@@ -34,7 +34,7 @@ pub(crate) async fn restore(
 ) -> Position {
     let attempt = |backup: Reader, chosen: Chosen| async move {
         let version = Version::installed(children).await.map_err(|error| failed(&error))?;
-        let Details { version, position, point, sequences } = details(backup.manifest(), version)?;
+        let Details { version, position, point, sequences, .. } = details(backup.manifest(), version)?;
         let mut reserved = Reservations::default();
         reserved.add(sequences);
         tracing::info!(name = backup.manifest().summary.name, ?position, "restoring a backup");

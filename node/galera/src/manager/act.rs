@@ -124,7 +124,7 @@ impl Manager {
                 let names = if only_named_donors { names.trim_end_matches(',') } else { &names };
                 more.push(format!("--wsrep-sst-donor={names}"));
                 if let Some(client) = &client {
-                    more.extend(votes::before_join(client, join).await);
+                    more.extend(votes::before_join(client, &volume, join).await);
                 }
             }
             Event::ServerStarted(step::start(&volume, &children, &options, &inputs, start, more).await)

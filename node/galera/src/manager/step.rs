@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
-use crate::unreplicated::{events, gap};
+use crate::unreplicated::{events, gap, majority};
 use crate::volume::{Identity, Volume, VolumeError};
 use crate::{backup, import, streams, tls};
 
@@ -164,6 +164,7 @@ pub(super) async fn start(
         };
         let span = logs::before_start(prepared.data(), continued).map_err(unwritten(&prepared))?;
         prepare(&prepared, &wanted, sst)?;
+        prepared.remove_data(majority::UNCONFIRMED)?;
         logs::keep(prepared.data(), span).map_err(unwritten(&prepared))?;
         // It describes the records that have just been replaced.
         prepared.forget_expelled()

@@ -88,8 +88,6 @@ impl Config<'_> {
         let provider = [
             // A Primary component is bootstrapped only with the operator's permission, never from a saved view.
             "pc.recovery=no".to_owned(),
-            // One success wins a vote: a client may have seen it.
-            "gcs.vote_policy=1".to_owned(),
             format!("pc.wait_prim_timeout={WAIT_FOR_PRIMARY}"),
             format!("evs.join_retrans_period={ROUND}"),
             format!("evs.inactive_check_period={ROUND}"),
@@ -268,13 +266,8 @@ mod tests {
             assert!(text.contains(line), "{line} in {text}");
         }
         let options = text.lines().find(|line| line.starts_with("wsrep_provider_options")).unwrap();
-        for option in [
-            "pc.recovery=no",
-            "gcs.vote_policy=1",
-            "gcache.size=134217728",
-            "gcache.recover=yes",
-            "tcp://0.0.0.0:4567",
-        ] {
+        for option in ["pc.recovery=no", "gcache.size=134217728", "gcache.recover=yes", "tcp://0.0.0.0:4567"]
+        {
             assert!(options.contains(option), "{option} in {options}");
         }
     }

@@ -1,10 +1,11 @@
-// The server's `wsrep_provider`: it passes all calls on to Galera, and corrects four faults of MariaDB 10.11 to 11.8.
+// The server's `wsrep_provider`: it passes all calls on to Galera, and corrects five faults of MariaDB 10.11 to 11.8.
 //
 // 1. MariaDB sends DDL to the other members before it has checked all privileges, and they run it without any checks.
 //    Here the statement carries its session's privileges, so all members refuse what its own member refuses.
 // 2. `RENAME TABLE` of a temporary table is replicated, and renames a real table of that name on the other members.
 // 3. With `wsrep_gtid_mode`, each member counts GTIDs by itself, and the counters drift. Here a GTID is Galera's position.
 // 4. A replica passes on statements on accounts that its filter leaves out. An import must not bring the source's accounts.
+// 5. MariaDB confirms DDL that the others may still vote down. Here its answer and later writes wait for a majority.
 //
 // If the server lacks a symbol or has another layout, the probe at the end fails, and the manager uses plain Galera.
 
@@ -25,8 +26,15 @@ typedef struct {
     int (*init)(void *, const InitArguments *);
     void *before[9];
     int (*commit_order_enter)(void *, const void *, const Position *);
-    void *between[10];
+    int (*commit_order_leave)(void *, const void *, const Position *, const Buffer *);
+    void *after_leave[5];
+    int (*append_data)(void *, void *, const Buffer *, size_t, int, bool);
+    void *after_append[3];
     int (*to_execute_start)(void *, uint64_t, const Key *, size_t, const Buffer *, size_t, uint32_t, Position *);
+    int (*to_execute_end)(void *, uint64_t, const Buffer *);
+    void *after_end[8];
+    int64_t (*pause)(void *);
+    int (*resume)(void *);
 } Provider;
 
 // What the server exports: see sql_class.h, privilege.h and wsrep_mysqld.h in its source.
@@ -59,19 +67,33 @@ int encode_query(Session *, const char *, unsigned, const void **, size_t *) __a
 void my_message(unsigned, const char *, unsigned long);
 uint32_t my_checksum(uint32_t, const void *, size_t);
 void my_free(const void *);
+int thd_kill_level(Session *);
+bool wsrep_thd_is_local(Session *), wsrep_thd_is_aborting(Session *);
+void wsrep_thd_LOCK(Session *), wsrep_thd_UNLOCK(Session *);
+void log_error(const char *, ...) __asm__("_Z15sql_print_errorPKcz");
+extern const char *mysqld_unix_port;
 extern bool wsrep_gtid_mode;
 extern struct { uint32_t domain, server; uint64_t unused[9], seqno, committed; } wsrep_gtid_server;
 
 // The C library.
 
 #define RTLD_NEXT ((void *)-1)
-enum { RTLD_DL_SYMENT = 1, EINVAL = 22 };
+enum { RTLD_DL_SYMENT = 1, EINVAL = 22, AF_UNIX = 1, SOCK_STREAM = 1, POLLIN = 1, SIGKILL = 9 };
+enum { O_WRONLY = 1, O_CREAT = 0100, O_CLOEXEC = 02000000 };
+typedef struct { uint16_t family; char path[108]; } Address;
+typedef struct { int file; short wanted, found; } Poll;
+typedef struct { uint64_t unused[8]; } Mutex;
 typedef struct { uint64_t unused[2], size; } Symbol;
-int access(const char *, int);
+int access(const char *, int), open(const char *, int, ...), fsync(int), close(int), unlink(const char *);
+int socket(int, int, int), connect(int, const Address *, unsigned), poll(Poll *, size_t, int), usleep(unsigned);
+long read(int, void *, size_t), write(int, const void *, size_t), pwrite(int, const void *, size_t, long);
+int pthread_mutex_lock(Mutex *), pthread_mutex_unlock(Mutex *);
+int snprintf(char *, size_t, const char *, ...);
 void *dlsym(void *, const char *);
 int dladdr1(const void *, void *, const Symbol **, int);
 char *getenv(const char *);
 void _exit(int);
+int raise(int);
 int memcmp(const void *, const void *, size_t);
 void *memcpy(void *, const void *, size_t);
 void *memmem(const void *, size_t, const void *, size_t);
@@ -93,6 +115,111 @@ static Apply *server_apply;
 // All privileges that this version of the server has.
 static uint64_t known_privileges;
 
+// The wait for a majority. unreplicated/majority.rs is the other half.
+
+enum { SLOTS = 4096 };
+static const char UNCONFIRMED[] = "quartet-unconfirmed";
+static int records;
+// The seqno of the last statement of another member, and that of this member's running statement.
+static _Atomic int64_t applying, running;
+// How many of this member's statements have begun, and how many are decided. The mutex keeps UNCONFIRMED in step.
+static _Atomic uint64_t begun, decided;
+static Mutex counters;
+
+// After an ordinary exit during other DDL, the manager would consider the data unusable.
+static void stop_server(const char *why) {
+    log_error("Quartet: %s. The server stops.", why);
+    raise(SIGKILL);
+}
+
+// A slot has a statement's seqno, negated if it has failed. One further slot is 1 while this member is paused.
+static void record(int64_t slot, int64_t value) {
+    if (pwrite(records, &value, sizeof value, slot * sizeof value) != sizeof value) stop_server("cannot record the result of DDL");
+}
+
+// Writes the whole file, so that it needs no space later.
+static bool open_records(void) {
+    static int64_t empty[SLOTS + 1];
+    char path[sizeof(Address) + 8];
+    snprintf(path, sizeof path, "%s.applied", mysqld_unix_port);
+    records = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    return write(records, empty, sizeof empty) == sizeof empty;
+}
+
+static int commit_order_leave(void *provider, const void *handle, const Position *position, const Buffer *error) {
+    int64_t seqno = position ? position->seqno : 0;
+    if (seqno > 0 && seqno == applying) record(seqno % SLOTS, error && error->bytes ? -seqno : seqno);
+    return galera.commit_order_leave(provider, handle, position, error);
+}
+
+static int64_t pause_applying(void *provider) {
+    int64_t seqno = galera.pause(provider);
+    record(SLOTS, seqno >= 0);
+    return seqno;
+}
+
+static int resume_applying(void *provider) {
+    record(SLOTS, 0);
+    return galera.resume(provider);
+}
+
+// Waits for the manager's answer. With seqno 0 nothing has happened yet, so `KILL` can end the wait.
+static bool has_majority(int64_t seqno) {
+    Address address = {.family = AF_UNIX};
+    snprintf(address.path, sizeof address.path, "%s.ask", mysqld_unix_port);
+    Poll manager = {.file = socket(AF_UNIX, SOCK_STREAM | O_CLOEXEC, 0), .wanted = POLLIN};
+    bool is_asked = !connect(manager.file, &address, sizeof address) && write(manager.file, &seqno, sizeof seqno) == sizeof seqno;
+    while (is_asked && poll(&manager, 1, 100) <= 0) is_asked = seqno || !thd_kill_level(_current_thd());
+    char answer;
+    bool is_confirmed = is_asked && read(manager.file, &answer, 1) == 1;
+    close(manager.file);
+    return is_confirmed;
+}
+
+static void begin_statement(int64_t seqno) {
+    running = seqno;
+    pthread_mutex_lock(&counters);
+    begun = begun + 1;
+    // An error is ignored: `DROP TABLE` must work on a full volume.
+    int marker = open(UNCONFIRMED, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    pthread_mutex_unlock(&counters);
+    fsync(marker);
+    close(marker);
+}
+
+// Waits outside of Galera's commit order, because a member cannot vote inside it. After an error, Galera itself waits
+// for the vote.
+static int to_execute_end(void *provider, uint64_t connection, const Buffer *error) {
+    int64_t seqno = running;
+    uint64_t number = begun;
+    running = 0;
+    int status = galera.to_execute_end(provider, connection, error);
+    if (!seqno) return status;
+    if (!(error && error->bytes) && !has_majority(seqno))
+        stop_server("most members have not applied a DDL statement, so this one needs a full copy");
+    while (decided + 1 < number) usleep(1000);
+    pthread_mutex_lock(&counters);
+    decided = number;
+    if (number == begun) unlink(UNCONFIRMED);
+    pthread_mutex_unlock(&counters);
+    return status;
+}
+
+// Rows must not reach members that may have other columns. An aborted transaction sends nothing, and must free its locks.
+static int append_data(void *provider, void *handle, const Buffer *data, size_t count, int type, bool copy) {
+    for (uint64_t earlier = begun, delay_us = 500; decided < earlier; delay_us += delay_us < 20000 ? 500 : 0) {
+        Session *session = _current_thd();
+        wsrep_thd_LOCK(session);
+        bool must_wait = wsrep_thd_is_local(session) && !wsrep_thd_is_aborting(session);
+        wsrep_thd_UNLOCK(session);
+        if (!must_wait) break;
+        usleep(delay_us);
+    }
+    return galera.append_data(provider, handle, data, count, type, copy);
+}
+
+// Privileges, GTIDs and temporary tables.
+
 static SecurityContext *context_of(Session *session) {
     size_t length;
     return (SecurityContext *)(thd_priv_user(session, &length) - offsetof(SecurityContext, account));
@@ -112,7 +239,10 @@ static int commit_order_enter(void *provider, const void *handle, const Position
 }
 
 static int apply(void *applier, const void *handle, uint32_t flags, const Buffer *data, const Position *position, bool *stop) {
-    if (flags & FLAG_ISOLATION) prepare_gtid(position);
+    if (flags & FLAG_ISOLATION) {
+        prepare_gtid(position);
+        applying = position->seqno;
+    }
     if (!(flags & FLAG_ISOLATION) || data->length < sizeof(Sender) || memcmp(data->bytes, &HEADER, sizeof HEADER))
         return server_apply(applier, handle, flags, data, position, stop);
     // Static, because other threads read a session's host without a lock. Only one such statement runs at a time.
@@ -208,7 +338,7 @@ static int to_execute_start(void *provider, uint64_t connection, const Key *keys
     int command = thd_sql_command(session);
     if (command == CREATE_OR_ALTER_VIEW && memmem(statement->bytes, statement->length, "\0ALTER ", 7)) set_definer(session);
     Renamed renamed = command == RENAME_TABLE ? renamed_tables(session, keys, key_count) : REAL;
-    if (renamed == REFUSED || count != 1) return CONN_FAIL;
+    if (renamed == REFUSED || count != 1 || !has_majority(0)) return CONN_FAIL;
 
     Sender sender;
     describe(context, &sender);
@@ -222,6 +352,7 @@ static int to_execute_start(void *provider, uint64_t connection, const Key *keys
     if (is_local) my_free(parts[1].bytes);
     if (status != OK) return status;
     prepare_gtid(position);
+    begin_statement(position->seqno);
     // The statement is parsed already. Its text goes into the binary log.
     if (renamed == TEMPORARY) *thd_query_string(session) = (Buffer){NO_EFFECT, sizeof NO_EFFECT - 1};
     return OK;
@@ -251,11 +382,16 @@ static bool is_layout_known(void) {
 
 int wsrep_loader(Provider *provider) {
     int (*load_galera)(Provider *) = dlsym(RTLD_NEXT, "wsrep_loader");
-    if (!load_galera || load_galera(provider) || !is_layout_known()) return EINVAL;
+    if (!load_galera || load_galera(provider) || !is_layout_known() || !open_records()) return EINVAL;
     galera = *provider;
     provider->init = init;
     provider->commit_order_enter = commit_order_enter;
     provider->to_execute_start = to_execute_start;
+    provider->to_execute_end = to_execute_end;
+    provider->commit_order_leave = commit_order_leave;
+    provider->append_data = append_data;
+    provider->pause = pause_applying;
+    provider->resume = resume_applying;
     return OK;
 }
 

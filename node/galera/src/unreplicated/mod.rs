@@ -2,16 +2,20 @@
 
 pub(crate) mod events;
 pub(crate) mod gap;
+pub(crate) mod majority;
+pub(crate) mod origin;
 pub(crate) mod sequences;
 pub(crate) mod votes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use quartet_client::galera::MemberState;
+use quartet_serve::body::{self, Body};
 use quartet_serve::{Refusal, token};
+use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -46,7 +50,11 @@ impl Unreplicated {
     pub(crate) fn router(&self) -> Router {
         let (sql, own) = (self.sql.clone(), self.clone());
         let (volume, for_gap) = (Arc::clone(&self.volume), Arc::clone(&self.volume));
+        let (for_ddl, for_point) = (self.clone(), self.clone());
+        let applied = |body: Body| async move { answer(for_ddl.await_applied(body::read(body)?).await) };
         let routes = Router::new()
+            .route(majority::PATH, post(applied))
+            .route(origin::PATH, get(|| async move { answer(for_point.own_point().await) }))
             .route(gap::PATH, get(|| async move { answer(gap::required(&for_gap)) }))
             .route(events::PATH, get(|| async move { answer(events::read(&sql).await) }))
             .route(sequences::PATH, get(|| async move { answer(own.own_reservations().await) }))
@@ -55,8 +63,9 @@ impl Unreplicated {
     }
 
     /// Never ends.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, library: UnixListener) {
         tokio::join!(
+            self.answer_library(library),
             self.keep_events(),
             self.keep_sequences(),
             self.keep_voting(),
@@ -131,8 +140,8 @@ impl Unreplicated {
     }
 }
 
-fn answer<T>(read: Result<T, impl std::error::Error>) -> Result<Json<T>, Refusal> {
-    read.map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&error)))
+fn answer<T>(read: Result<T, impl Into<Failure>>) -> Result<Json<T>, Refusal> {
+    read.map(Json).map_err(|error| Refusal::unavailable("unreadable", chain(&*error.into())))
 }
 
 /// Logs an error once, however often it repeats.

@@ -1,12 +1,13 @@
-//! Galera's votes on statements that fail. If one member has succeeded, those that have failed leave and get a full copy.
+//! Galera's votes on statements that fail. Members whose result differs from that of the majority get a full copy.
 //!
-//! If a statement fails on all members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
+//! If a statement fails on most members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
 //! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too.
 
 use std::time::Duration;
 
 use quartet_client::galera::Position;
 
+use super::majority::UNCONFIRMED;
 use super::{READ_TIMEOUT, Unreplicated};
 use crate::decide::Join;
 use crate::peers::requests::{Failure, PeerClient};
@@ -80,8 +81,13 @@ pub(super) fn last_skipped(volume: &Volume) -> Result<Option<Position>, VolumeEr
     volume.read(FILE)
 }
 
-/// Asks for a full copy if an IST would skip a statement. Returns a further argument for the server.
-pub(crate) async fn before_join(client: &PeerClient, join: &mut Join) -> Option<String> {
+/// Asks for a full copy if an IST would skip a statement, or keep one that the others have refused. Returns a further
+/// argument for the server.
+pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut Join) -> Option<String> {
+    if volume.data().join(UNCONFIRMED).try_exists().unwrap_or(true) {
+        tracing::warn!("the others have not confirmed this member's last DDL; requesting a full copy");
+        join.from = None;
+    }
     let answers = client.get_from_all::<Option<Position>>(PATH, JOIN_TIMEOUT).await;
     let is_missed = |skipped: &&Position| {
         join.from.is_some_and(|own| own.cluster == skipped.cluster && own.seqno < skipped.seqno)

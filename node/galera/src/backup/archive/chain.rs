@@ -1,4 +1,5 @@
-//! The writer follows the pieces from the newest backup on, and asks for a backup if there is a gap.
+//! The writer follows the pieces from the newest backup on, and asks for a backup if there is a gap. It offers only
+//! the points that the backup's [`Origin`] has applied.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use super::FOLLOWER_INTERVALS;
 use super::scan::Piece;
 use super::store::{Store, whole_second};
 use crate::backup::Details;
+use crate::unreplicated::origin::Origin;
 
 /// Other members have this many intervals to close a gap.
 const GRACE_INTERVALS: u32 = 4 * FOLLOWER_INTERVALS;
@@ -38,9 +40,19 @@ struct Base {
     found: Instant,
     /// The last point that follows the backup without a gap. None if the backup has no point.
     reached: Option<Timestamp>,
+    origin: Option<Origin>,
+    /// The origin has applied all points up to this time.
+    applied: Option<Timestamp>,
     /// When a gap was noticed.
     gap: Option<(Instant, Timestamp)>,
     is_reported: bool,
+}
+
+impl Base {
+    /// The last time that is known to restore.
+    fn proven(&self) -> Option<Timestamp> {
+        if self.origin.is_some() { self.reached.min(self.applied) } else { self.reached }
+    }
 }
 
 impl Chain {
@@ -57,6 +69,16 @@ impl Chain {
         self.head = Some(piece);
     }
 
+    pub(super) fn origin_to_ask(&self) -> Option<Origin> {
+        self.base.as_ref().filter(|base| base.proven() < base.reached)?.origin
+    }
+
+    pub(super) fn prove(&mut self, applied: Option<Timestamp>) {
+        if let Some(base) = &mut self.base {
+            base.applied = base.applied.max(applied);
+        }
+    }
+
     pub(super) async fn report(&mut self, cluster: &Folder) -> Result<Archive, Error> {
         let pause = if self.has_no_gap() { CHECK_INTERVAL } else { self.interval };
         if self.checked.is_none_or(|checked| checked.elapsed() >= pause) {
@@ -65,7 +87,7 @@ impl Chain {
         }
         let has_no_gap = self.has_no_gap();
         let Some(base) = &mut self.base else { return Ok(Archive::default()) };
-        let until = base.reached.map(|reached| whole_second(reached.max(base.completed)));
+        let until = base.proven().map(|proven| whole_second(proven.max(base.completed)));
         if has_no_gap {
             (base.gap, base.is_reported) = (None, false);
             self.requests = if base.found.elapsed() > BACKOFF_RESET_AFTER { 0 } else { self.requests };
@@ -77,6 +99,12 @@ impl Chain {
             (base.is_reported, self.requests) = (true, self.requests + 1);
         }
         let problem = (since.elapsed() >= grace).then(|| {
+            if base.proven() < base.reached {
+                return format!(
+                    "the member that made {} is away or has got a full copy; later times need a new backup",
+                    base.name
+                );
+            }
             let after = until.unwrap_or(whole_second(base.completed));
             format!("transactions after {after} are missing in the archive; later times need a new backup")
         });
@@ -84,7 +112,7 @@ impl Chain {
     }
 
     fn has_no_gap(&self) -> bool {
-        self.base.as_ref().is_some_and(|base| base.reached >= self.head.as_ref().map(|head| head.to.at))
+        self.base.as_ref().is_some_and(|base| base.proven() >= self.head.as_ref().map(|head| head.to.at))
     }
 
     async fn read_bucket(&mut self, cluster: &Folder) -> Result<(), Error> {
@@ -95,13 +123,15 @@ impl Chain {
             match Reader::open(cluster.clone(), &name).await {
                 Err(error @ Error::Failed(_)) => return Err(error),
                 Ok(backup) if backup.damage().is_none() => {
-                    let Details { version, point, .. } = backup.manifest().details()?;
+                    let Details { version, point, origin, .. } = backup.manifest().details()?;
                     self.base = Some(Base {
                         name,
                         series: version,
                         completed: backup.manifest().summary.completed_at,
                         found: Instant::now(),
                         reached: point.map(|point| point.at),
+                        origin,
+                        applied: None,
                         gap: None,
                         is_reported: false,
                     });

@@ -25,7 +25,7 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::time::sleep;
 
 pub(super) use point::Point;
-pub(crate) use point::make_gap;
+pub(crate) use point::{READ_POINT, make_gap};
 pub(super) use replay::Replay;
 pub(super) use scan::LogPosition;
 pub(super) use store::Store;
@@ -289,6 +289,9 @@ impl Archiver {
             chain.add(piece);
         }
         if is_writer {
+            if let Some(origin) = chain.origin_to_ask() {
+                chain.prove(self.members.applied_by(origin).await);
+            }
             let found = chain.report(cluster).await?;
             if let Some((report, _)) = &mut self.state().report {
                 *report = found;

@@ -15,7 +15,7 @@ use crate::peers::requests::Failure;
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 use crate::unreplicated::Unreplicated;
 
-pub(super) const READ: &str = "SELECT microseconds FROM quartet.points WHERE id = 1";
+pub(crate) const READ_POINT: &str = "SELECT microseconds FROM quartet.points WHERE id = 1";
 const CREATE: [&str; 3] = [
     "CREATE DATABASE IF NOT EXISTS quartet",
     "CREATE TABLE IF NOT EXISTS quartet.points (id TINYINT PRIMARY KEY, microseconds BIGINT NOT NULL) ENGINE=InnoDB",
@@ -54,7 +54,7 @@ pub(crate) async fn make_gap(sql: &Sql) -> Result<(), SqlError> {
 }
 
 async fn write_cut(connection: &mut Conn) -> Result<i64, Error> {
-    let old = match connection.query_first::<i64, _>(READ).await {
+    let old = match connection.query_first::<i64, _>(READ_POINT).await {
         Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => None,
         read => read?,
     };

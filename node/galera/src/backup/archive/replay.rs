@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::events::MAGIC;
-use super::point::{self, Point};
+use super::point::{Point, READ_POINT};
 use super::store::{Store, whole_second};
 use super::{PART, logs};
 use crate::backup::failed;
@@ -150,7 +150,7 @@ async fn apply_relay_log(connection: &mut Conn, end: Point) -> mysql_async::Resu
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    if connection.query_first(point::READ).await? != Some(end.cut) {
+    if connection.query_first(READ_POINT).await? != Some(end.cut) {
         return Ok(Some(
             "the server has skipped some; remove settings of replication from spec.config".into(),
         ));

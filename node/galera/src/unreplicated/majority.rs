@@ -1,0 +1,158 @@
+//! DDL counts only when most members have applied it, because Galera expels the minority.
+//!
+//! `provider.c` sends a seqno to a socket, and holds back the client's answer and later writes until it gets a byte.
+//! Before a statement it sends 0, which asks whether most members can apply it now.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quartet_client::galera::MemberState;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{READ_TIMEOUT, TICK, Unreplicated, Warning};
+use crate::server::config::SOCKET;
+use crate::server::status::Status;
+
+/// The library keeps this file in the data directory while the member has DDL that the others may have refused.
+pub(crate) const UNCONFIRMED: &str = "quartet-unconfirmed";
+pub(super) const PATH: &str = "/applied";
+/// See `record` in `provider.c`.
+const SLOTS: u64 = 4096;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// What has become of a statement on another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Applied {
+    Yes,
+    /// It has failed, and the vote is over.
+    No,
+    NotYet,
+    /// The member is receiving data, and has no vote.
+    Joining,
+}
+
+pub(crate) fn listen(run: &Path) -> io::Result<UnixListener> {
+    let path = run.join(format!("{SOCKET}.ask"));
+    fs::create_dir_all(run)?;
+    if path.try_exists()? {
+        fs::remove_file(&path)?;
+    }
+    UnixListener::bind(path)
+}
+
+impl Unreplicated {
+    pub(super) async fn answer_library(&self, listener: UnixListener) {
+        let mut answers = JoinSet::new();
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => drop(answers.spawn(self.clone().answer_session(stream))),
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+            while answers.try_join_next().is_some() {}
+        }
+    }
+
+    /// Answers another member. Waits a moment for the result.
+    pub(super) async fn await_applied(&self, seqno: u64) -> io::Result<Applied> {
+        let start = Instant::now();
+        loop {
+            match self.applied(seqno)? {
+                Applied::NotYet if start.elapsed() < TICK => sleep(POLL_INTERVAL).await,
+                applied => return Ok(applied),
+            }
+        }
+    }
+
+    async fn answer_session(self, mut stream: UnixStream) -> io::Result<()> {
+        let seqno = stream.read_u64_le().await?;
+        let is_confirmed = tokio::select! {
+            is_confirmed = self.has_majority(seqno) => is_confirmed,
+            _closed = stream.read_u8() => false,
+        };
+        if is_confirmed { stream.write_u8(1).await } else { Ok(()) }
+    }
+
+    async fn has_majority(&self, seqno: u64) -> bool {
+        let mut warning = Warning::default();
+        loop {
+            let status = self.published.borrow().status.clone();
+            let decided = match status {
+                Some(group) if group.is_primary() => self.ask_group(&group, seqno, &mut warning).await,
+                Some(_) if seqno > 0 => Some(false),
+                _ => None,
+            };
+            if let Some(decided) = decided {
+                return decided;
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn ask_group(&self, group: &Status, seqno: u64, warning: &mut Warning) -> Option<bool> {
+        // As tasks, the slower requests finish too, and their connections can be used again.
+        let ask = |address| {
+            let client = self.client.clone();
+            tokio::spawn(async move { client.post::<Applied>(address, PATH, &seqno, READ_TIMEOUT).await })
+        };
+        let mut requests: FuturesUnordered<_> =
+            group.members().filter(|address| *address != self.options.address).map(ask).collect();
+        let (size, mut answers) = (group.group_size()?, vec![Applied::Yes]);
+        loop {
+            if let Some(decided) = decide(&answers, size) {
+                return Some(decided);
+            }
+            match requests.next().await?.ok()? {
+                // A member of an earlier release ignores errors of DDL, so it never votes against it.
+                Ok(answer) => answers.push(answer.unwrap_or(Applied::Yes)),
+                Err(error) => _ = warning.is_ok("ask a member about DDL", Err(error)),
+            }
+        }
+    }
+
+    fn applied(&self, seqno: u64) -> io::Result<Applied> {
+        // The position is read first: the library records a failure before the position passes it.
+        let own = self.published.borrow().clone();
+        let Some(position) = own.status.as_ref().filter(|it| it.is_primary()).and_then(Status::position)
+        else {
+            return Ok(if own.member.state == MemberState::Joining {
+                Applied::Joining
+            } else {
+                Applied::NotYet
+            });
+        };
+        let (slot, mut bytes) = (if seqno == 0 { SLOTS } else { seqno % SLOTS }, [0; 8]);
+        let file = File::open(self.options.run_dir.join(format!("{SOCKET}.applied")));
+        match file.and_then(|file| file.read_exact_at(&mut bytes, 8 * slot)) {
+            // Plain Galera records nothing.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            read => read?,
+        }
+        let recorded = i64::from_le_bytes(bytes);
+        Ok(match (recorded.unsigned_abs() == seqno, recorded >= 0) {
+            (true, true) => Applied::Yes,
+            _ if seqno == 0 || position.seqno < seqno => Applied::NotYet,
+            (true, false) => Applied::No,
+            // The statement came with a full copy.
+            (false, _) => Applied::Yes,
+        })
+    }
+}
+
+/// Success wins a tie. So a majority is still enough after one of its members has crashed.
+fn decide(answers: &[Applied], size: usize) -> Option<bool> {
+    let count = |wanted| answers.iter().filter(|answer| **answer == wanted).count();
+    if 2 * count(Applied::Yes) > size || count(Applied::Yes) + count(Applied::Joining) == size {
+        return Some(true);
+    }
+    (2 * count(Applied::No) > size).then_some(false)
+}
