@@ -119,17 +119,8 @@ pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
     let mut clients = JoinSet::new();
     if let Some(base) = router.shard_base {
         let first = SocketAddr::new(router.postgres.ip(), base);
-        let mut ports = ShardPorts {
-            proxy: proxy.clone(),
-            first,
-            stops: late_stops.clone(),
-            drain,
-            runtime,
-            open: JoinSet::new(),
-        };
-        let shards = inputs.borrow().settings.shards;
-        ports.open(shards).await?;
-        clients.spawn(ports.follow(inputs));
+        let ports = shard_ports(proxy.clone(), first, inputs, late_stops.clone(), drain, runtime);
+        clients.spawn(ports.await?);
     }
     clients.spawn_on(proxy.serve(listen(router.postgres).await?, late_stops.clone(), drain), runtime);
     tracing::info!(postgres = %router.postgres, http = %router.http, votes, "serving");
@@ -177,7 +168,21 @@ fn progress_routes(mover: Arc<Mover>) -> axum::Router {
         )
 }
 
-/// The ports for direct access.
+/// Opens the ports for direct access. The result serves them.
+pub(crate) async fn shard_ports(
+    proxy: Arc<quartet_router::Router>,
+    first: SocketAddr,
+    inputs: watch::Receiver<Inputs>,
+    stops: watch::Receiver<u32>,
+    drain: Duration,
+    runtime: &'static Handle,
+) -> anyhow::Result<impl Future<Output = std::io::Result<()>>> {
+    let mut ports = ShardPorts { proxy, first, stops, drain, runtime, open: JoinSet::new() };
+    let shards = inputs.borrow().settings.shards;
+    ports.open(shards).await?;
+    Ok(ports.follow(inputs))
+}
+
 struct ShardPorts {
     proxy: Arc<quartet_router::Router>,
     first: SocketAddr,

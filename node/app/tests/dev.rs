@@ -8,9 +8,11 @@ use quartet_test_support::{Process, Signal, free_port, server_folder};
 async fn dev(folder: &Path, spec: &str) -> String {
     let spec = format!("{{replicasPerShard: 0, users: [{{name: app, database: app}}], {spec}}}");
     let manifest = format!("kind: ShardedDatabase\nmetadata: {{name: a}}\nspec: {spec}");
-    let mut dev = Process::dev_database(folder, free_port(), &manifest);
-    dev.command.env_remove("RUST_LOG");
+    let (mut dev, shard_port) = (Process::dev_database(folder, free_port(), &manifest), free_port());
+    dev.command.env_remove("RUST_LOG").arg(format!("--shard-base={shard_port}"));
     if dev.start_until("Ready.") {
+        let shard = format!("postgresql://app:app@127.0.0.1:{shard_port}/app");
+        drop(tokio_postgres::connect(&shard, tokio_postgres::NoTls).await.unwrap());
         dev.signal(Signal::TERM);
     }
     dev.ended().await;

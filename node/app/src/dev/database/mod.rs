@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::console::Shown;
 use super::{DRAIN, Started, folder, settings, token};
-use crate::router::{PRIMARY_WITHIN, client_threads};
+use crate::router::{PRIMARY_WITHIN, client_threads, shard_ports};
 use quartet_postgres::Programs;
 use spec::Spec;
 
@@ -43,6 +43,9 @@ pub(crate) struct Database {
     /// Folder with PostgreSQL's programs [default: found in PATH or /usr/lib/postgresql]
     #[arg(long, env = "QUARTET_POSTGRES_BIN", requires = "database", value_name = "FOLDER")]
     postgres_bin: Option<PathBuf>,
+    /// Port for direct access to shard 0, like the Service NAME-shard-0; the other shards use the following ports
+    #[arg(long, requires = "database", value_name = "PORT")]
+    shard_base: Option<u16>,
 }
 
 impl Database {
@@ -93,7 +96,13 @@ impl Database {
         let mover = quartet_router::Mover::start_with(options, inputs.subscribe(), requests, true)?;
         let (router, kept) = (mover.router.clone(), inputs.clone());
         measured.get_or_init(|| Arc::clone(&router));
-        let serving = client_threads()?.spawn(router.serve(listener, started.stops.clone(), DRAIN));
+        let threads = client_threads()?;
+        if let Some(base) = self.shard_base {
+            let (first, stops) = (SocketAddr::new(address.ip(), base), started.stops.clone());
+            let ports = shard_ports(router.clone(), first, inputs.subscribe(), stops, DRAIN, threads).await?;
+            started.serve(async move { Ok(ports.await?) });
+        }
+        let serving = threads.spawn(router.serve(listener, started.stops.clone(), DRAIN));
         started.serve(async move {
             // Receivers end when a sender is dropped.
             let _kept = kept;

@@ -45,8 +45,10 @@ pub(super) async fn wait(
         ),
     }
     let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  psql {}", login.uri));
+    let import =
+        if spec.import.is_some() { "\n  It is complete only after \"Importing: Done\"." } else { "" };
     Ok(format!(
-        "ShardedDatabase: {} shards, {per_shard} instances each{}",
+        "ShardedDatabase: {} shards, {per_shard} instances each{}{import}",
         instances.len() / per_shard,
         lines.collect::<String>()
     ))

@@ -53,7 +53,7 @@ pub(in crate::dev) struct Spec {
     users: Vec<User>,
     parameters: BTreeMap<String, serde_json::Value>,
     pub(super) moves: MovesSpec,
-    import: Option<ImportSpec>,
+    pub(super) import: Option<ImportSpec>,
     #[serde(skip)]
     pub(super) requests: Requests,
 }

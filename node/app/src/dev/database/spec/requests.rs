@@ -20,7 +20,7 @@ pub(in crate::dev::database) struct MovesSpec {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ImportSpec {
+pub(in crate::dev) struct ImportSpec {
     uri_secret_ref: UriRef,
     #[serde(default)]
     finish: bool,
