@@ -11,6 +11,9 @@ use crate::catalogs::DATABASES;
 use crate::guard;
 use crate::instance::{Instance, QueryError};
 
+/// The OIDs of `bigint`, `smallint` and `integer`.
+const INTEGERS: [u32; 3] = [20, 21, 23];
+
 pub(super) struct Database {
     pub(super) name: String,
     /// The primaries, in the order of their shards.
@@ -24,8 +27,9 @@ pub(super) struct Database {
 /// A table that has rows of its own, such as a partition.
 pub(super) struct Table {
     pub(super) path: String,
-    /// The quoted names of all columns, and of those that are not generated.
-    columns: String,
+    /// The quoted name and the type of each column.
+    columns: Vec<(String, u32)>,
+    /// The quoted names of the columns that are not generated.
     pub(super) stored: Vec<String>,
     was_sharded: bool,
     pub(super) was_distributed: bool,
@@ -35,11 +39,10 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(old: &Relation, placement: Option<Placement>) -> Self {
-        let columns: Vec<_> = old.columns.iter().map(|column| escape_identifier(&column.name)).collect();
         let was_sharded = old.placement().is_some_and(|it| it.sharding.is_some());
         Self {
             path: old.path.clone(),
-            columns: columns.join(", "),
+            columns: old.columns.iter().map(|it| (escape_identifier(&it.name), it.oid)).collect(),
             stored: old
                 .columns
                 .iter()
@@ -54,16 +57,24 @@ impl Table {
 
     /// A query for the number of rows, and the sum of their hashes.
     pub(super) fn digest(&self) -> String {
-        self.digest_of(|row| row)
+        self.digest_of(|text| text)
     }
 
-    /// Like [`Self::digest`], with an expression around the text of each row.
+    /// Like [`Self::digest`], with an expression around the text of each value.
     pub(super) fn digest_of(&self, convert: impl Fn(String) -> String) -> String {
-        let row = convert(format!("textin(record_out(ROW({})))", self.columns));
-        format!(
-            "SELECT count(*), coalesce(sum(hashtextextended({row} COLLATE \"C\", 0)), 0) FROM ONLY {}",
-            self.path
-        )
+        // The text of a whole row takes several times as long. A type's own hash ignores differences such as 1.0 and 1.00.
+        let hash = |(at, (name, oid)): (usize, &(String, u32))| {
+            if INTEGERS.contains(oid) {
+                return format!("coalesce(hashint4extended({at}, {name}), 0)");
+            }
+            let text = convert(format!("concat({name})"));
+            format!("hashtextextended({text} COLLATE \"C\", 2 * {at} + num_nulls({name}))")
+        };
+        let hashes: Vec<_> = self.columns.iter().enumerate().map(hash).collect();
+        // Parentheses limit the depth of the expression.
+        let groups: Vec<_> = hashes.chunks(40).map(|group| group.join(" # ")).collect();
+        let row = if groups.is_empty() { "0".into() } else { groups.join(") # (") };
+        format!("SELECT count(*), coalesce(sum(hashint4extended(0, ({row}))), 0) FROM ONLY {}", self.path)
     }
 
     pub(super) fn comes_from(&self, old: &Instance) -> bool {
