@@ -149,6 +149,8 @@ async fn random_faults_and_cancellations() {
 /// Returns a move that has copied all rows, and a session that keeps it from going on.
 async fn copied(cluster: &mut Cluster, generation: u32) -> (Move<'_>, Client) {
     let rule = json!({"table": "data", "column": "id", "range": [{"shard": 0, "from": 0, "to": 10}, {"shard": 1, "from": 10}]});
+    // The first session sets up the database.
+    cluster.session().await.batch_execute("SELECT FROM data LIMIT 1").await.unwrap();
     let open = super::operator::hold_back(cluster).await;
     let moving =
         Move::ask(cluster, generation, json!({"shards": 2, "sharding": [rule], "referenceTables": []}));

@@ -32,7 +32,7 @@ const STATEMENTS: [&str; 9] = [
 
 fn layout() -> Value {
     let rule = |table| json!({"table": table, "column": "k", "range": [{"shard": 0, "to": 11}, {"shard": 1, "from": 11}]});
-    json!({"shards": 2, "sharding": [rule("orders"), rule("carts")], "referenceTables": ["kinds"]})
+    json!({"shards": 2, "sharding": [rule("orders"), rule("carts")], "referenceTables": ["kinds", "typo"]})
 }
 
 async fn start() -> Cluster {
@@ -69,10 +69,8 @@ async fn a_move_does_what_its_preview_says() {
     let planned =
         async || Some(router.preview().await.ok()??.preview).filter(|it| it.planned_statements == 30);
     let preview = until("all statements are planned", planned).await;
-    assert!(
-        preview.obstacles.is_empty() && preview.tables[0].rows == [10, 30] && preview.refused_code.len() == 3,
-        "{preview:#?}"
-    );
+    assert!(matches!(&preview.obstacles[..], [only] if only.starts_with("Table typo ")), "{preview:#?}");
+    assert!(preview.tables[0].rows == [10, 30] && preview.refused_code.len() == 3, "{preview:#?}");
     assert!(
         preview.statements.iter().all(|it| it.count == 3 && !format!("{it:?}").contains("77")),
         "{preview:#?}"
@@ -138,7 +136,7 @@ async fn a_copy_cannot_reach_the_old_shards_and_a_move_that_is_held_up_gives_up(
     moving
         .until(|it| ["maxPause", "user app (report"].iter().all(|part| it.progress.message.contains(part)))
         .await;
-    set(moving.cluster, &json!({"giveUpAfterMs": 1000}));
+    set(moving.cluster, &json!({"giveUpAfterMs": 10_000}));
     let message = moving.until(|it| it.progress.phase == Phase::Failed).await.progress.message;
     assert!(message.contains("user app (report"), "{message}");
     until("DDL works although a table is locked", async || {

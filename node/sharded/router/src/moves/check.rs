@@ -68,11 +68,12 @@ pub(super) async fn check(
     if on_all(&mut servers, "SHOW max_wal_senders").await?.iter().any(|it| *it != STREAMS.to_string()) {
         all.obstacles.push("The instances run an earlier version of Quartet. Wait for their update.".into());
     }
-    let mut bytes = 0;
+    let (mut bytes, mut unknown) = (0, &listed(new) - &listed(&old));
     for name in &databases {
         let mut check = Check { shards: connect(shards, name).await?, ..Check::default() };
         check.run(shards, name, [&old, new], purpose).await?;
         bytes += check.bytes;
+        unknown.retain(|name| !check.tables.contains(*name));
         let located = |why: String| if databases.len() > 1 { format!("Database {name}: {why}") } else { why };
         all.obstacles.extend(check.found.into_iter().map(located));
         all.refused_code.extend(check.refused_code.into_iter().map(located));
@@ -83,7 +84,17 @@ pub(super) async fn check(
         }));
     }
     all.obstacles.extend(lacks_room(volume_bytes, bytes));
+    if purpose == Purpose::Preview {
+        let warning =
+            |name| format!("Table {name} is in the spec, but does not exist. The move would start anyway.");
+        all.obstacles.extend(unknown.into_iter().map(warning));
+    }
     Ok(all)
+}
+
+fn listed(settings: &Settings) -> BTreeSet<&str> {
+    let names = settings.tables.iter().map(|it| &it.table).chain(&settings.reference_tables);
+    names.map(|name| sharding::bare(name)).collect()
 }
 
 async fn connect(shards: &Shards, database: &str) -> Result<Vec<Instance>, QueryError> {
@@ -180,6 +191,8 @@ struct Check {
     readers: Vec<Instance>,
     found: BTreeSet<String>,
     refused_code: Vec<String>,
+    /// The names of all tables, without their schemas.
+    tables: HashSet<String>,
     /// The rows of each sharded table on each new shard.
     shares: BTreeMap<String, Vec<u64>>,
     /// The size of the new shard 0, if sharded rows spread evenly.
@@ -206,6 +219,7 @@ impl Check {
         let (catalog, found) = new_catalog(first, old, new);
         let first = &catalog.snapshot;
         self.found = found;
+        self.tables = first.relations.iter().filter(|it| it.table).map(|it| it.name.clone()).collect();
         self.refused_code = newly_refused(&Catalog::new(first.clone(), first.stored(), old.shards), &catalog);
         for fault in &catalog.faults {
             let Some(relation) = first.relation(fault.relation) else { continue };
