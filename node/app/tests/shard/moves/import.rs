@@ -14,6 +14,7 @@ use super::oracle::{SCHEMA, rows, send};
 use super::{Cluster, Layout};
 use crate::shard::cluster::connect;
 
+const DATA: &str = "CREATE TABLE data (id int PRIMARY KEY, value text); INSERT INTO data VALUES (0, 'a')";
 /// What the import may have on the source.
 const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication \
     UNION ALL SELECT usename FROM pg_stat_activity WHERE application_name ~ '^quartet_import'";
@@ -90,6 +91,13 @@ impl Import {
         until("the source has no trace", async || rows(&source, TRACES).await.filter(Vec::is_empty)).await;
     }
 
+    /// Waits until both sides give the same answer.
+    async fn has_same(&self, query: &str) {
+        let theirs = rows(&self.on_source().await, query).await.unwrap();
+        until(query, async || rows(&self.cluster.session().await, query).await.filter(|it| *it == theirs))
+            .await;
+    }
+
     async fn suffer(&mut self, fault: Fault, phase: Phase) {
         let phase = self.until(|it| it.phase >= phase).await.phase;
         println!("{fault:?} in {phase:?}");
@@ -135,8 +143,13 @@ fn dump(port: u16) -> Vec<String> {
 
 /// One fault in each of five phases.
 async fn import_with(faults: [Option<Fault>; 5]) {
-    let mut import = Import::start(&[SCHEMA, include_str!("surprises.sql")].concat(), 2).await;
+    let instances = 1 + usize::from(faults.iter().any(|it| matches!(it, Some(Fault::Primary))));
+    let mut import = Import::start(&[SCHEMA, include_str!("surprises.sql")].concat(), instances).await;
     let (source, closing) = (import.on_source().await, Arc::<AtomicBool>::default());
+    if instances > 1 {
+        // PostgreSQL 15.18 damages a new unlogged sequence when it promotes a replica.
+        source.batch_execute("ALTER SEQUENCE hens_id_seq SET LOGGED").await.unwrap();
+    }
     let writer = tokio::spawn(send(vec![import.source.port], closing.clone()));
     let message = import.until(|it| it.phase == Phase::Blocked).await.message;
     assert_eq!(rows(&source, TRACES).await, Some(Vec::new()));
@@ -185,6 +198,9 @@ async fn import_with(faults: [Option<Fault>; 5]) {
     }
     import.until(|it| it.phase == Phase::Done).await;
     import.leaves_nothing().await;
+    // The last fault may have come after the end.
+    import.cluster.streaming().await;
+    import.has_same("TABLE log").await;
 
     let (source, session) = (import.on_source().await, import.cluster.session().await);
     let [mut theirs, mut ours] = [import.source.port, import.cluster.ports()[0]].map(dump);
@@ -217,14 +233,12 @@ async fn an_import_under_writes_and_faults_equals_its_source() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_different_row_fails_an_import_and_the_source_protects_itself() {
-    let mut import = Import::start(
-        "CREATE TABLE data (id int PRIMARY KEY, value text); INSERT INTO data VALUES (0, 'a')",
-        1,
-    )
-    .await;
+    let mut import = Import::start(DATA, 1).await;
     import.until(|it| it.phase == Phase::Following).await;
     let damage = "SET session_replication_role = replica; UPDATE data SET value = 'b'";
     import.cluster.shards[0][0].superuser().await.unwrap().batch_execute(damage).await.unwrap();
+    let blocker = import.cluster.session().await;
+    blocker.batch_execute("BEGIN; LOCK data").await.unwrap();
     import.ask(|it| it.finish = true);
     let message = import.until(|it| matches!(it.phase, Phase::Failed | Phase::Done)).await.message;
     assert!(message.contains("public.data (1 rows there, 1 here)"), "{message}");
@@ -242,4 +256,37 @@ async fn a_different_row_fails_an_import_and_the_source_protects_itself() {
         .await
         .unwrap();
     import.leaves_nothing().await;
+}
+
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn migrations_of_the_source_arrive_also_during_the_comparison() {
+    let mut import = Import::start(DATA, 1).await;
+    import.until(|it| it.phase == Phase::Following).await;
+    let source = import.on_source().await;
+    source.batch_execute("ALTER TABLE data DROP CONSTRAINT data_pkey").await.unwrap();
+    import.until(|it| it.message.contains("no replica identity")).await;
+    for migration in [
+        "UPDATE data SET value = 'b'; ALTER TABLE data ADD PRIMARY KEY (id)",
+        "ALTER TABLE data ADD more float8 DEFAULT random(); INSERT INTO data VALUES (1)",
+        "TRUNCATE data; INSERT INTO data VALUES (2, 'c')",
+        "ALTER TABLE data RENAME TO old; CREATE TABLE data (LIKE old INCLUDING ALL); INSERT INTO data VALUES (3, 'd')",
+    ] {
+        source.batch_execute(migration).await.unwrap();
+        import.has_same("TABLE data").await;
+        import.until(|it| it.phase == Phase::Following).await;
+    }
+    source.batch_execute("ALTER TABLE old DROP more").await.unwrap();
+    import.has_same("TABLE old").await;
+    import.until(|it| it.phase == Phase::Following).await;
+
+    let blocker = import.cluster.shards[0][0].superuser().await.unwrap();
+    blocker.batch_execute("BEGIN; LOCK old").await.unwrap();
+    import.ask(|it| it.finish = true);
+    import.until(|it| it.phase == Phase::Comparing).await;
+    source.batch_execute("ALTER TABLE data ALTER value TYPE text USING value || '!'").await.unwrap();
+    drop(blocker);
+    import.until(|it| it.phase == Phase::Done).await;
+    import.leaves_nothing().await;
+    assert_eq!(dump(import.source.port), dump(import.cluster.ports()[0]));
 }

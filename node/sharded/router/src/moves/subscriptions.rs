@@ -22,7 +22,8 @@ const ERRORS_MAX: u64 = 20;
 /// The tables that are not copied yet, the errors so far, and whether a subscription has no connection.
 const STATE: &str = "WITH own AS (SELECT pg_subscription.oid FROM pg_subscription JOIN pg_database ON pg_database.oid = subdbid \
     WHERE datname = current_database()) \
-    SELECT (SELECT left(string_agg(DISTINCT srrelid::regclass::text, ', '), 200) FROM pg_subscription_rel WHERE srsubstate <> 'r'), \
+    SELECT (SELECT array_to_string((array_agg(DISTINCT srrelid::regclass::text))[:5], ', ') \
+    || CASE WHEN count(DISTINCT srrelid) > 5 THEN ' and others' ELSE '' END FROM pg_subscription_rel WHERE srsubstate <> 'r'), \
     (SELECT sum(apply_error_count + sync_error_count) FROM pg_stat_subscription_stats WHERE subid IN (TABLE own)), \
     EXISTS (TABLE own EXCEPT SELECT subid FROM pg_stat_subscription WHERE relid IS NULL AND received_lsn IS NOT NULL)";
 

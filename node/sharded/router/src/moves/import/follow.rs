@@ -37,6 +37,9 @@ const WRITERS: &str = "SELECT DISTINCT coalesce('user ' || usename || ' (process
     FROM pg_locks LEFT JOIN pg_stat_activity USING (pid) WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') \
     AND (pid IS NULL OR usename IS NOT NULL) AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
     AND relation IN (SELECT oid FROM ({RELATIONS}) AS own) LIMIT 5";
+/// A note for the status. A restart of the source ends the watchdog, but keeps the slots.
+const UNLIMITED_WAL: &str = "SELECT 'Set max_slot_wal_keep_size on the source, in case it restarts while this database is down. ' \
+    FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'";
 const SEQUENCES: &str = "SELECT name FROM ({RELATIONS}) AS own WHERE relkind = 'S' AND relnamespace <> 'quartet'::regnamespace ORDER BY oid";
 
 /// Two of these are equal if the source was not written between them.
@@ -56,8 +59,12 @@ impl Import<'_> {
             return self.start_again("the shard has another primary").await;
         }
         let (mut errors, mut positions, mut kept_from) = (Errors::default(), VecDeque::new(), None);
-        let (mut waiting, mut next_attempt) =
-            ("Stop the source's writers, and set spec.import.finish.".to_owned(), Instant::now());
+        let (advice, mut next_attempt) = (self.list(UNLIMITED_WAL).await?.concat(), Instant::now());
+        let mut waiting = String::from(if self.request.finish {
+            "Checking that the source is no longer written."
+        } else {
+            "Stop the source's writers, and set spec.import.finish."
+        });
         while (Phase::Copying..Phase::Finishing).contains(&self.record.phase) {
             let (asked, source) = (Instant::now(), self.source_state().await?);
             // The first round replaces the watchdog, because the limit may have changed.
@@ -79,6 +86,8 @@ impl Import<'_> {
             }
             let copied_bytes = number(&self.admin.value(BYTES).await?)?;
             if missing.is_empty() && self.record.phase == Phase::Copying {
+                // The first read of a new page writes it to the WAL again. Otherwise the comparison would do that.
+                self.admin.query("VACUUM (INDEX_CLEANUP off, TRUNCATE off)").await?;
                 user_code::analyze(&mut self.admin).await?;
                 self.refresh_views().await?;
                 self.save(Phase::Following).await?;
@@ -91,7 +100,7 @@ impl Import<'_> {
             self.mover.import.send_replace(Some(Progress {
                 phase: self.record.phase,
                 message: format!(
-                    "{} {}{}",
+                    "{} {}{}{advice}",
                     if is_copied { &waiting } else { &missing },
                     self.record.cause,
                     self.record.notes
@@ -164,7 +173,6 @@ impl Import<'_> {
             unlogged::replace(&mut writer, table, &self.list(&unlogged::select(table, "")).await?).await?;
         }
         let different = self.compare(&tables).await?;
-        self.end_long_transactions().await?;
         self.refresh_views().await?;
         if self.dump().await? != self.record.dump || self.source_state().await?.catalog != self.record.catalog
         {
@@ -198,7 +206,6 @@ impl Import<'_> {
         }
         let behind = format!("SELECT WHERE ({RECEIVED}) <= {end}");
         if timeout(ARRIVAL_TIMEOUT, until_none(&mut self.admin, &behind)).await.ok().transpose()?.is_none() {
-            self.end_long_transactions().await?;
             return Ok(Err("Waiting for the source's last writes to arrive.".into()));
         }
         let read =
@@ -216,7 +223,7 @@ impl Import<'_> {
     /// Describes the tables whose rows differ. Both sides read at the same time.
     async fn compare(&mut self, tables: &[Table]) -> Result<Vec<String>, Stop> {
         let is_utf8 = self.list("SHOW server_encoding").await? == ["UTF8"];
-        let convert = |row| if is_utf8 { row } else { format!("md5(convert_to({row}, 'UTF8'))") };
+        let convert = |text| if is_utf8 { text } else { format!("md5(convert_to({text}, 'UTF8'))") };
         let queries: Vec<_> = tables.iter().map(|table| table.digest_of(convert)).collect();
         let mut reader =
             readers(&self.mover.router.shards(), "move reader", &self.database, APPLICATION).await?.remove(0);

@@ -155,10 +155,10 @@ impl Mover {
         let mut import =
             Import::new(self, admin.detach(), database, request.cloned().unwrap_or_default()).await?;
         admit_clients();
-        if request.is_some() {
-            Box::pin(import.steps()).await?;
-        } else {
-            Box::pin(import.cancel()).await?;
+        let work = async { if request.is_some() { import.steps().await } else { import.cancel().await } };
+        tokio::select! {
+            ended = Box::pin(work) => ended?,
+            () = target::end_blockers(&shared.shards) => {}
         }
         Ok(true)
     }

@@ -2,6 +2,8 @@
 WITH relations AS ({RELATIONS})
 SELECT 'The source is a replica. Use its primary.' WHERE pg_is_in_recovery()
 UNION ALL SELECT 'Set wal_level = logical on the source, and restart it.' WHERE current_setting('wal_level') <> 'logical'
+UNION ALL SELECT 'The source would use the import as a synchronous replica. Replace * in its synchronous_standby_names with names.'
+WHERE current_setting('synchronous_standby_names') ~ '[*]'
 UNION ALL SELECT 'The import needs three free replication slots. Increase max_replication_slots on the source.'
 WHERE (SELECT count(*) FROM pg_replication_slots) + 3 > current_setting('max_replication_slots')::int
 UNION ALL SELECT 'The import needs three free WAL senders. Increase max_wal_senders on the source.'

@@ -2,15 +2,15 @@
 
 use quartet_archive::moves::DISMISS;
 use quartet_client::import::Phase;
-use quartet_pgwire::SqlState;
+use tokio::time::sleep;
 
-use super::Import;
+use super::{APPLICATION, INTERVAL, Import};
 use crate::instance::{Instance, QueryError};
 use crate::moves::run::Stop;
 use crate::moves::subscriptions;
+use crate::shards::Shards;
 
 const CONTENTS: &str = include_str!("contents.sql");
-/// More conditions may follow.
 const END_TRANSACTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() \
     AND usename !~ '^quartet( |$)' AND xact_start IS NOT NULL";
 const TRIGGERS: &str = "SELECT 'DROP TRIGGER IF EXISTS quartet_import ON ' || tgrelid::regclass FROM pg_trigger WHERE tgname = 'quartet_import'";
@@ -23,6 +23,23 @@ pub(super) async fn obstacle(admin: &mut Instance, shards: u16) -> Result<Option
     let found = admin.query(CONTENTS).await?.concat().pop();
     Ok(found
         .map(|object| format!("The database is not empty: it has the {object}. Import into new volumes.")))
+}
+
+/// Ends each client whose lock has held up the driver or the subscription for 5 s. Never returns.
+pub(super) async fn end_blockers(shards: &Shards) {
+    let sql = format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename !~ '^quartet( |$)' AND pid IN ( \
+         SELECT unnest(pg_blocking_pids(pid)) FROM pg_locks JOIN pg_stat_activity USING (pid) \
+         WHERE waitstart < now() - interval '5 s' \
+         AND (usename ~ '^quartet move ' OR usename = current_user AND application_name = '{APPLICATION}'))"
+    );
+    loop {
+        sleep(INTERVAL).await;
+        // The driver reports a server that is down.
+        if let Ok(mut server) = shards.admin("postgres", 0).await {
+            server.query(&sql).await.ok();
+        }
+    }
 }
 
 impl Import<'_> {
@@ -40,7 +57,7 @@ impl Import<'_> {
     /// Drops what an earlier copy has left, with few locks at a time.
     pub(super) async fn clear(&mut self) -> Result<(), QueryError> {
         while let Some(object) = self.admin.query(CONTENTS).await?.concat().pop() {
-            self.with_lock(&format!("DROP {object} CASCADE")).await?;
+            self.change(&format!("DROP {object} CASCADE")).await?;
         }
         Ok(())
     }
@@ -57,42 +74,20 @@ impl Import<'_> {
     pub(super) async fn open(&mut self) -> Result<(), QueryError> {
         self.unsubscribe().await?;
         for undo in self.record.undo.clone() {
-            self.with_lock(&undo).await?;
+            self.change(&undo).await?;
         }
         self.record.undo.clear();
         self.save(Phase::Finishing).await?;
         for drop in self.admin.query(TRIGGERS).await?.concat() {
-            self.with_lock(&drop).await?;
+            self.change(&drop).await?;
         }
-        self.with_lock("DROP FUNCTION IF EXISTS quartet.import_definitions, quartet.import_rows, quartet.import_refuses CASCADE").await?;
+        self.change("DROP FUNCTION IF EXISTS quartet.import_definitions, quartet.import_rows, quartet.import_refuses CASCADE").await?;
         self.mover.router.shared().catalogs.announce_change(&self.database).await;
         Ok(())
     }
 
-    /// Repeats a statement until it gets its locks. Clients' transactions that hold it up for 5 s are ended.
-    async fn with_lock(&mut self, sql: &str) -> Result<(), QueryError> {
-        loop {
-            match self
-                .admin
-                .query(&format!("SET LOCAL lock_timeout = '5s'; SET LOCAL synchronous_commit = off; {sql}"))
-                .await
-            {
-                Err(error)
-                    if matches!(
-                        error.code(),
-                        SqlState::LOCK_NOT_AVAILABLE | SqlState::T_R_DEADLOCK_DETECTED
-                    ) => {}
-                done => return done.map(drop),
-            }
-            self.end_long_transactions().await?;
-        }
-    }
-
-    /// A client's lock can hold up the subscription and the last steps, while the source's writers wait.
-    pub(super) async fn end_long_transactions(&mut self) -> Result<(), QueryError> {
-        self.admin
-            .query(&format!("{END_TRANSACTIONS} AND xact_start < now() - interval '5 s'"))
-            .await
-            .map(drop)
+    /// Commits without waiting for the replicas. The next record waits for them.
+    async fn change(&mut self, sql: &str) -> Result<(), QueryError> {
+        self.admin.query(&format!("SET LOCAL synchronous_commit = off; {sql}")).await.map(drop)
     }
 }

@@ -3,6 +3,7 @@
 DO $watchdog$
 DECLARE
     used timestamptz := clock_timestamp();
+    checked timestamptz := used;
     is_due boolean := {AT_ONCE};
 BEGIN
     PERFORM set_config(name, '0', false) FROM pg_settings WHERE name = 'client_connection_check_interval';
@@ -10,7 +11,9 @@ BEGIN
     WHILE NOT is_due LOOP
         -- A long transaction would hold back VACUUM.
         COMMIT;
-        PERFORM pg_sleep(1);
+        -- Updates fail while a table without a key is published, so this checks as often as 2 % of a core allow.
+        PERFORM pg_sleep_for(least('1 s', greatest('50 ms', 50 * (clock_timestamp() - checked))));
+        checked := clock_timestamp();
         IF EXISTS (SELECT FROM {SLOTS} AND active) THEN
             used := clock_timestamp();
         END IF;
