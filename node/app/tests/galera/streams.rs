@@ -108,7 +108,12 @@ async fn debezium_continues_on_another_member() {
             };
             within(5 * PATIENCE, look).await.expect("rows are missing");
         }
+        // Debezium rewrites this file in place, so a kill can leave it empty. A serialized map ends with `x`.
+        let file = cluster.folder().join("offsets");
+        let whole = async || std::fs::read(&file).ok().filter(|bytes| bytes.ends_with(b"}x"));
+        let offsets = until("the position is saved", whole).await;
         consumer.kill();
+        std::fs::write(&file, offsets).unwrap();
     }
     assert_eq!(consumer.output().matches("r row 0\n").count(), 1, "only the first start reads the table");
 }

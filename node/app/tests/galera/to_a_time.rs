@@ -170,7 +170,7 @@ impl Life {
             Shape { members, sst: if random.bool() { "rsync" } else { "mariabackup" }, tls: Mode::Off };
         println!("{shape:?}");
         let (proxy, mut cluster) = (FaultyBucket::before(&server.s3).await, Cluster::new(shape, &SPEC).await);
-        let target = Target { s3: proxy.s3.clone(), ..server.target(KIND, "shop-1") };
+        let target = Target { s3: proxy.s3.clone(), keep: 20, ..server.target(KIND, "shop-1") };
         bucket::set_target(cluster.folder(), &target);
         cluster.archives = true;
         cluster.config = if random.bool() { CONSUMERS } else { "" };
