@@ -150,8 +150,8 @@ async fn ddl_that_only_its_member_can_apply_is_never_confirmed() {
         })
         .await;
         let writing = tokio::spawn(async move { writer.query_drop(WRITE).await });
-        let waiting = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT%' AND TIME > 0";
-        until_true("the write waits", async || observer.query_first(waiting).await.unwrap() == Some(1)).await;
+        let blocked = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT%' AND TIME > 0";
+        until_true("the write waits", async || observer.query_first(blocked).await.unwrap() == Some(1)).await;
         if crashes {
             life.cluster.kill(2);
             life.cluster.start(2);
