@@ -297,7 +297,7 @@ impl Conditions<'_> {
         if view.valid.spec.compare_rows && !view.seen.differing_tables.is_empty() {
             let message = format!(
                 "The members have different rows in these tables: {}. Clients get different results, depending on \
-                 their member. See \"Members with different rows\" in docs/galera-cluster.md. This command keeps the \
+                 their member. See \"Members with different rows\" in docs/galera-operations.md. This command keeps the \
                  rows of the member that it names, and overwrites those of the others: {}",
                 list(&view.seen.differing_tables),
                 resync::command(view)
@@ -313,7 +313,7 @@ impl Conditions<'_> {
             let message = format!(
                 "Only InnoDB tables are replicated. The rows of these tables exist only on the member that wrote \
                  them: {}. Copy them into InnoDB tables, but not with ALTER TABLE: see \"Tables that are not \
-                 replicated\" in docs/galera-cluster.md.",
+                 replicated\" in docs/galera-operations.md.",
                 list(tables)
             );
             return Some((Reason::TablesNotReplicated, message));

@@ -179,8 +179,8 @@ impl Moves {
         } else if !spec.moves.enabled && !spec.moves.preview {
             let stored = &json!(serving)[field];
             let why = format!(
-                "differs from the data. Set spec.moves.enabled, which allows changes of this field. The data then \
-                 moves to new shards, unless you also set {field}: {stored}"
+                "differs from the data. To serve it as it is, set {field}: {stored} together with spec.moves.enabled, \
+                 which allows changes of this field. With any other value, that moves the data to new shards"
             );
             (field, why)
         } else if json!((&spec.sharding, &serving.sharding)).to_string().len() > 2 * RULES_BYTES_MAX {

@@ -116,7 +116,7 @@ fn step(
     }
     if routers.reason == Reason::RollingOut
         && view.unhealthy().is_empty()
-        && let Some(down) = seen.shards.iter().find_map(|shard| down(valid, shard))
+        && let Some(down) = seen.shards.iter().find_map(|shard| down(valid, shard, &[]))
     {
         // The new template may be what the instance needs.
         let repair =
@@ -163,12 +163,7 @@ fn step(
 /// For a new template or new parameters: restarts one instance at a time in the whole resource, and the primary of a
 /// shard last.
 fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Plan> {
-    let mut old = outdated(&shard.members);
-    if old.is_empty() {
-        let is_pending = |ordinal: u16| shard.report(ordinal).is_some_and(|report| report.pending_restart);
-        let pods = shard.members.pods.iter().map(|(ordinal, pod)| (*ordinal, pod));
-        old.extend(pods.filter(|(ordinal, _)| is_pending(*ordinal)));
-    }
+    let old = needing_restart(shard);
     if old.is_empty() {
         return None;
     }
@@ -195,9 +190,12 @@ fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Pl
         );
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     };
-    // Restarting an instance that is down stops nothing more.
-    if let Some(down) = seen.shards.iter().find_map(|other| down(valid, other)).filter(|_| unready.is_empty())
-    {
+    // An instance that is down may need the change. But it may also return by itself, so it waits while one that has
+    // the change is down.
+    let blocks = |other: &Shard| {
+        down(valid, other, &if unready.is_empty() { Vec::new() } else { needing_restart(other) })
+    };
+    if let Some(down) = seen.shards.iter().find_map(blocks) {
         let message = format!("Rolling update of {set}, {} to go: waiting for {down}", old.len());
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     }
@@ -209,10 +207,22 @@ fn roll(valid: &Valid, seen: &Observed, number: u16, shard: &Shard) -> Option<Pl
     Some(Plan::wait(Reason::RollingOut, message).deleting(restart(pod)))
 }
 
+/// The pods with an old template, or else those whose parameters need a restart.
+fn needing_restart(shard: &Shard) -> Vec<(u16, &Pod)> {
+    let mut old = outdated(&shard.members);
+    if old.is_empty() {
+        let is_pending = |ordinal: u16| shard.report(ordinal).is_some_and(|report| report.pending_restart);
+        let pods = shard.members.pods.iter().map(|(ordinal, pod)| (*ordinal, pod));
+        old.extend(pods.filter(|(ordinal, _)| is_pending(*ordinal)));
+    }
+    old
+}
+
 /// Names the instances of a shard that are not ready or do not answer.
-fn down(valid: &Valid, shard: &Shard) -> Option<String> {
+fn down(valid: &Valid, shard: &Shard, except: &[(u16, &Pod)]) -> Option<String> {
     let is_down = |ordinal: &u16| !shard.is_ready(*ordinal) || shard.report(*ordinal).is_none();
-    let down: Vec<u16> = (0..pods_wanted(valid, shard)).filter(is_down).collect();
+    let counts = |ordinal: &u16| except.iter().all(|(other, _)| other != ordinal);
+    let down: Vec<u16> = (0..pods_wanted(valid, shard)).filter(is_down).filter(counts).collect();
     let set = shard.members.stateful_set.as_ref().and_then(|set| set.metadata.name.as_deref());
     let (set, why) = (set.unwrap_or("another shard"), explain(&shard.members.pods, &down));
     (!down.is_empty()).then(|| format!("instance {} of {set} to become ready.{why}", list(&down)))

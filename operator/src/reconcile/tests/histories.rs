@@ -122,7 +122,7 @@ async fn a_spec_that_does_not_fit_the_volumes_is_refused_with_the_value_that_doe
         namespace.change(&json!({"spec": {"shards": 1}}));
         namespace.settle().await;
         let ready = namespace.condition("Ready");
-        assert!(ready.starts_with("SpecInvalid: spec.shards") && ready.ends_with("shards: 2"), "{ready}");
+        assert!(ready.starts_with("SpecInvalid: spec.shards") && ready.contains("shards: 2 "), "{ready}");
     }
 }
 

@@ -25,7 +25,12 @@ fn a_working_instance_is_restarted_only_while_all_others_work() {
             shard
         };
         seen.shards = (0..3).map(single).collect();
-        let allowed: u8 = if down == 0 { old } else { old & down };
+        let allowed: u8 = match (down, down & !old) {
+            (0, _) => old,
+            (_, 0) => down,
+            // An instance with the new template is down.
+            _ => 0,
+        };
         let expected = (0..3).find(|number| allowed >> number & 1 == 1).map(name);
         assert_eq!(deleted(&store, &seen), Vec::from_iter(expected), "old {old:03b}, down {down:03b}");
     }
