@@ -48,7 +48,7 @@ pub(crate) fn size_never_shrinks() -> Rule {
          (has(oldSelf.status) && has(oldSelf.status.conditions) && \
          oldSelf.status.conditions.exists(c, c.reason == 'ResizingVolumes'))",
     )
-    .message("storage.size may not shrink: only the current value or a larger one is allowed")
+    .message("storage.size may not shrink: only the current value or a larger one is allowed (1GB is less than 1Gi)")
 }
 
 /// Rule of the whole resource. A class that does not exist can be corrected, because there are no volumes yet.

@@ -141,10 +141,18 @@ fn lacks(quota: &ResourceQuota, sets: &[(&StatefulSet, Vec<&Pod>)]) -> Option<St
             }
         }
         let used = status.used.as_ref()?.get(key)?;
-        (after > 0 && quantity::milli(&used.0)?.saturating_sub(before) + after > quantity::milli(&hard.0)?).then(|| {
+        let needed = quantity::milli(&used.0)?.saturating_sub(before) + after;
+        (after > 0 && needed > quantity::milli(&hard.0)?).then(|| {
+            let needed = match key.rsplit('.').next() {
+                Some("cpu") => format!("{needed}m"),
+                Some("memory" | "ephemeral-storage") => format!("{}Mi", needed.div_ceil(1000 << 20)),
+                _ => needed.div_ceil(1000).to_string(),
+            };
             format!(
-                "ResourceQuota {} has too little {key}: {} of {} are used. Raise the quota, or lower the pods' resources",
-                quota.name_any(), used.0, hard.0
+                "ResourceQuota {} has too little {key}: it allows {}, and the namespace needs {needed}. \
+                 Raise the quota, or lower the pods' resources",
+                quota.name_any(),
+                hard.0
             )
         })
     })

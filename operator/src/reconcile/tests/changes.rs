@@ -52,7 +52,7 @@ async fn a_spec_is_refused_if_its_pods_would_be() {
             assert_eq!(templates(&namespace) != before, answer == "SpecAccepted");
         };
         quota(&namespace, "4Gi", "7Gi");
-        tries("3Gi", "ResourceQuota team has too little requests.memory").await;
+        tries("3Gi", "team has too little requests.memory: it allows 7Gi, and the namespace needs").await;
         tries("2Gi", "SpecAccepted").await;
         namespace.api.deny("claimName");
         tries("1500Mi", "admission webhook denied").await;
