@@ -10,62 +10,27 @@
 //! | `GET /copy`, `/events`, `/sequences`, `/votes`, `/gap` | 8200, token | for other members: the ID of the last full copy, and state that Galera does not replicate |
 //! | `POST /proxy/leaves` | 8200 | the requesting proxy is shutting down: closes its connections when they are idle |
 
-use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
+mod position;
+mod settings;
+
+use std::{net::IpAddr, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::security::Mode;
+pub use self::{
+    position::{NotAPosition, Position},
+    settings::{
+        Balance, BegunFrom, Consistency, Database, Privileges, Proxy, ResyncOrder, Settings, Shape, Sst,
+        User, UserPrivileges, passwords,
+    },
+};
 
 /// Port for probes, proxies and other managers.
 pub const CHECK_PORT: u16 = 8200;
 /// Ports for receiving a full copy (SST). Each start uses another one: the donor of a server that crashed continues to send for a
 /// while, and the next server must not receive that.
 pub const TRANSFER_PORTS: RangeInclusive<u16> = 4444..=4563;
-
-/// Position of a member's data: the UUID of the data, and the sequence number of the last transaction. Written as `UUID:SEQNO`, as
-/// in MariaDB.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Position {
-    pub cluster: Uuid,
-    pub seqno: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{0:?} is not a position: expected UUID:SEQNO with a UUID that is not zero and a SEQNO of at least 0"
-)]
-pub struct NotAPosition(String);
-
-impl FromStr for Position {
-    type Err = NotAPosition;
-
-    fn from_str(text: &str) -> Result<Self, NotAPosition> {
-        let parse = || {
-            let (cluster, seqno) = text.split_once(':')?;
-            Some(Self { cluster: cluster.parse().ok()?, seqno: seqno.parse().ok()? })
-        };
-        parse().filter(|position| !position.cluster.is_nil()).ok_or_else(|| NotAPosition(text.to_owned()))
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.cluster, self.seqno)
-    }
-}
-
-impl Serialize for Position {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Position {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-    }
-}
 
 /// An earlier Primary component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -326,187 +291,4 @@ pub struct Drain {
     /// have to move again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub next: Vec<u16>,
-}
-
-/// Special keys of the Secret with the users' passwords. Names of users have no dot.
-pub mod passwords {
-    /// Increases with every change of databases, users or passwords.
-    pub const REVISION: &str = "quartet.revision";
-    /// [`Settings::schema`](super::Settings::schema) of the same revision.
-    pub const SCHEMA: &str = "quartet.schema";
-}
-
-/// `settings.json`: settings that can change without a restart. Written by the operator, and watched by managers and proxies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Settings {
-    /// Name of the resource.
-    pub name: String,
-    pub namespace: String,
-    /// `wsrep_cluster_name`: a unique ID of the GaleraCluster.
-    pub cluster_name: String,
-    /// Host names of the members, by ordinal.
-    pub members: Vec<String>,
-    pub sst: Sst,
-    /// Hash of databases and users, for [`SchemaReport::settings`].
-    pub schema: String,
-    pub databases: Vec<Database>,
-    pub users: Vec<User>,
-    pub proxy: Proxy,
-    /// The last manual recovery.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub begun_from: Option<BegunFrom>,
-    /// Ordinals of members that have not answered since the last manual recovery. They cannot have newer data until they are removed
-    /// from this list.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stepped_over: Vec<u16>,
-}
-
-/// How members find and repair different rows. It has its own file beside the [`Settings`], because managers refuse
-/// unknown settings.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Consistency {
-    pub skip_comparison: bool,
-    pub resync: Option<ResyncOrder>,
-}
-
-impl Consistency {
-    pub const FILE: &str = "consistency.json";
-}
-
-/// The privileges that [`User`] cannot express. A user who is no owner has no database there, so that a manager of an
-/// earlier release grants nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Privileges {
-    /// [`Settings::schema`] of the same revision.
-    pub schema: String,
-    pub users: Vec<UserPrivileges>,
-}
-
-impl Privileges {
-    /// The key in the Secret with the passwords. It is missing if there are no such users.
-    pub const FILE: &str = "privileges.json";
-    /// The line of the server's settings with which a member writes a binary log for users with `replication`.
-    pub const REPLICATION_CONFIG: &str = "\nwsrep_gtid_mode = ON\n";
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct UserPrivileges {
-    pub name: String,
-    /// The database whose rows the user may read.
-    pub database: Option<String>,
-    /// The user may also change these rows.
-    pub writes: bool,
-    /// The user may follow the binary log.
-    pub replication: bool,
-}
-
-/// Tells members to replace their data with a full copy of the source. Each then gets a new incarnation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ResyncOrder {
-    /// The ordinal of the source.
-    pub source: u16,
-    /// The incarnations to replace. Only the first one acts. The others serve no clients while they wait.
-    pub pending: Vec<Uuid>,
-}
-
-/// A manual recovery: the data got the UUID `history` and continued from `position`. A member with the earlier UUID that is not beyond
-/// this position has no newer data, and can join.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct BegunFrom {
-    pub history: Uuid,
-    pub position: Position,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Sst {
-    Mariabackup,
-    Rsync,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Database {
-    pub name: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub init_sql: Option<String>,
-}
-
-/// The password is in the file `passwords/NAME` beside the settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct User {
-    pub name: String,
-    /// Database on which the user has all privileges.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub database: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Proxy {
-    pub balance: Balance,
-    /// How long new connections wait for a free member. None: they fail at once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub queue_seconds: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Balance {
-    Roundrobin,
-    Leastconn,
-}
-
-/// Which connections of other members a server accepts. A change needs a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
-    Plain,
-    /// Incremental transfers are still plain.
-    Both,
-    Encrypted,
-}
-
-impl Shape {
-    pub fn of(mode: Mode) -> Self {
-        match mode {
-            Mode::Off => Self::Plain,
-            Mode::Accept | Mode::Connect => Self::Both,
-            Mode::Enabled | Mode::Required => Self::Encrypted,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn positions_have_mariadbs_format() {
-        let text = "6b1d3e2a-7c55-11f0-8de9-0242ac120002:1984";
-        let position: Position = text.parse().unwrap();
-        assert_eq!(position.seqno, 1984);
-        assert_eq!(position.to_string(), text);
-        let json = serde_json::to_string(&position).unwrap();
-        assert_eq!(serde_json::from_str::<Position>(&json).unwrap(), position);
-    }
-
-    #[test]
-    fn invalid_positions_are_refused() {
-        for text in [
-            "00000000-0000-0000-0000-000000000000:-1",
-            "00000000-0000-0000-0000-000000000000:5",
-            "6b1d3e2a-7c55-11f0-8de9-0242ac120002:-1",
-            "6b1d3e2a-7c55-11f0-8de9-0242ac120002",
-            "",
-        ] {
-            assert!(text.parse::<Position>().is_err(), "{text}");
-        }
-    }
 }
