@@ -77,7 +77,7 @@ pub struct Key {
     pub can_publish: bool,
 }
 
-/// In any case. A dot and a port at the end are ignored.
+/// Matches a domain in any case. A dot and a port at the end are ignored.
 const DOMAIN: &str = "^([a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.])*[a-zA-Z]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?[.]?(:[0-9]{1,5})?$";
 
 const BUCKET: &str = "must be 3 to 63 lower-case letters, digits, '.' and '-', beginning and ending with a letter or digit, \

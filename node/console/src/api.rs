@@ -19,7 +19,7 @@ use crate::sync::QueueSamples;
 
 pub(crate) struct Api {
     pub(crate) fleet: watch::Receiver<Fleet>,
-    /// Without credentials.
+    /// An HTTP client without credentials.
     pub(crate) http: reqwest::Client,
     /// The clients of the other clusters, by their URL.
     secured: Mutex<HashMap<String, (Credentials, reqwest::Client)>>,

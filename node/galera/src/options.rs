@@ -18,7 +18,7 @@ pub struct Options {
     pub settings: PathBuf,
     /// Contains one file per user.
     pub passwords: PathBuf,
-    /// For the server's socket and configuration. Lost when the pod is deleted.
+    /// The folder for the server's socket and configuration. Lost when the pod is deleted.
     pub run_dir: PathBuf,
     /// Path of `quartet-node`, which the server runs as its notification script (`wsrep_notify_cmd`).
     pub program: Option<PathBuf>,

@@ -37,7 +37,7 @@ pub(crate) struct Memory {
     large_downloads: Share,
     small_uploads: Share,
     large_uploads: Share,
-    /// For the connections over which downloads read the copies of other members.
+    /// The memory for the connections over which downloads read the copies of other members.
     relays: Share,
 }
 

@@ -87,7 +87,7 @@ fn of_users(spec: &GaleraClusterSpec) -> impl Iterator<Item = Fault> {
     })
 }
 
-/// For a spec that was accepted before. Objects that it references may be gone, but its members must still be managed.
+/// Reads a spec that was accepted before. Objects that it references may be gone, but its members must still be managed.
 pub fn restore(obj: &GaleraCluster, inputs: &Inputs) -> Option<Valid> {
     let (spec, settings) = (&obj.spec, &inputs.settings);
     let replicas = faults::odd_replicas(spec.replicas)?;

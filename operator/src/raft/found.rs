@@ -27,7 +27,8 @@ use crate::{
     plan::{IDLE, Record, list, member_list},
 };
 
-/// In seconds. No command of an operator that has lost its lease takes longer to arrive.
+/// How long to wait for late commands, in seconds. No command of an operator that has lost its lease takes longer to
+/// arrive.
 const STRAY_COMMANDS: i64 = 30;
 
 pub(super) fn step(view: &ClusterView<'_>) -> Option<Plan> {

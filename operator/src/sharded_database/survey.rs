@@ -152,7 +152,7 @@ pub(super) fn conclude(
     check(parent, &record, &found).map(|()| record)
 }
 
-/// For volumes of a version that saved no record. The tables themselves have their rules.
+/// Derives the set of shards for volumes of a version that saved no record. The tables themselves have their rules.
 fn unrecorded(spec: &ShardedDatabaseSpec, (generation, last): Place, version: &str) -> ShardSet {
     let (shards, version) = (i32::from(last) + 1, version.to_owned());
     let mut set = ShardSet { shards, version, ..moves::of_spec(spec, generation.cast_signed()) };

@@ -76,7 +76,7 @@ pub(super) fn hosts(valid: &Valid) -> S3Hosts {
     }
 }
 
-/// For the members' certificate. A wildcard needs two labels after it.
+/// The names for the members' certificate. A wildcard needs two labels after it.
 pub(super) fn dns_names(spec: &S3Spec) -> Vec<String> {
     let wildcards = domains(spec).filter(|domain| domain.contains('.')).map(|domain| format!("*.{domain}"));
     domains(spec).chain(wildcards).collect()

@@ -37,7 +37,7 @@ const UNLIMITED_MEMORY: &str = "2Gi";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Valid {
-    /// As in the spec. Members that still hold copies are kept in addition.
+    /// The members, as in the spec. Members that still hold copies are kept in addition.
     pub members: Desired,
     pub s3: S3Spec,
     pub mysql: Option<mysql::Target>,

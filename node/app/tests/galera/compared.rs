@@ -15,7 +15,7 @@ use super::OLD;
 use super::member::{Cluster, Shape};
 
 /// A comparison mostly pauses.
-const PATIENCE: Duration = Duration::from_mins(10);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Types of key columns, each with a value for the number `#`.
 const KEYS: [(&str, &str); 11] = [
     ("INT", "CAST(# AS SIGNED) - 7000"),
@@ -164,7 +164,7 @@ async fn reported(cluster: &Cluster, before: &BTreeSet<String>, after: &BTreeSet
     let http = quartet_client::http().build().unwrap();
     let metrics = format!("http://{}:{CHECK_PORT}/metrics", cluster.addresses[1]);
     let unverified = format!("\ngalera_tables_unverified {}\n", after.len());
-    let done = within(PATIENCE, async || {
+    let done = within(WAIT_TIMEOUT, async || {
         found = manager.full_report().await.ok()?.differing_tables.into_iter().collect();
         assert!(found.is_subset(&(before | after)), "{found:?} is reported, but only {after:?} differ");
         let text = http.get(&metrics).send().await.ok()?.text().await.ok()?;

@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 use quartet_client::import::{FILE, Phase, Request, Source};
 use quartet_security::Mode;
-use quartet_test_support::{PATIENCE, random, within};
+use quartet_test_support::{WAIT_TIMEOUT, random, within};
 use serde_json::json;
 
 use super::member::{Cluster, Shape, Spec};
@@ -155,7 +155,7 @@ impl Import {
             last.clone()
                 .filter(|it| it.phase == Phase::Failed || it.phase == phase && it.message.contains(text))
         };
-        let found = within(2 * PATIENCE, look).await;
+        let found = within(2 * WAIT_TIMEOUT, look).await;
         assert!(
             found.is_some_and(|it| it.phase == phase && it.message.contains(text)),
             "not {phase:?}, {text:?}: {last:?}"

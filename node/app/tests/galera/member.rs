@@ -20,7 +20,7 @@ use quartet_client::manager::ManagerClient;
 use quartet_galera::server::config::SOCKET;
 use quartet_security::{Mode, Security, Sources};
 use quartet_test_support::certificates::Certificates;
-use quartet_test_support::{PATIENCE, Process, Signal, server_folder, signal, until, within};
+use quartet_test_support::{Process, Signal, WAIT_TIMEOUT, server_folder, signal, until, within};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -89,7 +89,7 @@ impl Cluster {
         certificates.apply(&[]).await;
         let sources = Sources { tls: Some(certificates.folder), mode: shape.tls, tokens: None };
         let (http, scheme) = Security::follow(sources).unwrap().now().http();
-        let admin = AdminClient::with(http, scheme, PATIENCE).unwrap();
+        let admin = AdminClient::with(http, scheme, WAIT_TIMEOUT).unwrap();
         let mut cluster =
             Self { shape, processes: Vec::new(), addresses, admin, archives: false, config: "", root };
         cluster.processes = (0..shape.members).map(|member| cluster.process(member)).collect();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quartet_test_support::{PATIENCE, until_true, within};
+use quartet_test_support::{WAIT_TIMEOUT, until_true, within};
 
 use super::OLD;
 use super::to_a_time::{Life, state};
@@ -170,7 +170,7 @@ async fn ddl_that_only_its_member_can_apply_is_never_confirmed() {
                 .await
                 .ok()
         };
-        within(5 * PATIENCE, is_back).await.unwrap();
+        within(5 * WAIT_TIMEOUT, is_back).await.unwrap();
         life.synced().await;
         for member in 0..3 {
             assert_eq!(state(&life.cluster, member).await, wanted, "member {member}");
@@ -207,7 +207,7 @@ async fn write_everywhere(life: &Life, step: u64) -> Vec<u64> {
             let mut connection = life.cluster.connect(member, "app", OLD.password).await.ok()?;
             connection.query_drop(insert(*id)).await.ok()
         };
-        within(5 * PATIENCE, write).await.expect("the member accepts no write");
+        within(5 * WAIT_TIMEOUT, write).await.expect("the member accepts no write");
     }
     ids
 }

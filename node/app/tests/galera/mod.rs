@@ -29,7 +29,7 @@ use quartet_backup::{Reader, Restore, Target, Writer};
 use quartet_client::backup::{self, LATEST};
 use quartet_client::galera::{MemberState, Position};
 use quartet_security::Mode;
-use quartet_test_support::{PATIENCE, sized, until};
+use quartet_test_support::{WAIT_TIMEOUT, sized, until};
 use serde_json::json;
 
 use crate::bucket::{self, Server};
@@ -141,7 +141,7 @@ impl Life {
         self.proxy.holds().await;
         let mut paused = cluster.connect(last, "app", OLD.password).await.unwrap();
         let write = paused.query_drop("INSERT INTO items VALUES (-1, 0)");
-        tokio::time::timeout(PATIENCE, write).await.expect("the backup still blocks writes").unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, write).await.expect("the backup still blocks writes").unwrap();
         self.proxy.release();
         let ended = async || admin.backups().await.ok().filter(|it| it.running.is_none())?.ended;
         let error = until("the backup ends", ended).await.error.unwrap();
@@ -152,7 +152,7 @@ impl Life {
         bucket::start_backup(&admin, &self.target).await;
         self.proxy.holds().await;
         for _ in 0..100 {
-            tokio::time::timeout(PATIENCE, load.step()).await.expect("the backup blocks writes");
+            tokio::time::timeout(WAIT_TIMEOUT, load.step()).await.expect("the backup blocks writes");
         }
         cluster.kill(last);
         self.proxy.release();

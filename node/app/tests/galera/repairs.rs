@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::{Consistency, MemberState, ResyncOrder};
 use quartet_client::manager::ManagerClient;
-use quartet_test_support::{PATIENCE, until, until_true, within};
+use quartet_test_support::{WAIT_TIMEOUT, until, until_true, within};
 
 use super::member::Cluster;
 use super::to_a_time::{Life, state};
@@ -176,7 +176,7 @@ async fn differ(cluster: &Cluster, tables: &[&str]) {
         }
         found.iter().eq(tables).then_some(())
     };
-    assert!(within(5 * PATIENCE, reported).await.is_some(), "the members do not report {tables:?}");
+    assert!(within(5 * WAIT_TIMEOUT, reported).await.is_some(), "the members do not report {tables:?}");
 }
 
 /// Waits until each enabled event is on one member, and runs. The disabled ones have never run.

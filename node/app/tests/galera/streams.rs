@@ -8,7 +8,7 @@ use mysql_async::{Conn, Row};
 use quartet_client::galera::Privileges;
 use quartet_security::Mode;
 use quartet_test_support::installed::{installed, run, tests_folder};
-use quartet_test_support::{PATIENCE, Process, random, until, within};
+use quartet_test_support::{Process, WAIT_TIMEOUT, random, until, within};
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -106,7 +106,7 @@ async fn debezium_continues_on_another_member() {
                     .collect();
                 seen.into_iter().eq(0..rows).then_some(())
             };
-            within(5 * PATIENCE, look).await.expect("rows are missing");
+            within(5 * WAIT_TIMEOUT, look).await.expect("rows are missing");
         }
         // Debezium rewrites this file in place, so a kill can leave it empty. A serialized map ends with `x`.
         let file = cluster.folder().join("offsets");

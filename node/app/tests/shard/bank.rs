@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
-use quartet_test_support::{PATIENCE, pause, until};
+use quartet_test_support::{WAIT_TIMEOUT, pause, until};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_postgres::error::{Severity, SqlState};
@@ -305,7 +305,7 @@ impl Shared {
     }
 
     async fn ask(&self, session: &Client, statement: &str) -> Result<Vec<SimpleQueryMessage>, Outcome> {
-        let Ok(answer) = tokio::time::timeout(PATIENCE, session.simple_query(statement)).await else {
+        let Ok(answer) = tokio::time::timeout(WAIT_TIMEOUT, session.simple_query(statement)).await else {
             self.records.lock().unwrap().hanging.push(statement.into());
             return Err(Outcome::Unknown("no answer".into()));
         };

@@ -9,7 +9,7 @@ use quartet_client::admin::GroupRole;
 use quartet_client::database::{Database, Mode, Settings, User};
 use quartet_client::sharding::Table;
 use quartet_client::status::RaftStatus;
-use quartet_test_support::{PATIENCE, until, within};
+use quartet_test_support::{WAIT_TIMEOUT, until, within};
 use quartet_topology::client::{Access, TopologyClient};
 use quartet_topology::message::{InstanceOverview, ShardOverview};
 use serde_json::json;
@@ -131,7 +131,7 @@ impl Cluster {
         what: &str,
         seen: impl Fn(&ShardOverview) -> Option<T>,
     ) -> T {
-        let Some(found) = within(PATIENCE, async || seen(&self.overview(shard).await?)).await else {
+        let Some(found) = within(WAIT_TIMEOUT, async || seen(&self.overview(shard).await?)).await else {
             panic!("shard {shard}: {what}: {:?}", self.overview(shard).await)
         };
         found

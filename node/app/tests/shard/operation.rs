@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use quartet_client::database::Mode;
-use quartet_test_support::{PATIENCE, Signal, until};
+use quartet_test_support::{Signal, WAIT_TIMEOUT, until};
 use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout, connect, connect_as};
@@ -56,7 +56,7 @@ async fn a_replica_keeps_the_rows_that_it_reads_and_blocks_no_writes_when_silent
 
     assert!(cluster.shards[0][replica].signal_server(Signal::STOP, "walreceiver"));
     let silent = Instant::now();
-    let insert = tokio::time::timeout(PATIENCE, session.batch_execute("INSERT INTO data VALUES (5)"));
+    let insert = tokio::time::timeout(WAIT_TIMEOUT, session.batch_execute("INSERT INTO data VALUES (5)"));
     insert.await.unwrap().unwrap();
     println!("a silent replica blocked a write for {:.1?}", silent.elapsed());
     assert!(!cluster.overview(0).await.unwrap().synced, "the replica may not take over");

@@ -15,7 +15,7 @@ use postgres_protocol::message::frontend;
 
 use crate::request::{Message, Parameter, Request, Statement, joined};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct Login {
@@ -92,7 +92,7 @@ impl Login {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let (received, settings) = (BytesMut::new(), BTreeMap::new());
-        let mut client = Client { stream, received, flush_patience: PATIENCE, status: 'I', settings };
+        let mut client = Client { stream, received, flush_patience: WAIT_TIMEOUT, status: 'I', settings };
         let mut scram = ScramSha256::new(self.password.as_bytes(), ChannelBinding::unsupported());
         let mut out = BytesMut::new();
         let startup = [("user", self.user), ("database", &self.database), ("options", options)];
@@ -100,7 +100,7 @@ impl Login {
             .unwrap();
         loop {
             client.stream.write_all(&out.split()).unwrap();
-            match client.frame(PATIENCE).unwrap() {
+            match client.frame(WAIT_TIMEOUT).unwrap() {
                 (b'R', mut body) => match body.get_u32() {
                     10 => frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), &mut out),
                     11 => {
@@ -163,7 +163,7 @@ impl Client {
         }
         self.stream.write_all(&out)?;
         loop {
-            match self.frame(PATIENCE)? {
+            match self.frame(WAIT_TIMEOUT)? {
                 (b'Z', mut body) => {
                     self.status = body.get_u8().into();
                     return Ok(());

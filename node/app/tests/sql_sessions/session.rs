@@ -88,7 +88,7 @@ impl Bench {
             router,
             oracle: Side::new(user, &[superuser]),
             idle: None,
-            flush_patience: crate::client::PATIENCE,
+            flush_patience: crate::client::WAIT_TIMEOUT,
         }
     }
 

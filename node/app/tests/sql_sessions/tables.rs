@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::client::{Cell, Client, PATIENCE, Reply, Row, Type};
+use crate::client::{Cell, Client, Reply, Row, Type, WAIT_TIMEOUT};
 use crate::compare::{INVOICE, Outcome, difference, sorted};
 use crate::pool::Place;
 use crate::request::{Request, Statement, quoted};
@@ -61,7 +61,7 @@ fn nothing_stays_prepared(server: &mut Client) -> Checked {
         if prepared.is_empty() {
             return Ok(());
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > WAIT_TIMEOUT {
             // They would block all later sessions.
             for row in &prepared {
                 let _ = server.try_rows(&format!("ROLLBACK PREPARED {}", quoted(&row[0].text())));

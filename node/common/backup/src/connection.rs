@@ -71,7 +71,7 @@ struct Failure {
     is_transient: bool,
 }
 
-/// In DER. Trusted if [`Bucket::ca`] is None.
+/// The certificates of the public CAs, in DER. Trusted if [`Bucket::ca`] is None.
 pub fn public_cas() -> impl Iterator<Item = &'static [u8]> {
     webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(AsRef::as_ref)
 }

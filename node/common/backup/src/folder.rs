@@ -113,7 +113,7 @@ impl Folder {
         self.received(name, async { self.store.get(&self.key(name)).await?.bytes().await }.await).await
     }
 
-    /// For objects that do not fit into memory.
+    /// Reads a range of bytes, for objects that do not fit into memory.
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         self.received(name, self.store.get_range(&self.key(name), range).await).await
     }

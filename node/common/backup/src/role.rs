@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct Issuer {
     url: Uri,
     http: HttpClient,
-    /// For container credentials. The file has precedence, and is read for each request.
+    /// The file with the token for container credentials. The file has precedence, and is read for each request.
     token_file: Option<String>,
     token: Option<String>,
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{AdminError, MemberClient};
 
-/// On the operator's port.
+/// The path of this report on the operator's port.
 pub const PATH: &str = "/v1/about";
 
 /// In the members' Secret: the UIDs of the ServiceAccounts whose pods may use it, one per line.

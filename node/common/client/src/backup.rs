@@ -28,7 +28,7 @@ pub struct Bucket {
     #[serde(default)]
     pub region: String,
     pub bucket: String,
-    /// Without a slash at either end. May be empty.
+    /// The prefix of all keys, without a slash at either end. May be empty.
     #[serde(default)]
     pub prefix: String,
     /// Empty: the member uses the cloud role that its environment names.
@@ -215,7 +215,7 @@ impl MemberClient {
     }
 }
 
-/// Without the keys.
+/// Prints the bucket without the keys.
 impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.endpoint, self.bucket, self.prefix)

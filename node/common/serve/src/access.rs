@@ -101,13 +101,14 @@ impl OperatorPort {
         Ok(Self { listener, token_file, security: security.clone() })
     }
 
-    /// For a role that needs no time to apply new certificates. `router` checks the token itself.
+    /// Serves the operator's port for a role that needs no time to apply new certificates. `router` checks the token
+    /// itself.
     pub fn serve(self, router: Router) -> Server {
         let security = self.security.clone();
         self.serve_with(router, move || security.now().revision.clone())
     }
 
-    /// For a process that accepts no commands.
+    /// Serves the operator's port for a process that accepts no commands.
     pub fn serve_alone(self) -> Server {
         self.serve(Router::new())
     }

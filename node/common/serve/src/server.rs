@@ -24,7 +24,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::timeouts::{self, Timeouts};
 
-/// For the operator's port. Only the operator uses it, with one request at a time.
+/// The limit of connections for the operator's port. Only the operator uses it, with one request at a time.
 pub const OPERATORS_CONNECTIONS_MAX: usize = 64;
 /// How long a client may still send after the last answer.
 const LINGER: Duration = Duration::from_secs(10);

@@ -42,7 +42,7 @@ pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
 #[derive(Clone)]
 pub struct LastValid<T, F> {
     read: F,
-    /// With the error that was logged last.
+    /// The last valid content, with the error that was logged last.
     last: Arc<Mutex<(T, String)>>,
 }
 

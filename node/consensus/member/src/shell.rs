@@ -34,7 +34,7 @@ struct Inner {
     traffic: Traffic,
     draining: Draining,
     awaits_share: AtomicBool,
-    /// With the ordinal of the member that reads the backup.
+    /// The backups to restore from, with the ordinal of the member that reads the backup.
     restore: OnceLock<(Backups, u16)>,
 }
 

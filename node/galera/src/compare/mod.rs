@@ -51,7 +51,7 @@ pub struct Findings {
     pub unverified: Option<usize>,
 }
 
-/// For the next member. Checksums tell about rows, so they need the cluster's token.
+/// The routes for the next member. Checksums tell about rows, so they need the cluster's token.
 pub(crate) fn router(options: &Options, volume: Arc<Volume>) -> Router {
     let routes = Router::new()
         .route(PATH, post(checksums).with_state(Sql::new(&options.run_dir.join(SOCKET))))

@@ -11,7 +11,7 @@ use super::statement::{account, pattern};
 use super::{Interrupted, LIMIT, Session};
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, kill_where, within};
 
-/// Without `EXECUTE`: a routine can write with the privileges of its definer.
+/// The privileges for reading, without `EXECUTE`: a routine can write with the privileges of its definer.
 const READ: &str = "SELECT, SHOW VIEW";
 const WRITE: &str =
     "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES";

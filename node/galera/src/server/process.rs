@@ -205,7 +205,7 @@ fn is_crash(status: ExitStatus) -> bool {
 }
 
 impl Ended {
-    /// For a server whose supervising task has ended.
+    /// The exit to report for a server whose supervising task has ended.
     pub(crate) fn unknown() -> Self {
         Self { how: "unknown exit status".into(), errors: None, catch_up: CatchUp::Free, crashed: false }
     }

@@ -23,7 +23,7 @@ const FILE: &str = "quartet_collations";
 /// Ends the file while only unused collations have other versions.
 const UNUSED: &str = " unused";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// For standbys to see a repair coming.
+/// How long a repair is announced to the standbys before it starts.
 const NOTICE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_mins(5);
 

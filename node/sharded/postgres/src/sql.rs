@@ -155,7 +155,8 @@ pub(crate) struct Probe {
     pub(crate) checkpointed: bool,
     /// Primary only: the standbys that stream, with the end of the WAL that they have acknowledged.
     pub(crate) streaming: BTreeMap<Id, u64>,
-    /// Without new connections: a standby that asks for removed WAL connects again and again.
+    /// The standbys that are catching up, without new connections: a standby that asks for removed WAL connects again and
+    /// again.
     pub(crate) catching_up: Vec<Id>,
     /// A changed parameter needs a restart.
     pub(crate) pending_restart: bool,

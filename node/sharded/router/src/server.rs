@@ -39,7 +39,8 @@ impl Options {
         settings: watch::Receiver<Arc<Settings>>,
         view: watch::Receiver<View>,
     ) -> Arc<Shards> {
-        let topology = Topology { view, patience: self.primary_within, security: self.security.clone() };
+        let topology =
+            Topology { view, primary_timeout: self.primary_within, security: self.security.clone() };
         Arc::new(Shards::new(generation, topology, Users::new(self.passwords.clone()), settings))
     }
 }
@@ -53,7 +54,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// For shards that never move. See [`crate::Mover`].
+    /// Creates a router for shards that never move. See [`crate::Mover`].
     #[expect(clippy::needless_pass_by_value, reason = "a public signature")]
     pub fn new(
         options: Options,

@@ -92,7 +92,7 @@ impl Shards {
 
     /// A connection to the shard's primary. Waits for one.
     pub(crate) async fn admin(&self, database: &str, shard: u16) -> Result<Admin<'_>, QueryError> {
-        let deadline = Instant::now() + self.topology.patience;
+        let deadline = Instant::now() + self.topology.primary_timeout;
         loop {
             let target = self.topology.wait_for_primary(shard, deadline).await?;
             match self.at(database, &target).await {
@@ -123,7 +123,7 @@ impl Shards {
     pub(crate) async fn at(&self, database: &str, target: &Target) -> Result<Admin<'_>, QueryError> {
         let busy = || unreachable(target.shard, "the router's own connections are all in use");
         let turns = self.turns.get(usize::from(target.shard)).ok_or_else(busy)?;
-        let turn = tokio::time::timeout(self.topology.patience, turns.acquire()).await;
+        let turn = tokio::time::timeout(self.topology.primary_timeout, turns.acquire()).await;
         let turn = turn.ok().and_then(Result::ok).ok_or_else(busy)?;
         let admin = |instance| Admin {
             shards: self,

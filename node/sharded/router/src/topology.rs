@@ -27,7 +27,7 @@ pub(crate) struct Target {
 pub(crate) struct Topology {
     pub(crate) view: watch::Receiver<View>,
     /// How long a statement waits for a primary.
-    pub(crate) patience: Duration,
+    pub(crate) primary_timeout: Duration,
     pub(crate) security: Security,
 }
 
@@ -70,13 +70,13 @@ impl Topology {
     /// Like [`Self::has_role`], but waits for a renewal of the lease. In the same term, it also covers the time before.
     pub(crate) async fn confirm(&self, target: &Target) -> bool {
         let decided = || self.has_role(target).then_some(true).or(self.is_replaced(target).then_some(false));
-        self.wait(Instant::now() + self.patience, decided).await.unwrap_or(false)
+        self.wait(Instant::now() + self.primary_timeout, decided).await.unwrap_or(false)
     }
 
     /// Returns when the instance was replaced, or has been without its role for too long.
     pub(crate) async fn until_lost(&self, target: &Target, interval: Duration) -> io::Error {
         let mut seen = Instant::now();
-        while !self.is_replaced(target) && seen.elapsed() < self.patience + interval {
+        while !self.is_replaced(target) && seen.elapsed() < self.primary_timeout + interval {
             tokio::time::sleep(interval).await;
             if self.has_role(target) {
                 seen = Instant::now();

@@ -119,7 +119,7 @@ pub struct Report {
     /// Why the last attempt to restore the shard from a backup has failed.
     #[prost(string, tag = "25")]
     pub restore_error: String,
-    /// As saved on its volume. None from managers of version 0.1.
+    /// What the instance remembers, as saved on its volume. None from managers of version 0.1.
     #[prost(message, optional, tag = "26")]
     pub memory: Option<Memory>,
     /// Random, added by the router that receives the report. 0 in logs of version 0.1.

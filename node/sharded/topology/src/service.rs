@@ -48,7 +48,7 @@ struct Service {
     shell: Shell,
     token_file: PathBuf,
     security: Security,
-    /// For metrics. Empty if this member is not the leader.
+    /// The state of the shards, for metrics. Empty if this member is not the leader.
     overview: Mutex<Overview>,
     more_metrics: MoreMetrics,
     admin_routes: Router,

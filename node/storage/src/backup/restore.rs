@@ -19,7 +19,7 @@ use crate::storage::Storage;
 
 pub(crate) struct Fetcher {
     memory: Arc<Semaphore>,
-    /// With the settings that it was opened with.
+    /// The pool of the backup, with the settings that it was opened with.
     pool: Mutex<Option<(Restore, Pool)>>,
     /// The file whose error the operator shows.
     failed: Mutex<Option<Uuid>>,
@@ -99,7 +99,7 @@ pub(crate) fn refusal(storage: &Storage, method: &Method) -> Result<(), Refusal>
     Ok(())
 }
 
-/// For the routes of files. The others show how far the restore is.
+/// Refuses requests to the routes of files during a restore. The others show how far the restore is.
 pub(crate) async fn refuse_while_restoring(
     State(storage): State<Arc<Storage>>,
     request: Request,

@@ -45,7 +45,7 @@ pub(super) fn position(name: &str, key: Uuid) -> Vec<u8> {
 #[derive(Debug, Default)]
 pub(super) struct Files {
     pub(super) records: Table<message::File>,
-    /// Without the blocks of objects.
+    /// The names of the files, without the blocks of objects.
     names: Table<Name>,
     pub(super) totals: Totals,
     pub(super) changes: Changes,

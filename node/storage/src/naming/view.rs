@@ -44,7 +44,7 @@ pub struct View {
 
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Without the blocks of objects.
+    /// The number of files, without the blocks of objects.
     pub files: AtomicU64,
     pub objects: AtomicU64,
     /// Size of all files and objects.

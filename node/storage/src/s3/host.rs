@@ -83,7 +83,7 @@ impl Host {
         Ok(Self { bucket, rivals, is_unknown })
     }
 
-    /// For a request that fails because it may have been read in the wrong style.
+    /// Advice for a request that fails because it may have been read in the wrong style.
     pub(super) fn hint(&self) -> Option<&'static str> {
         (self.is_unknown && !self.rivals.is_empty()).then_some(HINT)
     }

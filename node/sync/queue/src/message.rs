@@ -269,7 +269,7 @@ impl answer::Kind {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Published {
-    /// In the order of the request. A message that was published before has its existing ID.
+    /// The IDs of the messages, in the order of the request. A message that was published before has its existing ID.
     #[prost(uint64, repeated, tag = "1")]
     pub ids: Vec<u64>,
 }

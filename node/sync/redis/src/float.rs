@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: usize = 5 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct Float {
     pub(crate) rounded: f64,
-    /// In units of the last place. None if it is too large.
+    /// The number in units of the last place. None if it is too large.
     exact: Option<i128>,
 }
 

@@ -29,7 +29,7 @@ pub fn parse(input: &[u8], arguments: &mut Vec<Range<usize>>) -> Parsed {
     parsed.map_or_else(|other| other, Parsed::Complete)
 }
 
-/// As Redis reads them: no spaces, no `+`, and no leading zeros.
+/// Parses an integer as Redis does: no spaces, no `+`, and no leading zeros.
 pub fn integer(text: &[u8]) -> Option<i64> {
     match text {
         [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] => str::from_utf8(text).ok()?.parse().ok(),

@@ -9,7 +9,7 @@ use quartet_client::storage::admin::Arrange;
 use quartet_client::{StorageClient, SyncClient};
 use uuid::Uuid;
 
-use crate::{PATIENCE, Process, free_port, free_ports, loopback, node, until, until_true};
+use crate::{Process, WAIT_TIMEOUT, free_port, free_ports, loopback, node, until, until_true};
 
 pub const MEMBERS: usize = 3;
 /// Limit of open files at the start of a member. Containers set 1024.
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     pub fn admin(&self, member: usize) -> MemberClient {
-        AdminClient::new(PATIENCE / 2).unwrap().member(loopback(self.admin[member]), TOKEN)
+        AdminClient::new(WAIT_TIMEOUT / 2).unwrap().member(loopback(self.admin[member]), TOKEN)
     }
 
     pub async fn report(&self, member: usize) -> MemberReport {

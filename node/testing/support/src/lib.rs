@@ -18,7 +18,7 @@ pub use cluster::{Cluster, FILES, Founder, MEMBERS};
 pub use ports::{free_port, free_ports, loopback};
 pub use process::{Process, Signal, node, signal};
 pub use server::{Postgres, Server, server_folder, shared};
-pub use wait::{PATIENCE, pause, until, until_true, within};
+pub use wait::{WAIT_TIMEOUT, pause, until, until_true, within};
 
 /// The size of a test: `long` with the feature of that name, otherwise `sample`.
 pub fn sized<T>(sample: T, long: T) -> T {

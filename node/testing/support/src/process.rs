@@ -8,7 +8,7 @@ use std::time::Instant;
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 
-use crate::wait::{PATIENCE, PAUSE, until};
+use crate::wait::{PAUSE, WAIT_TIMEOUT, until};
 
 /// How much of its log a process prints when a test fails.
 const LOG_LINES: usize = 40;
@@ -67,7 +67,7 @@ impl Process {
         self.start();
         let began = Instant::now();
         while self.runs() && !self.output().contains(text) {
-            assert!(began.elapsed() < 3 * PATIENCE, "{:?} has not printed {text:?}", self.command);
+            assert!(began.elapsed() < 3 * WAIT_TIMEOUT, "{:?} has not printed {text:?}", self.command);
             std::thread::sleep(PAUSE);
         }
         self.output().contains(text)

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 /// Limit for one answer on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+pub const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 /// Time between two checks of a condition.
 pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
 pub async fn until<T>(what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
-    within(2 * PATIENCE, look).await.unwrap_or_else(|| panic!("timed out waiting until {what}"))
+    within(2 * WAIT_TIMEOUT, look).await.unwrap_or_else(|| panic!("timed out waiting until {what}"))
 }
 
 pub async fn until_true(what: &str, mut holds: impl AsyncFnMut() -> bool) {

@@ -75,7 +75,8 @@ impl<'a> ClusterView<'a> {
         Some(BegunFrom { history: self.cluster?, position })
     }
 
-    /// For the managers. A member may join as soon as the status no longer lists it in `steppedOver`.
+    /// Where the history starts, for the managers. A member may join as soon as the status no longer lists it in
+    /// `steppedOver`.
     pub fn history_start(&self) -> HistoryStart {
         let stepped_over = self.status.stepped_over.iter();
         HistoryStart {

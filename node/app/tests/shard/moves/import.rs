@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quartet_client::import::{FILE, Phase, Progress, Request, Source};
 use quartet_test_support::installed::run;
-use quartet_test_support::{PATIENCE, Postgres, Server, random, sized, until, within};
+use quartet_test_support::{Postgres, Server, WAIT_TIMEOUT, random, sized, until, within};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
@@ -73,7 +73,7 @@ impl Import {
     async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
         let (routers, mut last) =
             (self.cluster.routers.iter().map(crate::shard::router::Router::admin).collect::<Vec<_>>(), None);
-        let found = within(3 * PATIENCE, async || {
+        let found = within(3 * WAIT_TIMEOUT, async || {
             let reports =
                 futures::future::join_all(routers.iter().map(async |it| it.import().await.ok()?)).await;
             last = reports.into_iter().flatten().max_by_key(|it| it.phase);

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use quartet_client::moves::{Phase, shard_id};
-use quartet_test_support::{PATIENCE, until};
+use quartet_test_support::{WAIT_TIMEOUT, until};
 use quartet_topology::moves::Moves;
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ impl<'a> Move<'a> {
             if is_current && holds(&moves) {
                 return moves;
             }
-            assert!(began.elapsed() < 5 * PATIENCE, "{moves:?}");
+            assert!(began.elapsed() < 5 * WAIT_TIMEOUT, "{moves:?}");
             if !moves.held {
                 quartet_test_support::pause().await;
             }

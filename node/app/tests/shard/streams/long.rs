@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quartet_test_support::installed::{installed, run, tests_folder};
-use quartet_test_support::{PATIENCE, Process, free_ports, until_true, within};
+use quartet_test_support::{Process, WAIT_TIMEOUT, free_ports, until_true, within};
 
 use super::{GAP, create_slot, publish, replicate};
 use crate::shard::cluster::{Cluster, Layout};
@@ -30,7 +30,7 @@ fn rows(log: &str) -> BTreeSet<i64> {
 }
 
 async fn logs(consumer: &Process, holds: impl Fn(&str) -> bool) {
-    let found = within(5 * PATIENCE, async || holds(&consumer.output()).then_some(())).await;
+    let found = within(5 * WAIT_TIMEOUT, async || holds(&consumer.output()).then_some(())).await;
     assert!(found.is_some(), "{}", consumer.output());
 }
 

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use postgres_protocol::IsNull;
 use postgres_protocol::message::frontend;
 
-use super::{Client, PATIENCE, report, text};
+use super::{Client, WAIT_TIMEOUT, report, text};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Copied {
@@ -34,7 +34,7 @@ impl Client {
         }
         loop {
             self.stream.write_all(&out.split()).unwrap();
-            match self.frame(PATIENCE).unwrap() {
+            match self.frame(WAIT_TIMEOUT).unwrap() {
                 (b'G', body) => {
                     copied.formats = Some(body);
                     for chunk in chunks {
@@ -72,7 +72,7 @@ impl Client {
 
     /// Waits for a notification, and returns its channel and payload.
     pub(crate) fn notification(&mut self) -> (String, String) {
-        let (tag, mut body) = self.frame(PATIENCE).unwrap();
+        let (tag, mut body) = self.frame(WAIT_TIMEOUT).unwrap();
         assert_eq!(tag, b'A', "{body:?}");
         body.advance(4);
         (text(&mut body), text(&mut body))

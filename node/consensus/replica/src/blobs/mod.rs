@@ -26,7 +26,7 @@ pub struct Blobs {
     /// The size of the blobs in memory, with their overhead.
     memory_bytes: u64,
     disk: BTreeMap<u64, Place>,
-    /// Without their heads.
+    /// The size of the blobs on disk, without their heads.
     disk_bytes: u64,
     packs: BTreeMap<u64, Used>,
     /// Size of the files of `packs`.

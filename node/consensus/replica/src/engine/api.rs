@@ -222,7 +222,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// For a member that has stopped or whose disk is damaged.
+    /// Creates the status for a member that has stopped or whose disk is damaged.
     pub(crate) fn without_groups(identity: &Identity, damage: Option<String>) -> Self {
         Self {
             id: identity.id,

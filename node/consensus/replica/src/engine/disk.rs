@@ -32,9 +32,9 @@ impl DiskWatch {
         self.waited = Duration::ZERO;
     }
 
-    /// How long the disk has been hanging, if longer than `patience`.
-    pub(super) fn hangs(&self, patience: Duration) -> Option<Duration> {
-        (self.waited > patience).then_some(self.waited)
+    /// How long the disk has been hanging, if longer than `timeout`.
+    pub(super) fn hangs(&self, timeout: Duration) -> Option<Duration> {
+        (self.waited > timeout).then_some(self.waited)
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_disk_hangs_when_writes_are_pending_and_none_finishes() {
-        let (tick, patience) = (Duration::from_secs(1), Duration::from_secs(3));
+        let (tick, timeout) = (Duration::from_secs(1), Duration::from_secs(3));
         let mut disk = DiskWatch::default();
         for _ in 0..10 {
             disk.tick(tick, false);
@@ -103,15 +103,15 @@ mod tests {
         for _ in 0..3 {
             disk.tick(tick, true);
         }
-        assert_eq!(disk.hangs(patience), None);
+        assert_eq!(disk.hangs(timeout), None);
         disk.record_progress();
         for _ in 0..3 {
             disk.tick(tick, true);
         }
-        assert_eq!(disk.hangs(patience), None, "a write finished in between");
+        assert_eq!(disk.hangs(timeout), None, "a write finished in between");
         disk.tick(tick, true);
-        assert_eq!(disk.hangs(patience), Some(Duration::from_secs(4)));
+        assert_eq!(disk.hangs(timeout), Some(Duration::from_secs(4)));
         disk.record_progress();
-        assert_eq!(disk.hangs(patience), None);
+        assert_eq!(disk.hangs(timeout), None);
     }
 }

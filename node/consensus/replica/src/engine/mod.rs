@@ -273,7 +273,7 @@ impl<S: StateMachine> Engine<S> {
         self.disk.tick(self.settings.tick, self.next_batch - 1 > self.synced);
         self.suspicions.tick();
         let (is_halted, is_full) = (self.is_halted(), std::mem::take(&mut self.refused_growth));
-        let patience = self.settings.tick * self.settings.raft.election_ticks * LEADERLESS_ELECTIONS;
+        let timeout = self.settings.tick * self.settings.raft.election_ticks * LEADERLESS_ELECTIONS;
         for group in self.groups.values_mut() {
             if is_halted {
                 group.step_down(now, &mut self.outbox);
@@ -281,7 +281,7 @@ impl<S: StateMachine> Engine<S> {
                 group.tick(now, is_full, &mut self.outbox);
                 group.tick_transfers(now, &mut self.outbox);
             }
-            if group.leaderless_since.is_some_and(|since| now.saturating_sub(since) >= patience) {
+            if group.leaderless_since.is_some_and(|since| now.saturating_sub(since) >= timeout) {
                 self.answers.extend(self.requests.fail_group(group.id));
             }
         }

@@ -138,7 +138,7 @@ impl<S: StateMachine> Group<S> {
         Size { other_bytes: size.other_bytes + self.once.key_bytes(), ..size }
     }
 
-    /// Without the blobs on disk.
+    /// The size of the state, without the blobs on disk.
     pub(super) fn memory_size(&self) -> Size {
         let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
         Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }

@@ -17,7 +17,7 @@ const LISTED_BYTES: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Source {
-    /// With the offsets at which they end.
+    /// The parts of the stream, with the offsets at which they end.
     parts: Vec<(u64, Content)>,
     /// The last pack that was read, with its number.
     read: Option<(u64, Bytes)>,

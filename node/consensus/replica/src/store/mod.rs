@@ -54,7 +54,7 @@ pub struct Recovery {
 }
 
 impl Identity {
-    /// For a volume with data that cannot be read. It must not be treated as empty.
+    /// Creates an identity for a volume with data that cannot be read. It must not be treated as empty.
     pub(crate) fn unknown(ordinal: u16) -> Self {
         Self { id: MemberId { ordinal, incarnation: 0 }, cluster: None, groups: 0, boots: 0, recovery: None }
     }

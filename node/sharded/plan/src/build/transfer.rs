@@ -25,7 +25,7 @@ pub struct Column {
 /// One array parameter. It has whole rows of a table, or one column of a result.
 #[derive(Clone, Debug)]
 pub enum Carrier {
-    /// With the quoted name of the table.
+    /// The rows of a table, with the quoted name of the table.
     Rows(String),
     Column {
         element: u32,

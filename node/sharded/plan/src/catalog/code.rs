@@ -36,7 +36,7 @@ struct Reading {
     relations: BTreeSet<String>,
     settings: BTreeSet<String>,
     effects: Effects,
-    /// Without its syntax trees.
+    /// The parsed body, without its syntax trees.
     body: Body,
 }
 

@@ -13,7 +13,7 @@ const FIRST_OWN: u32 = 16_384;
 /// The deepest nesting of arrays and records.
 const LEVELS_MAX: u8 = 100;
 
-/// For one shard. The default translates nothing.
+/// The translation of OIDs for one shard. The default translates nothing.
 #[derive(Debug, Default)]
 pub struct Oids {
     to_client: Direction,

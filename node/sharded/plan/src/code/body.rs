@@ -130,7 +130,7 @@ impl Body {
     }
 }
 
-/// Without what PL/pgSQL adds to a statement: PERFORM, and INTO with its variables.
+/// The statement as plain SQL, without what PL/pgSQL adds to a statement: PERFORM, and INTO with its variables.
 fn as_sql(statement: &[&str]) -> String {
     let mut words: Vec<&str> =
         statement.iter().map(|word| if is(word, "perform") { "SELECT" } else { word }).collect();

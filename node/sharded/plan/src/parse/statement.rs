@@ -78,7 +78,7 @@ fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
     })
 }
 
-/// For a text with one statement. Positions in the syntax tree are those in `text`.
+/// Parses a text with one statement. Positions in the syntax tree are those in `text`.
 pub fn read_one(text: &str) -> Result<Statement, SqlError> {
     let unsupported = |why: &str| {
         SqlError::unsupported(format!("cannot rewrite this statement for the shards: {why}"), "Simplify it.")

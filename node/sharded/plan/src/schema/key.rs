@@ -9,7 +9,7 @@ use quartet_pgwire::{Bind, Reader, Type};
 use crate::parse::node::names;
 use crate::schema::placement::{KeyType, Sharding};
 
-/// With the types of their items. An array without a type is read like the first.
+/// The supported array types, with the types of their items. An array without a type is read like the first.
 static ARRAYS: [(Type, Type); 6] = [
     (Type::TEXT_ARRAY, Type::TEXT),
     (Type::VARCHAR_ARRAY, Type::VARCHAR),

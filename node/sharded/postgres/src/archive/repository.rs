@@ -17,7 +17,7 @@ use crate::tools::Programs;
 
 const PROGRAM: &str = "pgbackrest";
 const ERROR_CHARS_MAX: usize = 400;
-/// Without a successful request. A checkpoint, or syncing the restored files, can take minutes.
+/// How long a job may run without a successful request. A checkpoint, or syncing the restored files, can take minutes.
 const IDLE_MAX: Duration = Duration::from_mins(15);
 
 /// The manager archives WAL and checks the archive itself, and the routers decide which backups are kept. The relay

@@ -114,7 +114,8 @@ impl Coordinator {
         Ok(gated)
     }
 
-    /// In the order of the shards. With many databases, these are more connections than the pool has.
+    /// Connects to the primaries, in the order of the shards. With many databases, these are more connections than the
+    /// pool has.
     async fn connect(&self, database: &str, archives: &[Archive]) -> Result<Vec<Instance>, QueryError> {
         let admins = try_join_all(archives.iter().map(|it| it.shards.at(database, &it.primary))).await?;
         Ok(admins.into_iter().map(crate::shards::Admin::detach).collect())

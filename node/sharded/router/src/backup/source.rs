@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::Coordinator;
 use super::archives::{self, of_shard};
 
-/// For the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to reach all pods.
+/// How long to wait for the archiving of WAL to start or to go on. The bucket may be away, and new settings need time to
+/// reach all pods.
 const RETRY_PERIOD: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -142,7 +142,8 @@ impl Committer<'_> {
 
     /// The client is told of success only when every shard shows the transaction.
     async fn finish(self, instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
-        let (shard, deadline) = (instance.target.shard, Instant::now() + self.shards.topology.patience);
+        let (shard, deadline) =
+            (instance.target.shard, Instant::now() + self.shards.topology.primary_timeout);
         let mut finished = prepared::finish(instance, prepared, true).await;
         while let Err(error) = finished {
             if Instant::now() > deadline || instance.interrupts.reason().is_some() {

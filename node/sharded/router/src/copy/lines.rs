@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use super::{Options, Piece};
 
-/// For all shards together. A shard reports an error before the socket's buffers have taken this many further rows.
+/// The number of line numbers that are kept for all shards together. A shard reports an error before the socket's buffers
+/// have taken this many further rows.
 const REMEMBERED: usize = 1 << 21;
 
 /// The lines for one shard.

@@ -59,7 +59,8 @@ impl Instance {
         let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&target.address)).await.map_err(late)??;
         // An overloaded primary needs long for a login, and no other instance can serve in its place.
         let is_primary = target.role == Role::Primary;
-        let limit = if is_primary { CONNECT_TIMEOUT.max(3 * topology.patience) } else { CONNECT_TIMEOUT };
+        let limit =
+            if is_primary { CONNECT_TIMEOUT.max(3 * topology.primary_timeout) } else { CONNECT_TIMEOUT };
         let instance = tokio::select! {
             biased;
             instance = timeout(limit, Box::pin(Self::log_in(stream, target, topology, credentials))) => instance.map_err(late)??,

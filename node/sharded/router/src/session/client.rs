@@ -29,7 +29,7 @@ pub(super) struct Client {
     flushed: u64,
     /// The result is returned in parts, so nothing may be flushed before it is complete.
     pub(super) in_parts: bool,
-    /// With the position in `out` up to which it has been applied.
+    /// The filter for the answers, with the position in `out` up to which it has been applied.
     filter: Option<(Filter, usize)>,
     /// Settings that were reported to the client.
     reported: HashMap<String, String>,

@@ -116,7 +116,7 @@ pub struct Layout {
 /// Creates a file whose copies are on disk. Missing copies are added to the replication queue.
 #[derive(Clone, PartialEq, Message)]
 pub struct Register {
-    /// Without `held` and `owners`.
+    /// The file, without `held` and `owners`.
     #[prost(message, optional, tag = "1")]
     pub file: Option<File>,
     #[prost(message, repeated, tag = "2")]

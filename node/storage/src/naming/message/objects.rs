@@ -58,7 +58,7 @@ pub struct Object {
 }
 
 impl Object {
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub fn etag(&self) -> String {
         let md5 = hex::encode(&self.md5);
         if self.parts == 0 { md5 } else { format!("{md5}-{}", self.parts) }
@@ -105,7 +105,7 @@ pub struct Multipart {
     pub created_ms: u64,
     #[prost(bytes = "vec", tag = "3")]
     pub headers: Vec<u8>,
-    /// Without a value.
+    /// The kind of checksum, without a value.
     #[prost(message, optional, tag = "4")]
     pub checksum: Option<Checksum>,
     /// Level 2.
@@ -241,7 +241,7 @@ pub struct ObjectQuery {
 
 #[derive(Clone, PartialEq, Oneof)]
 pub enum ObjectRead {
-    /// Without their settings.
+    /// Lists the buckets, without their settings.
     #[prost(message, tag = "1")]
     Buckets(()),
     /// Reads a bucket. The answer has only two of its settings: the CORS configuration and what the policy allows.

@@ -31,7 +31,7 @@ pub mod query {
         Summary(()),
         #[prost(message, tag = "7")]
         Held(Held),
-        /// At most so many files without a good copy.
+        /// Lists at most this many files that have no good copy.
         #[prost(message, tag = "8")]
         Lost(u32),
         /// The files that changed after this log index.

@@ -13,7 +13,7 @@ pub struct Tag {
 /// What a bucket allows without a signature.
 #[derive(Clone, PartialEq, Message)]
 pub struct Policy {
-    /// As the client wrote it. Never evaluated.
+    /// The document, as the client wrote it. Never evaluated.
     #[prost(string, tag = "1")]
     pub json: String,
     /// The keys that may be read.

@@ -270,7 +270,7 @@ pub struct Status {
     /// Oldest grant first.
     #[prost(message, repeated, tag = "1")]
     pub holders: Vec<Claim>,
-    /// In the order in which they will be served.
+    /// The waiting requests, in the order in which they will be served.
     #[prost(message, repeated, tag = "2")]
     pub waiters: Vec<Waiter>,
 }
@@ -304,7 +304,7 @@ pub struct ContendedResource {
     pub mode: i32,
     #[prost(message, repeated, tag = "3")]
     pub holders: Vec<HeldBy>,
-    /// In the order in which they will be served. Incomplete: see `contention`.
+    /// The places of the waiting requests, in the order in which they will be served. Incomplete: see `contention`.
     #[prost(message, repeated, tag = "4")]
     pub places: Vec<WaitingPlace>,
 }

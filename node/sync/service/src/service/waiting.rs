@@ -19,7 +19,7 @@ pub(super) struct WaitGuard {
     group: GroupId,
     /// The command that cancels the wait.
     cancel: command::Kind,
-    /// By then the wait has timed out.
+    /// The time at which the wait times out.
     until: Instant,
     draining: DrainStart,
     armed: bool,

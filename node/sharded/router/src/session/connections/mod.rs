@@ -61,7 +61,7 @@ pub(super) struct Connections {
     login: LoginId,
     /// Those of the session's start.
     defaults: Option<Defaults>,
-    /// In the order of the shards. Closed before the slot is returned.
+    /// The connections in use, in the order of the shards. Closed before the slot is returned.
     #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
     held: Vec<Box<Pooled>>,
     slot: Option<Slot>,
@@ -173,7 +173,7 @@ impl Connections {
                 }
             }
         }
-        let deadline = Instant::now() + self.context.router.shards.topology.patience;
+        let deadline = Instant::now() + self.context.router.shards.topology.primary_timeout;
         loop {
             let target = tokio::select! {
                 biased;
@@ -231,7 +231,7 @@ impl Connections {
 
     async fn take_slot(&mut self) -> Result<(), QueryError> {
         if self.slot.is_none() {
-            let within = self.context.router.shards.topology.patience;
+            let within = self.context.router.shards.topology.primary_timeout;
             self.slot = Some(self.context.router.pool.slot(within, &self.context.handle.interrupts).await?);
         }
         Ok(())

@@ -33,7 +33,7 @@ pub(in crate::session) const APPLICATION_NAME: &str = "application_name";
 
 #[derive(Default)]
 pub(in crate::session) struct SessionSettings {
-    /// As they were last read outside of a transaction.
+    /// The session's settings, as they were last read outside of a transaction.
     values: Arc<Values>,
     /// The name that the client has connected with. RESET returns to it.
     application_name: Option<String>,

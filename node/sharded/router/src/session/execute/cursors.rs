@@ -107,7 +107,8 @@ impl Executor<'_> {
         Ok("DECLARE CURSOR".into())
     }
 
-    /// For a cursor WITH HOLD that reads stored rows. Those end with the transaction, so its result is computed at once.
+    /// Opens a cursor WITH HOLD that reads stored rows. Those end with the transaction, so its result is computed at
+    /// once.
     pub(super) async fn open_computed_cursor(
         &mut self,
         catalog: &Catalog,

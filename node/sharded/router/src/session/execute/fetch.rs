@@ -30,7 +30,7 @@ pub(super) struct Fetching<'a> {
     pub(super) planned: Planned<'a>,
     sql: &'a str,
     pub(super) types: &'a [u32],
-    /// Of the statement's shards. The first has the tables that are not sharded.
+    /// The connections to the statement's shards. The first has the tables that are not sharded.
     pub(super) connections: &'a [Connection],
     /// Those that will run the statement.
     pub(super) readers: &'a [Connection],

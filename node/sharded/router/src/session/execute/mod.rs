@@ -215,7 +215,7 @@ impl<'a> Executor<'a> {
         Ok(plan::plan_for_key(schema, execution.statement, shard, parameters)?)
     }
 
-    /// As far as they are needed to read the values.
+    /// The types of the parameters, as far as they are needed to read the values.
     async fn parameter_types(&mut self, execution: Execution<'_>) -> Result<Vec<u32>, QueryError> {
         let (bind, types) = (execution.bind, execution.prepared.types());
         if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {

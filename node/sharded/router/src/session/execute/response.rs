@@ -111,7 +111,7 @@ async fn exchange(instance: &mut Instance, mut request: BytesMut) -> Result<(), 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Describe {
     Nothing,
-    /// As the extended protocol responds to Describe.
+    /// The whole description, as the extended protocol responds to Describe.
     All,
     /// The simple protocol describes only statements that return rows.
     RowsOnly,
@@ -201,7 +201,7 @@ pub(super) fn is_undefined(error: &QueryError) -> bool {
     error.code().code().get(..2) == SqlState::SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION.code().get(..2)
 }
 
-/// For an error of a statement that the router has rewritten.
+/// Removes the position from an error of a statement that the router has rewritten.
 pub(in crate::session) fn without_position(error: QueryError) -> QueryError {
     match error {
         QueryError::Postgres(body) => QueryError::Postgres(with_position(&body, None)),

@@ -278,7 +278,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// For EXPLAIN ANALYZE. The shards run the query of each source once more to show its plan.
+    /// Explains the sources for EXPLAIN ANALYZE. The shards run the query of each source once more to show its plan.
     async fn analyze_sources(&mut self, reading: &Reading<'_>) -> Result<(), QueryError> {
         let Fetching { planned, connections, plan, .. } = reading.fetching;
         for (at, Arrived { spool, arrays, .. }) in reading.arrived.iter().enumerate() {

@@ -132,7 +132,7 @@ fn new_id() -> u64 {
     LAST.fetch_add(1, Ordering::Relaxed)
 }
 
-/// With a new portal that outlasts other statements.
+/// Makes the request use a new portal that outlasts other statements.
 pub(super) fn in_portal(mut bind: Bind) -> Bind {
     bind.delivery = Delivery::Portal(format!("quartet_rows_{}", new_id()).into());
     bind

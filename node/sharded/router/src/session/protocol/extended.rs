@@ -34,7 +34,7 @@ enum Stage {
     Bound,
     /// With the messages that the client has not fetched yet, and the command tag.
     Started(BytesMut, String),
-    /// With the messages that come before the rows.
+    /// A portal that has rows left, with the messages that come before the rows.
     Open(BytesMut, Vec<Source>),
     Failed,
 }

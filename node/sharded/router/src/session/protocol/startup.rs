@@ -103,7 +103,7 @@ impl Session {
             .into());
         }
         let topology = self.context.router.shards.topology.clone();
-        let deadline = Instant::now() + topology.patience;
+        let deadline = Instant::now() + topology.primary_timeout;
         // Direct access does not depend on shard 0. It needs the catalog only to open a new database.
         while self.context.direct.is_none() || topology.view.borrow().is_complete() {
             match self.context.router.catalogs.get(&self.context.database).await {

@@ -81,7 +81,8 @@ async fn connect(context: &Context) -> Result<Instance, QueryError> {
     // With the name of a replica, a consumer would confirm synchronous commits. The timeout of replicas is too short.
     let own = [("application_name", "change stream"), ("wal_sender_timeout", "1min")];
     login.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let target = shards.topology.wait_for_primary(shard, Instant::now() + shards.topology.patience).await?;
+    let target =
+        shards.topology.wait_for_primary(shard, Instant::now() + shards.topology.primary_timeout).await?;
     let mut primary = rights::connect(shards, &target, &login).await?;
     // A move closes a database with this limit, which PostgreSQL does not apply to replication.
     let limit = "SET LOCAL search_path = pg_catalog, pg_temp; SELECT datconnlimit FROM pg_database WHERE datname = current_database()";

@@ -63,7 +63,7 @@ struct Open {
     failed: bool,
     /// The BEGIN statement for each shard.
     begin: String,
-    /// In the order in which they joined.
+    /// The shards in the transaction, in the order in which they joined.
     participants: Vec<Participant>,
     /// Savepoints and settings, repeated on shards that join later.
     steps: Vec<Repeated>,

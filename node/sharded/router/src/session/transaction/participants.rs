@@ -253,7 +253,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// In the format of ISO 8601. Empty before the first statement.
+    /// The time at which the transaction began, in the format of ISO 8601. Empty before the first statement.
     pub(in crate::session) async fn transaction_time(&mut self) -> Result<String, QueryError> {
         let Some((clock, time)) = self.open.as_mut().and_then(|it| it.clock.as_mut()) else {
             return Ok(String::new());

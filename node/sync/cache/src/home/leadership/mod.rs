@@ -32,7 +32,7 @@ const WAITING_MAX: usize = 1 << 14;
 pub(crate) struct Leadership {
     partition: u32,
     pub(super) term: u64,
-    /// By then all leases of earlier homes have expired.
+    /// The time by which all leases of earlier homes have expired.
     opens_at: Duration,
     /// Lets the home open earlier.
     clearing: Option<Clearing>,

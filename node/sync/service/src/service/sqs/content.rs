@@ -103,7 +103,7 @@ pub(super) fn md5_of_attributes(attributes: &Attributes) -> String {
     hex::encode(digest.finalize())
 }
 
-/// As counted towards the size of a message.
+/// The size of the attributes, as counted towards the size of a message.
 pub(super) fn bytes_of(attributes: &Attributes) -> usize {
     attributes.iter().map(|(name, it)| name.len() + it.data_type.len() + it.value.len()).sum()
 }

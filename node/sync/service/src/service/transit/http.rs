@@ -31,7 +31,7 @@ pub(in crate::service) const ANSWER_COPIES: usize = 4;
 const LISTED_BYTES: usize = 256;
 const PIECE_BYTES: usize = 128 << 10;
 
-/// For a route whose answers can be large.
+/// A request's share of the memory, for a route whose answers can be large.
 pub(in crate::service) struct Turn {
     pub(in crate::service) share: Share,
     hangup: Option<Hangup>,
@@ -92,7 +92,7 @@ impl AsRef<[u8]> for Piece {
 }
 
 impl Transit {
-    /// For a route whose requests may have up to `bytes_max`.
+    /// Limits the requests of a route to `bytes_max`, and makes them wait for memory.
     pub(in crate::service) fn limit(self: &Arc<Self>, route: ServiceRoute, bytes_max: usize) -> ServiceRoute {
         route
             .layer::<_, Infallible>(body::limit(bytes_max))
@@ -136,7 +136,7 @@ impl Share {
         }
     }
 
-    /// For a list with up to `max` entries from each partition.
+    /// Reserves memory for a list with up to `max` entries from each partition.
     pub(in crate::service) async fn hold_list(&mut self, service: &Service, max: u32) -> Result<(), Refusal> {
         let entries = usize::from(service.replicated.partitions()?) * max as usize;
         Ok(self.hold(ANSWER_COPIES * LISTED_BYTES * entries).await?)
