@@ -16,7 +16,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     }
     let operator = rust::build(paths, rust::RELEASE).await?.join("quartet-operator");
     let fleet = rust::cargo(paths)
-        .args(["run", "--release", "-p", "quartet-fleet", "--", "--operator"])
+        .args(["run", "--bin", "quartet-fleet", "--", "--operator"])
         .arg(operator)
         .arg("--etcd")
         .arg(tools::path(paths, "etcd"))
