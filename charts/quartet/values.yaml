@@ -97,7 +97,7 @@ rbac:
   # -- Add Quartet's kinds to the cluster roles view, edit and admin.
   aggregate: true
 
-# -- Requests and limits of the operator.
+# -- Requests and limits of the operator. Above 400 resources, add 0.5Mi of memory for each further one.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 256Mi}
