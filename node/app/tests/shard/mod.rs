@@ -101,6 +101,24 @@ async fn a_paused_manager_loses_its_lease() {
     assert_eq!(cluster.rows(0, 0).await, cluster.rows(0, 1).await);
 }
 
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_accepts_no_connections_is_restarted_and_no_other() {
+    let cluster = Cluster::start(Layout::default()).await;
+    let writer = cluster.writer().await;
+    let primary = cluster.primary(0).await;
+    let (hung, healthy) = (&cluster.shards[0][primary], &cluster.shards[0][1 - primary]);
+    let (at_hung, at_healthy) = (hung.superuser().await.unwrap(), healthy.superuser().await.unwrap());
+    // Only the main process keeps its arguments.
+    assert!(hung.signal_server(Signal::STOP, "config_file="));
+    at_hung.batch_execute("SELECT pg_sleep(300)").await.unwrap_err();
+    writer.next_after(Instant::now()).await;
+    cluster.streaming().await;
+    at_healthy.batch_execute("SELECT").await.unwrap();
+    let acknowledged = writer.stop().await;
+    nothing_is_lost(&acknowledged, &cluster.rows(0, cluster.primary(0).await).await);
+}
+
 fn nothing_is_lost(acknowledged: &[i64], rows: &BTreeSet<i64>) {
     let (count, lost) = (acknowledged.len(), acknowledged.iter().filter(|id| !rows.contains(id)));
     let lost: Vec<_> = lost.collect();

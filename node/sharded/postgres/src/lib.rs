@@ -47,6 +47,7 @@ mod tls;
 mod tools;
 mod volume;
 mod wal;
+mod watchdog;
 
 pub use collations::REBUILDING;
 pub use inputs::Inputs;

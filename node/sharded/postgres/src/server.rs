@@ -12,13 +12,13 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process};
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use crate::config;
 use crate::tools::Programs;
+use crate::{config, watchdog};
 
 /// The manager then gets as much CPU as 28 processes of PostgreSQL.
 const NICENESS: i32 = 15;
 
-/// A running server. It is killed when this is dropped.
+/// A running server. It is killed when this is dropped, or when it hangs.
 #[derive(Debug)]
 pub(crate) struct Server {
     process: Option<Pid>,
@@ -66,9 +66,18 @@ impl Server {
             tracing::warn!(%error, "cannot lower the priority of PostgreSQL");
         }
         let (sender, ended) = watch::channel(None);
-        let children = children.clone();
+        let (children, socket) = (children.clone(), socket.to_owned());
         tokio::spawn(async move {
+            let kill_if_hung = async {
+                watchdog::until_hung(&socket).await;
+                tracing::error!("PostgreSQL does not answer new connections, killing it");
+                if let Some(process) = process {
+                    let _ = kill_process(process, Signal::KILL);
+                }
+                std::future::pending().await
+            };
             let how = tokio::select! {
+                never = kill_if_hung => never,
                 status = children.wait(&mut child) => {
                     status.map_or_else(|error| error.to_string(), |status| status.to_string())
                 }

@@ -1,0 +1,43 @@
+//! Notices a server that accepts no new connections. The prober cannot: open sessions go on without the main process.
+
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::time::{sleep, timeout};
+
+const EVERY: Duration = Duration::from_secs(10);
+const SECOND: Duration = Duration::from_secs(1);
+const HUNG_AFTER_SECONDS: u32 = 60;
+/// The server answers this before it needs a lock or a free connection slot.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// Returns when the server has answered once, and later leaves a connection without an answer.
+pub(crate) async fn until_hung(socket: &Path) {
+    while ping(socket).await.is_err() {
+        sleep(SECOND / 10).await;
+    }
+    while reacts(socket).await {
+        sleep(EVERY).await;
+    }
+}
+
+/// A refusal is a reaction too. Seconds are counted one by one, so that a pause of the whole pod counts as one.
+async fn reacts(socket: &Path) -> bool {
+    let mut answer = pin!(ping(socket));
+    for _ in 0..HUNG_AFTER_SECONDS {
+        if timeout(SECOND, &mut answer).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+async fn ping(socket: &Path) -> io::Result<u8> {
+    let mut stream = UnixStream::connect(socket).await?;
+    stream.write_all(&SSL_REQUEST).await?;
+    stream.read_u8().await
+}
