@@ -6,6 +6,7 @@ mod routers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -28,6 +29,8 @@ use crate::statistics::{self, Listed, RunningQuery, TableSize};
 
 /// Number of rows to show.
 const ROWS: u32 = 200;
+/// After this time, the page shows its shards and routers without what needs SQL.
+const SQL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Another client can insert the same number first.
 const TRIES: u32 = 5;
 const RETRIED: [Option<&SqlState>; 2] =
@@ -83,13 +86,14 @@ async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData
         login.name.clone_from(name);
     }
     let statistics = async {
-        match connect(&chosen).await {
-            Ok(client) => (activity::tables(&client).await.into(), activity::queries(&client).await.into()),
-            Err(failure) => (Listed::Problem(failure.text().into()), Listed::Problem(failure.text().into())),
-        }
+        let client = connect(&chosen).await?;
+        Ok((activity::tables(&client).await.into(), activity::queries(&client).await.into()))
     };
-    let (routers, read, (tables, queries)) =
-        tokio::join!(routers::load(api, &sharded.routers), read(&sharded), statistics);
+    let (routers, read, statistics) =
+        tokio::join!(routers::load(api, &sharded.routers), in_time(read(&sharded)), in_time(statistics));
+    let (tables, queries) = statistics.unwrap_or_else(|failure| {
+        (Listed::Problem(failure.text().into()), Listed::Problem(failure.text().into()))
+    });
     let (rows, not_yet_on_replicas, problem) = match read {
         Ok((rows, late)) => (rows, late, None),
         Err(failure) => (Vec::new(), Vec::new(), Some(failure.text().to_owned())),
@@ -105,6 +109,11 @@ async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData
         not_yet_on_replicas,
         problem,
     })
+}
+
+async fn in_time<T>(queries: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let late = || Failure::Unavailable(format!("A shard has not answered for {} s.", SQL_TIMEOUT.as_secs()));
+    tokio::time::timeout(SQL_TIMEOUT, queries).await.map_err(|_| late())?
 }
 
 /// Reads outside of transactions go to replicas, others to primaries.

@@ -183,13 +183,13 @@ pub(crate) fn frame(resource: &Resource, search: &Search) -> Frame {
 
 pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> Result<Markup, Failure> {
     let base = format!("/api{}", resource.path());
-    let page = resource.path();
+    let (page, cluster) = (resource.path(), resource.name.clone());
     let seen = match load(api, resource, search).await {
         Ok(seen) => seen,
         Err(failure) => return Ok(page::notice(&failure)),
     };
     Ok(html! {
-        (nodes(&seen.nodes, &base, api.write))
+        (nodes(&seen.nodes, &cluster, &base, api.write))
         (lost(&seen.lost_files))
         @if let Some(s3) = &seen.s3 { (buckets::list(s3, &page)) }
         (files(&seen.files, &base, &page, search, api.write))
@@ -197,13 +197,15 @@ pub(crate) async fn content(api: &Api, resource: Resource, search: &Search) -> R
     })
 }
 
-fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
+fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup {
     let row = |node: &NodeStatus| {
         let up = node.status == NodeState::Up;
         let total = node.total_bytes.max(1);
         let used = node.total_bytes.saturating_sub(node.free_bytes);
+        let ordinal =
+            node.id.strip_prefix("node-").and_then(|number| number.parse::<u32>().ok()?.checked_sub(1));
         let cells = html! {
-            td { b { (node.id) } " " span.quiet { (format!("{:?}", node.role).to_uppercase()) } }
+            td { b { (node.id) } @if let Some(ordinal) = ordinal { " " span.quiet { "pod " (cluster) "-" (ordinal) } } }
             td { (state(up, if up { "up" } else { "down" })) @if node.leaving { " " span.tag { "leaving" } } }
             td { @match &node.zone { Some(zone) => { (zone) } None => { span.quiet { "none" } } } }
             td { @match page::age(node.last_heartbeat) { Some(age) => { (age) " ago" } None => { span.quiet { "never" } } } }
@@ -214,7 +216,7 @@ fn nodes(nodes: &[NodeStatus], base: &str, write: bool) -> Markup {
                 td {
                     button.plain data-method="POST" data-call={ (base) "/nodes/" (node.id) "/recover" }
                         data-result={ "Copies on " (node.id) ": {success} created, {failed} failed." }
-                        title="Create this member's missing copies now" { "Recover" }
+                        title="Create this member's missing copies now" { "Recover copies" }
                 }
             }
         };
@@ -325,7 +327,10 @@ mod tests {
     fn members_show_their_zone_and_copies_their_source() {
         let node = json!({"id": "node-4", "role": "BACKUP", "status": "UP", "free_bytes": 1, "total_bytes": 2,
             "pending": 0, "copies": 1234, "zone": "east", "leaving": true});
-        has_all(&nodes(&[from_value(node).unwrap()], "", false), &[">east<", ">leaving<", ">1,234<"]);
+        has_all(
+            &nodes(&[from_value(node).unwrap()], "files", "", false),
+            &[">pod files-3<", ">east<", ">leaving<", ">1,234<"],
+        );
         let item = json!({"file_key": Uuid::nil(), "node": "node-1", "source_node": "node-4",
             "status": "PENDING", "retry_count": 0, "created_at": TIME});
         has_all(
