@@ -240,7 +240,8 @@ impl Shown {
 /// All instances of a database share the file system of `data`.
 fn disk_usage(data: &Path) -> Option<Usage> {
     let disk = rustix::fs::statvfs(data).ok()?;
-    let percent = (disk.f_blocks.saturating_sub(disk.f_bavail) * 100).checked_div(disk.f_blocks)?;
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    let percent = (used * 100).checked_div(used + disk.f_bavail)?;
     Some(Usage { what: "Disk".into(), member: "this machine".into(), percent })
 }
 

@@ -57,8 +57,7 @@ impl Database {
         };
         if let Some(version) = &spec.version {
             let programs = Programs::of_version(self.postgres_bin.as_deref(), version);
-            self.postgres_bin =
-                Some(programs.context("spec.version (set --postgres-bin if it is elsewhere)")?);
+            self.postgres_bin = Some(programs.context("spec.version (change it, or set --postgres-bin)")?);
         }
         let listener = TcpListener::bind(address).await.with_context(|| format!("--database {address}"))?;
         reachable(&started.data)?;

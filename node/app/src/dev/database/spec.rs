@@ -183,7 +183,9 @@ impl Spec {
         }
         let mut resources = documents.iter().filter(|document| document.kind == "ShardedDatabase");
         let (Some(found), None) = (resources.next(), resources.next()) else {
-            bail!("the manifest must contain one ShardedDatabase");
+            bail!(
+                "the manifest must contain one ShardedDatabase: exactly one object with `kind: ShardedDatabase`"
+            );
         };
         let value = found.spec.clone().context("spec is missing")?;
         let mut spec: Self = serde_path_to_error::deserialize(value)

@@ -349,7 +349,7 @@ impl Alignment<'_, '_> {
         if text.is_empty() {
             return Some(format!("ALTER DATABASE {} RESET {PROBLEM}", self.database));
         }
-        tracing::warn!(database = self.database, "{text}");
+        tracing::error!(database = self.database, "{text}");
         Some(format!("ALTER DATABASE {} SET {PROBLEM} = {}", self.database, escape_literal(&text)))
     }
 }
