@@ -16,6 +16,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Most reconciliations of {{ $labels.kind }} resources fail
+      - alert: QuartetNotReady
+        expr: |-
+          max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status="False", reason!="Hibernated"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not Ready"
       - alert: QuartetMoveOrImportBlocked
         expr: |-
           max by (kind, resource_namespace, resource) (quartet_condition{reason=~"MoveBlocked|ImportBlocked"}) == 1
