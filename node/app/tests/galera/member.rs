@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 const TOKEN: &str = "token-of-the-test";
 /// A start can include a state transfer and the loading of time zones.
-const START_PATIENCE: Duration = Duration::from_mins(5);
+const START_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
@@ -197,7 +197,7 @@ impl Cluster {
 
     pub(super) async fn reaches(&self, member: usize, state: MemberState) -> MemberReport {
         let reached =
-            within(START_PATIENCE, async || self.report(member).await.filter(|it| it.state == state)).await;
+            within(START_TIMEOUT, async || self.report(member).await.filter(|it| it.state == state)).await;
         reached.unwrap_or_else(|| panic!("member {member} does not become {state:?}"))
     }
 
@@ -241,7 +241,7 @@ impl Cluster {
             }
             states.iter().all(|state| *state == MemberState::Synced).then_some(())
         };
-        within(START_PATIENCE, look).await.expect("the members do not become Synced");
+        within(START_TIMEOUT, look).await.expect("the members do not become Synced");
     }
 
     /// Creates the cluster.

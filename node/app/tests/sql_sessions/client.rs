@@ -29,7 +29,7 @@ pub(crate) struct Client {
     stream: TcpStream,
     received: BytesMut,
     /// How long to wait for replies after Flush.
-    pub(crate) flush_patience: Duration,
+    pub(crate) flush_timeout: Duration,
     /// The transaction status from the last ReadyForQuery: `I`, `T` or `E`.
     pub(crate) status: char,
     /// The settings from all ParameterStatus messages.
@@ -92,7 +92,7 @@ impl Login {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let (received, settings) = (BytesMut::new(), BTreeMap::new());
-        let mut client = Client { stream, received, flush_patience: WAIT_TIMEOUT, status: 'I', settings };
+        let mut client = Client { stream, received, flush_timeout: WAIT_TIMEOUT, status: 'I', settings };
         let mut scram = ScramSha256::new(self.password.as_bytes(), ChannelBinding::unsupported());
         let mut out = BytesMut::new();
         let startup = [("user", self.user), ("database", &self.database), ("options", options)];
@@ -185,7 +185,7 @@ impl Client {
         while replies.iter().filter(|reply| reply.ends_message()).count() < messages
             && !replies.iter().any(|reply| matches!(reply, Reply::Error(_) | Reply::NotFlushed))
         {
-            replies.push(match self.frame(self.flush_patience) {
+            replies.push(match self.frame(self.flush_timeout) {
                 Ok((tag, body)) => reply(tag, body),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Reply::NotFlushed,
                 Err(error) => return Err(error),
@@ -195,7 +195,7 @@ impl Client {
     }
 
     /// The next message other than ParameterStatus.
-    fn frame(&mut self, patience: Duration) -> io::Result<(u8, Bytes)> {
+    fn frame(&mut self, timeout: Duration) -> io::Result<(u8, Bytes)> {
         loop {
             let length = self.received.get(1..5).map(|mut length| length.get_u32() as usize + 1);
             if let Some(length) = length.filter(|length| *length <= self.received.len()) {
@@ -208,7 +208,7 @@ impl Client {
                 continue;
             }
             let mut chunk = [0; 8192];
-            self.stream.set_read_timeout(Some(patience))?;
+            self.stream.set_read_timeout(Some(timeout))?;
             match self.stream.read(&mut chunk) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(read) => self.received.extend_from_slice(&chunk[..read]),

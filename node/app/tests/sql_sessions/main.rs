@@ -151,7 +151,7 @@ fn explore_grammar(shards: usize, options: &Options, bench: &mut Bench, totals: 
         for found in run.differences {
             if found.kind == compare::NOT_FLUSHED {
                 // It is proven now. Waiting as long again would only cost time.
-                bench.flush_patience = Duration::from_millis(300);
+                bench.flush_timeout = Duration::from_millis(300);
             }
             if found.kind.contains(&options.only) && totals.lock().unwrap().is_new(&found.kind, shards) {
                 shrink(bench, &case, found, options.shrink_time)

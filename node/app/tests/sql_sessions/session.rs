@@ -65,7 +65,7 @@ pub(crate) struct Bench {
     oracle: Side,
     /// The startup options, and the connections to the router and the oracle.
     idle: Option<(&'static str, Client, Client)>,
-    pub(crate) flush_patience: Duration,
+    pub(crate) flush_timeout: Duration,
 }
 
 impl Bench {
@@ -88,7 +88,7 @@ impl Bench {
             router,
             oracle: Side::new(user, &[superuser]),
             idle: None,
-            flush_patience: crate::client::WAIT_TIMEOUT,
+            flush_timeout: crate::client::WAIT_TIMEOUT,
         }
     }
 
@@ -98,7 +98,7 @@ impl Bench {
         self.oracle.reset();
         let mut run = Run::default();
         let (options, mut router, mut oracle) = self.connections(session.options, &mut run);
-        router.flush_patience = self.flush_patience;
+        router.flush_timeout = self.flush_timeout;
         run.script = format!("-- shards: {}, PGOPTIONS='{options}'\n", self.router.servers.len());
         let is_complete = session
             .requests
