@@ -41,13 +41,14 @@ const fn table(
     Table { name, unit, work, length, systems }
 }
 
-const TABLES: [Table; 10] = [
+const TABLES: [Table; 11] = [
     table("lock", "lock_and_unlock", Work::Lock, TIMED, &[Quartet, QuartetTls, Etcd]),
     table("handover", "handover", Work::HandOver, TIMED, &[Quartet, Etcd]),
     table("publish", "message", Work::Publish(1), TIMED, &[Quartet, QuartetTls, JetStream]),
     table("publish-100", "message", Work::Publish(100), TIMED, &[Quartet, JetStream]),
     table("consume-100", "message", Work::Consume(100), BACKLOG, &[Quartet, JetStream]),
     table("get", "hit", Work::Redis(Test::Get, 1), TIMED, &[Quartet, QuartetTls, Redis]),
+    table("get-new", "hit", Work::Redis(Test::GetNew, 1), TIMED, &[Quartet, Redis]),
     table("get-16", "hit", Work::Redis(Test::Get, 16), TIMED, &[Quartet, QuartetTls, Redis]),
     table("set", "write", Work::Redis(Test::Set, 1), TIMED, &[Quartet, Redis]),
     table("set-16", "write", Work::Redis(Test::Set, 16), TIMED, &[Quartet, Redis]),

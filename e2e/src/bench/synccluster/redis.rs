@@ -18,6 +18,8 @@ const COUNTER: &str = "counter:__rand_int__";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Test {
     Get,
+    /// Reads keys that were just written, so the member has no copies of them yet.
+    GetNew,
     Set,
     /// Increments one durable key.
     Incr,
@@ -40,7 +42,7 @@ pub(super) async fn measure(
         async || anyhow::Ok(tool("redis-cli").arg("DBSIZE").text().await?.trim() == KEYS.to_string());
     if test == Test::Incr {
         tool("redis-cli").args(["SET", COUNTER, "0", "NX"]).text().await?;
-    } else if !has_all_keys().await? {
+    } else if test == Test::GetNew || !has_all_keys().await? {
         for some in keys.chunks(KEYS_PER_COMMAND) {
             tool("redis-cli").arg("MSET").args(some.iter().flat_map(|key| [key, &value])).text().await?;
         }
@@ -50,7 +52,7 @@ pub(super) async fn measure(
         tool("redis-cli").arg("EXISTS").args(some).text().await?;
     }
     let chosen = match test {
-        Test::Get => format!("get -r {KEYS}"),
+        Test::Get | Test::GetNew => format!("get -r {KEYS}"),
         Test::Set => format!("set -r {KEYS} -d {BODY_BYTES}"),
         Test::Incr => "incr".into(),
     };
