@@ -17,7 +17,7 @@ use axum::routing::{get, post};
 use maud::{Markup, html};
 use quartet_client::storage::{
     FileEntry, FileList, LostFiles, NodeState, NodeStatus, QueueItem, QueueStatus, Recovered,
-    ReplicationQueue, StoredFile,
+    ReplicationQueue, StoredFile, node_ordinal,
 };
 use quartet_client::{ClientError, StorageClient};
 use quartet_input::text::in_url;
@@ -202,10 +202,8 @@ fn nodes(nodes: &[NodeStatus], cluster: &str, base: &str, write: bool) -> Markup
         let up = node.status == NodeState::Up;
         let total = node.total_bytes.max(1);
         let used = node.total_bytes.saturating_sub(node.free_bytes);
-        let ordinal =
-            node.id.strip_prefix("node-").and_then(|number| number.parse::<u32>().ok()?.checked_sub(1));
         let cells = html! {
-            td { b { (node.id) } @if let Some(ordinal) = ordinal { " " span.quiet { "pod " (cluster) "-" (ordinal) } } }
+            td { b { (node.id) } @if let Some(ordinal) = node_ordinal(&node.id) { " " span.quiet { "pod " (cluster) "-" (ordinal) } } }
             td { (state(up, if up { "up" } else { "down" })) @if node.leaving { " " span.tag { "leaving" } } }
             td { @match &node.zone { Some(zone) => { (zone) } None => { span.quiet { "none" } } } }
             td { @match page::age(node.last_heartbeat) { Some(age) => { (age) " ago" } None => { span.quiet { "never" } } } }

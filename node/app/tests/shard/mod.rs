@@ -111,7 +111,8 @@ async fn a_server_that_accepts_no_connections_is_restarted_and_no_other() {
     let (at_hung, at_healthy) = (hung.superuser().await.unwrap(), healthy.superuser().await.unwrap());
     // Only the main process keeps its arguments.
     assert!(hung.signal_server(Signal::STOP, "config_file="));
-    at_hung.batch_execute("SELECT pg_sleep(300)").await.unwrap_err();
+    let has_ended = async || at_hung.is_closed().then_some(());
+    quartet_test_support::within(Duration::from_mins(5), has_ended).await.expect("the server is not killed");
     writer.next_after(Instant::now()).await;
     cluster.streaming().await;
     at_healthy.batch_execute("SELECT").await.unwrap();

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
@@ -12,8 +14,6 @@ use tokio::time::{sleep, timeout};
 const EVERY: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 const HUNG_AFTER_SECONDS: u32 = 60;
-/// The server answers this before it needs a lock or a free connection slot.
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// Returns when the server has answered once, and later leaves a connection without an answer.
 pub(crate) async fn until_hung(socket: &Path) {
@@ -36,8 +36,11 @@ async fn reacts(socket: &Path) -> bool {
     false
 }
 
+/// The server answers a request for TLS before it needs a lock or a free connection slot.
 async fn ping(socket: &Path) -> io::Result<u8> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
     let mut stream = UnixStream::connect(socket).await?;
-    stream.write_all(&SSL_REQUEST).await?;
+    stream.write_all(&request).await?;
     stream.read_u8().await
 }
