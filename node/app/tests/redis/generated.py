@@ -48,8 +48,11 @@ class Connection:
         return keys
 
 
+KEYS = ["a", "a", "b", "ab", "ä", "", b"\xff", b"\0at", "*"]
+
+
 def key():
-    return pick(["a", "a", "b", "ab", "ä", "", b"\xff", b"\0at", "*"])
+    return pick(KEYS)
 
 
 def hash_key():
@@ -206,6 +209,16 @@ def command():
     ])
 
 
+def pipeline():
+    for _ in range(rng.randint(1, 10)):
+        chosen = command()
+        if chosen == ["DBSIZE"]:
+            # Redis counts a key that was set with a time in the past, until a command looks for it.
+            yield ["EXISTS", *KEYS]
+        yield chosen
+    yield ["EXEC"]
+
+
 def same(command, ours, theirs):
     if ours[0] != theirs[0]:
         return False
@@ -233,7 +246,7 @@ for connection in pairs[1]:
 history, kinds = collections.deque(maxlen=40), collections.Counter()
 for _ in range(ROUNDS):
     number = rng.randrange(len(pairs))
-    commands, queued = [command() for _ in range(rng.randint(1, 10))] + [["EXEC"]], []
+    commands, queued = list(pipeline()), []
     ours, theirs = (connection.send(commands) for connection in pairs[number])
     for sent, our, their in zip(commands, ours, theirs):
         history.append(f"{number}: {sent} -> {our}")
