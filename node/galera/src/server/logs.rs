@@ -28,8 +28,9 @@ const SYNCED: &str = "Shifting JOINED -> SYNCED";
 /// A session takes a global read lock. The first message comes before [`DESYNCED`], the second one after it.
 const PAUSING: &str = "Desyncing and pausing the provider";
 const PAUSED: &str = "Provider paused at";
-/// The server runs the script of a state transfer. With [`BYPASS`] it is the donor of an IST.
-const SST_SCRIPT: &str = "Running: 'wsrep_sst_";
+/// The server runs the script of a state transfer, in the words of MariaDB 10.11 and 11.8. With [`BYPASS`] it is the donor
+/// of an IST.
+const SST_SCRIPT: [&str; 2] = ["Running: 'wsrep_sst_", "Initiating SST/IST transfer on DONOR side"];
 const BYPASS: &str = " --bypass";
 /// The joiner requests a state transfer.
 const TRANSFER_REQUIRED: &str = "State transfer required";
@@ -130,8 +131,10 @@ impl Tail {
             log.was_paused &= !text.starts_with(SYNCED);
             log.was_paused |= text.starts_with(PAUSING) || text.starts_with(PAUSED);
             log.votes.read(text);
-            log.donates |= text.starts_with(SST_SCRIPT);
-            log.donates_ist |= text.starts_with(SST_SCRIPT) && text.contains(BYPASS);
+            if SST_SCRIPT.iter().any(|start| text.starts_with(start)) {
+                log.donates = true;
+                log.donates_ist |= text.contains(BYPASS);
+            }
             log.catch_up = log.catch_up.after(text);
             log.node = node(text).or(log.node);
         }
@@ -362,6 +365,9 @@ mod tests {
         assert!(donates_ist(&[desynced, ist]).await);
         assert!(!donates_ist(&[desynced, sst]).await);
         assert!(!donates_ist(&[desynced, ist, desynced]).await);
+        let newer = "Initiating SST/IST transfer on DONOR side (wsrep_sst_mariabackup --role 'donor'";
+        assert!(donates_ist(&[desynced, &format!("{newer} --bypass --mysqld-args)")]).await);
+        assert!(!donates_ist(&[desynced, &format!("{newer} --mysqld-args)")]).await);
     }
 
     #[tokio::test]
