@@ -55,9 +55,9 @@ pub async fn run(paths: &Paths, test_cluster: &TestCluster, scenarios: Vec<Scena
         outcomes
     };
     let shared = futures::stream::iter(&together).map(|series| follow(series, false));
-    // With unoptimized programs, one scenario fills two slow cores.
+    // One scenario fills a slow core, or two with unoptimized programs.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let at_once = if test_cluster.is_optimized { AT_ONCE } else { (cores / 2).clamp(1, AT_ONCE) };
+    let at_once = if test_cluster.is_optimized { cores } else { cores / 2 }.clamp(1, AT_ONCE);
     outcomes.extend(shared.buffer_unordered(at_once).concat().await);
     for series in &alone {
         outcomes.extend(follow(series, true).await);
