@@ -38,7 +38,10 @@ pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Resul
     } else {
         let (first, ()) = tokio::join!(checks.first(), prepare(checks));
         let rest = Box::pin(on_cluster(checks, chosen.scenarios));
-        let (background, rest) = tokio::join!(checks.run(checks::BACKGROUND), rest);
+        let background = checks.run(checks::BACKGROUND);
+        // The long scenarios leave no CPU time to a process with the lowest priority.
+        let (background, rest) =
+            if options.all { (background.await, rest.await) } else { tokio::join!(background, rest) };
         [first, background, rest].concat()
     };
     if !options.all && options.filter.is_none() {

@@ -17,7 +17,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
     "quickstart-other-kinds" = quickstart::other_kinds:
         "the same for the other three kinds";
-    "tutorial" = quickstart::tutorial, within_mins(20):
+    "tutorial" = quickstart::tutorial, exclusive, within_mins(20):
         "with the commands of docs/tutorial.md, Wagtail keeps its documents through a failover and a restore";
     "admission-rules" = admission::rules, by_default:
         "each validation rule of the CRDs rejects what it should, and nothing else";

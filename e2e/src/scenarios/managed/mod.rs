@@ -16,15 +16,15 @@ use std::time::Duration;
 use super::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "managed-user" = user::unknown, within_mins(20):
+    "managed-user" = user::unknown, exclusive, within_mins(20):
         "all kinds run, copy their data and restart with a user ID that no image knows";
     "managed-settings" = settings::changed_and_removed:
         "Service types and annotations, priority and network policies of all kinds can be set, changed and removed";
-    "managed-adopted" = recreated::adopted, within_mins(20):
+    "managed-adopted" = recreated::adopted, exclusive, within_mins(20):
         "all kinds adopt their objects after a deletion with --cascade=orphan, and keep data and passwords";
-    "managed-volumes" = recreated::elsewhere, on_kind, within_mins(25):
+    "managed-volumes" = recreated::elsewhere, on_kind, exclusive, within_mins(25):
         "all kinds serve their data from bare claims in another namespace; too few shards are refused";
-    "managed-plugin" = plugin::all_commands, within_mins(25):
+    "managed-plugin" = plugin::all_commands, exclusive, within_mins(25):
         "every command of kubectl quartet, with TLS and under writes; nothing acknowledged is lost";
     "managed-zones" = zones::spread, on_kind, exclusive:
         "members are spread over hosts without zones, and over zones of different sizes";
