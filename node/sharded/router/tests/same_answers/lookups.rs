@@ -166,7 +166,8 @@ const GROUPED: [&str; 6] = [
     "SELECT b.{key} AS id, {total} FROM {table} a {join} {table} b ON {on} AND {own} GROUP BY 1 HAVING {total} > 1",
     "SELECT {total} FROM {table} a {join} ({table} b {join} {table} c ON c.id = b.{key} AND {own}) ON {on} AND {own} GROUP BY c.{key}",
     "SELECT a.customer AS k, {total} / 2 FROM {item} a, {table} b WHERE {on} AND {own} GROUP BY k ORDER BY {total}, k LIMIT 2",
-    "SELECT DISTINCT count(b.exact), {total} FROM {table} a {join} {table} b ON {on} GROUP BY a.id ORDER BY count, count(b.exact)",
+    // DISTINCT may keep either of 0 and 0.0.
+    "SELECT DISTINCT count(b.exact), trim_scale({total}) FROM {table} a {join} {table} b ON {on} GROUP BY a.id ORDER BY count, count(b.exact)",
 ];
 const TOTALS: [&str; 14] = [
     "count(*)",

@@ -99,7 +99,7 @@ impl Simulation {
                 if !faults || self.random.u8(..4) == 0 {
                     self.send_report(n, faults);
                 }
-                self.replicate(n, if faults { 9 } else { 100 });
+                self.replicate(n, faults);
                 self.write(n);
             }
         }
@@ -287,7 +287,7 @@ impl Simulation {
     }
 
     /// Receives WAL from the primary, after a rewind or a new copy if necessary.
-    fn replicate(&mut self, n: usize, pace: u64) {
+    fn replicate(&mut self, n: usize, faults: bool) {
         let Some(upstream) = self.instances[n].upstream.map(|upstream| upstream as usize) else { return };
         let primary = &self.instances[upstream];
         let reached = primary.alive && primary.report.role() == Role::Primary && !primary.cut;
@@ -298,9 +298,9 @@ impl Simulation {
         {
             return;
         }
-        // In bursts. On average a little faster than the primary writes.
-        let count = if self.random.u8(..3) == 0 { self.random.u64(..pace) } else { 0 };
-        let count = usize::try_from(count).unwrap();
+        // With faults, WAL arrives in bursts, on average a little faster than the primary writes.
+        let burst = if self.random.u8(..3) == 0 { self.random.u64(..9) } else { 0 };
+        let count = if faults { usize::try_from(burst).unwrap() } else { STREAMING_LAG_MAX };
         let (primary, instance) = (&self.instances[upstream], &self.instances[n]);
         let common = common(&instance.wal, &primary.wal);
         let until = primary.wal.len().min(common + count);
