@@ -1,9 +1,10 @@
 -- A description of the database as JSON, in the format of `snapshot.rs`.
 --
 -- It reads stored expressions as node trees, because printing them would wait for locks on their tables. Only those
--- that must be rewritten are printed, and defaults, which need no table for it. It also runs in clients' sessions,
--- whose settings for the planner must not make it slow. Nor must its estimates, which are poor for the system catalog:
--- one nested loop over all tables takes minutes. So this query only joins by hashing.
+-- that must be rewritten are printed, unless `quartet.rewriting` is off, and defaults, which need no table for it.
+--
+-- It also runs in clients' sessions, whose settings for the planner must not make it slow. Nor must its estimates, which
+-- are poor for the system catalog: one nested loop over all tables takes minutes. So this query only joins by hashing.
 --
 -- The first row has all but the relations. Each of those has its own, without a description if its stamp is `known`.
 CREATE OR REPLACE FUNCTION quartet.describe_changes(known int8[])
@@ -12,6 +13,7 @@ SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = 
 SET enable_mergejoin = off SET enable_nestloop = off SET enable_hashjoin = on SET enable_seqscan = on SET enable_indexscan = on
 SET work_mem = '32MB' SET plan_cache_mode = force_generic_plan
 SET DateStyle = ISO SET IntervalStyle = iso_8601 SET TimeZone = UTC SET extra_float_digits = 3 SET bytea_output = hex AS $$
+DECLARE rewriting boolean := current_setting('quartet.rewriting', true) IS DISTINCT FROM 'off';
 BEGIN RETURN QUERY
 WITH RECURSIVE schemas AS (
   SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('quartet', 'information_schema')
@@ -98,17 +100,19 @@ SELECT 0::oid, 0::int8, false, json_build_object(
   'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
     SELECT r.oid::regclass::text AS path, '' AS body,
            format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass,
-             (SELECT attname FROM pg_attribute WHERE attrelid = adrelid AND attnum = adnum), pg_get_expr(adbin, adrelid)) AS sql
+             (SELECT attname FROM pg_attribute WHERE attrelid = adrelid AND attnum = adnum), pg_get_expr(adbin, 0)) AS sql
       FROM pg_attrdef JOIN relations AS r ON adrelid = r.oid
       WHERE quartet.reads_clock(adbin::text) AND relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')
     UNION ALL SELECT r.oid::regclass::text, '', concat(format('ALTER POLICY %I ON %s', polname, r.oid::regclass),
-           ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')')
+           CASE WHEN rewriting THEN ' USING (' || pg_get_expr(polqual, polrelid) || ')' END,
+           CASE WHEN rewriting THEN ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')' END)
       FROM relations AS r JOIN pg_policy ON polrelid = r.oid
       WHERE polname NOT IN ('quartet_open', 'quartet_closed', 'quartet_first_shard')
         AND quartet.reads_clock(concat(polqual, polwithcheck)) AND pg_has_role(relowner, 'USAGE')
     UNION ALL SELECT '', '', format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, pg_get_expr(typdefaultbin, 0))
       FROM types WHERE quartet.reads_clock(typdefaultbin::text) AND pg_has_role(typowner, 'USAGE')
-    UNION ALL SELECT '', prosrc, pg_get_functiondef(p.oid) FROM functions AS p
+    UNION ALL SELECT '', prosrc, CASE WHEN rewriting OR prosqlbody IS NULL THEN pg_get_functiondef(p.oid) ELSE '' END
+      FROM functions AS p
       WHERE (quartet.reads_clock(concat(prosqlbody, proargdefaults))
         OR prosrc ~* '(?<!quartet\."?)\m(now|transaction_timestamp|current_(timestamp|time|date)|localtime(stamp)?)\M')
       AND pg_has_role(proowner, 'USAGE')

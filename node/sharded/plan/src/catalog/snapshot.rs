@@ -171,7 +171,7 @@ pub struct Opaque {
 pub struct Timed {
     /// The path of its table. Empty if it has none.
     pub path: String,
-    /// The statement that defines it again.
+    /// The statement that defines it again. It may be incomplete if the setting `quartet.rewriting` was off.
     pub sql: String,
     /// The part of `sql` that is a quoted function body.
     pub body: String,

@@ -21,7 +21,19 @@ type Relations = HashMap<String, Arc<(Relation, u64)>>;
 /// Descriptions by address and database, the most recently used last. A stamp stands for one description, so no entry is ever wrong.
 static KNOWN: Mutex<Vec<([String; 2], Arc<Relations>)>> = Mutex::new(Vec::new());
 
+/// Waits for no lock on a user's table.
 pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryError> {
+    read(instance, false).await
+}
+
+/// At least one, in the order of the instances. With several shards, they have the statements that must be rewritten.
+pub(super) async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc<Snapshot>>, QueryError> {
+    let rewriting = instances.len() > 1;
+    let all = futures::future::join_all(instances.iter_mut().map(|instance| read(instance, rewriting))).await;
+    all.into_iter().map(|snapshot| snapshot.map(Arc::new)).collect()
+}
+
+async fn read(instance: &mut Instance, rewriting: bool) -> Result<Snapshot, QueryError> {
     let database = instance.value(DATABASE).await?;
     if database.is_empty() {
         return Ok(Snapshot::parse(&instance.value(DESCRIBE).await?)?);
@@ -29,7 +41,11 @@ pub(crate) async fn snapshot(instance: &mut Instance) -> Result<Snapshot, QueryE
     let source = [instance.target.address.clone(), database];
     let known = recall(&source);
     let stamps = known.keys().map(String::as_str).collect::<Vec<_>>().join(",");
-    let sql = format!("SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')");
+    let sql = format!(
+        "SET LOCAL quartet.rewriting = {}; \
+         SELECT version, owned, description FROM quartet.describe_changes('{{{stamps}}}')",
+        if rewriting { "on" } else { "off" }
+    );
     let mut rows = instance.query(&sql).await?.into_iter();
     let mut snapshot = Snapshot::parse(&rows.next().and_then(|mut row| row.pop()).unwrap_or_default())?;
     let mut current = Relations::with_capacity(rows.len());

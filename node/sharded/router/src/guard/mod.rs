@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 pub(crate) use align::{Effort, align, check_shards};
 pub(crate) use describe::snapshot;
+use describe::snapshots;
 pub(crate) use hide::{as_written, may_show_guards, reads_catalog, without_guards};
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{Field, SqlError, SqlState, code_of, field_of};
@@ -168,12 +169,6 @@ fn refused(name: &str, why: &str) -> SqlError {
         format!("\"{name}\" would not work on several shards: {why}"),
         "Nothing was changed.",
     )
-}
-
-/// At least one, in the order of the instances.
-async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc<Snapshot>>, QueryError> {
-    let all = futures::future::join_all(instances.iter_mut().map(|instance| snapshot(instance))).await;
-    all.into_iter().map(|snapshot| snapshot.map(Arc::new)).collect()
 }
 
 /// The caller must keep others from changing the table.

@@ -10,6 +10,10 @@ const IN_TRANSACTION: &str = "FROM pg_stat_activity WHERE usename = 'app' AND xa
 const SLEEPING: &str = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'relation' AND usename = 'app'";
 
+async fn one_shard() -> Cluster {
+    Cluster::over(vec![Server::start()], |it| (it.shards, it.tables) = (1, Vec::new())).await
+}
+
 async fn terminate(server: &Server, which: &str) {
     server.until(&format!("EXISTS (SELECT {which})")).await;
     run(&server.superuser().await, &format!("SELECT pg_terminate_backend(pid) {which}")).await;
@@ -50,11 +54,30 @@ async fn check_time_and_termination(cluster: &Cluster) {
 fn now_is_the_time_of_begin_and_a_terminated_read_is_not_repeated() {
     test(async |cluster| check_time_and_termination(&cluster).await);
     shared().block_on(async {
-        let cluster =
-            Cluster::over(vec![Server::start()], |it| (it.shards, it.tables) = (1, Vec::new())).await;
+        let cluster = one_shard().await;
         run(&cluster.client().await, TABLE).await;
         check_time_and_termination(&cluster).await;
     });
+}
+
+async fn check_beside_locked_table(cluster: &Cluster) {
+    let (client, holder) = (cluster.client().await, cluster.shards[0].superuser().await);
+    for sql in [
+        "CREATE TABLE held (made timestamptz DEFAULT now())",
+        "CREATE POLICY past ON held USING (made < now()) WITH CHECK (made <= now())",
+        "CREATE FUNCTION age_of_held() RETURNS interval RETURN (SELECT now() - min(made) FROM held)",
+    ] {
+        run(&client, sql).await;
+    }
+    run(&holder, "BEGIN; LOCK held").await;
+    run(&client, "SET lock_timeout = '20s'; BEGIN; CREATE TABLE other (id int); COMMIT").await;
+    assert_eq!(lines(&cluster.client().await, "SELECT count(*) FROM other").await, ["0"]);
+}
+
+#[test]
+fn a_locked_table_whose_code_reads_the_clock_blocks_no_login_and_no_other_table() {
+    test(async |cluster| check_beside_locked_table(&cluster).await);
+    shared().block_on(async { check_beside_locked_table(&one_shard().await).await });
 }
 
 #[test]
