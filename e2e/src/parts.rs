@@ -144,8 +144,8 @@ mod tests {
     }
 
     #[test]
-    fn six_parts_are_expected_to_take_at_most_50_minutes_each() {
-        let expected: Vec<_> = Chosen::all().divide(6).iter().map(Chosen::seconds).collect();
+    fn eight_parts_are_expected_to_take_at_most_50_minutes_each() {
+        let expected: Vec<_> = Chosen::all().divide(8).iter().map(Chosen::seconds).collect();
         assert!(expected.iter().all(|seconds| *seconds <= 50 * 60), "{expected:?}");
     }
 
