@@ -26,7 +26,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         mebibytes.filter(|it| (1..=1024).contains(it)).context("QUARTET_BACKUP_MIB must be 1 to 1024")?;
 
     tools::ensure(paths, progress, Need::Only("minio")).await?;
-    let cluster = up::bring_up(paths, progress, &Up::default()).await?;
+    let cluster = up::bring_up(paths, progress, &Up::released()).await?;
     let (minio, address) = (tools::path(paths, "minio"), own_address(&cluster.client).await?);
     let mut rows = Vec::new();
     for kind in kinds {
@@ -42,7 +42,7 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
         rows.push(progress.step(&format!("{kind}: {mebibytes} MiB"), Box::pin(measure)).await?);
     }
     Ok(json!({
-        "method": "the images of the tests; one member, or two shards without replicas; one MinIO server on this machine; a backup from its start \
+        "method": "release images; one member, or two shards without replicas; one MinIO server on this machine; a backup from its start \
             to its manifest, in whole seconds; a restore from the creation of the resource until it is Ready",
         "mebibytes": mebibytes,
         "kinds": rows,
