@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 use quartet_client::import::{FILE, Phase, Progress, Request, Source};
 use quartet_test_support::installed::run;
@@ -22,13 +23,16 @@ const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELEC
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Routers,
+    /// The routers stay down until the primary has stopped its server.
+    Lease,
     Server,
     Primary,
     Source,
     Ddl,
 }
 
-const FAULTS: [Fault; 5] = [Fault::Routers, Fault::Server, Fault::Primary, Fault::Source, Fault::Ddl];
+const FAULTS: [Fault; 6] =
+    [Fault::Routers, Fault::Lease, Fault::Server, Fault::Primary, Fault::Source, Fault::Ddl];
 
 struct Import {
     source: Server,
@@ -98,6 +102,14 @@ impl Import {
             .await;
     }
 
+    /// When the source's server and ours have started.
+    async fn start_times(&self) -> [SystemTime; 2] {
+        let ask = async |session: Client| {
+            session.query_one("SELECT pg_postmaster_start_time()", &[]).await.unwrap().get(0)
+        };
+        [ask(self.on_source().await).await, ask(self.cluster.session().await).await]
+    }
+
     async fn suffer(&mut self, fault: Fault, phase: Phase) {
         let phase = self.until(|it| it.phase >= phase).await.phase;
         println!("{fault:?} in {phase:?}");
@@ -108,6 +120,13 @@ impl Import {
                     router.process.kill();
                     router.process.start();
                 }
+            }
+            Fault::Lease => {
+                let instance = &self.cluster.shards[0][primary];
+                let server = until("the server runs", async || instance.superuser().await).await;
+                self.cluster.routers.iter_mut().for_each(|router| router.process.kill());
+                until("the server stops", async || server.batch_execute("SELECT").await.err()).await;
+                self.cluster.routers.iter_mut().for_each(|router| router.process.start());
             }
             Fault::Server => self.cluster.shards[0][primary].kill_server(),
             Fault::Primary => {
@@ -133,9 +152,9 @@ impl Import {
 }
 
 /// The schema, the rows and the sequences, as sorted lines.
-fn dump(port: u16) -> Vec<String> {
+fn dump(port: u16, options: &[&str]) -> Vec<String> {
     let uri = format!("postgresql://app:secret@127.0.0.1:{port}/app");
-    let text = run(Command::new("pg_dump").args(["--no-privileges", &uri]));
+    let text = run(Command::new("pg_dump").args(options).args(["--no-privileges", &uri]));
     let mut lines: Vec<_> = text.lines().filter(|it| !it.contains("restrict ")).map(str::to_owned).collect();
     lines.sort();
     lines
@@ -190,6 +209,7 @@ async fn import_with(faults: [Option<Fault>; 5]) {
         );
     }
     assert_eq!(rows(&session, "TABLE countries").await.unwrap().len(), 10);
+    let started = import.start_times().await;
     closing.store(true, Ordering::Relaxed);
     let (done, errors) = writer.await.unwrap();
     assert!(errors.is_empty() || faults.iter().any(|it| matches!(it, Some(Fault::Source))), "{errors:?}");
@@ -203,14 +223,15 @@ async fn import_with(faults: [Option<Fault>; 5]) {
     import.has_same("TABLE log").await;
 
     let (source, session) = (import.on_source().await, import.cluster.session().await);
-    let [mut theirs, mut ours] = [import.source.port, import.cluster.ports()[0]].map(dump);
-    if faults[3..].iter().flatten().any(|it| matches!(it, Fault::Source | Fault::Server | Fault::Primary)) {
-        // Such a crash empties the unlogged tables of one side, and may advance its sequences.
-        let is_logged =
-            |line: &String| !["setval", "it's", "2\t1\t\\N", "{NULL,"].iter().any(|it| line.contains(it));
-        theirs.retain(is_logged);
-        ours.retain(is_logged);
-    }
+    let now = import.start_times().await;
+    // A crash empties the unlogged tables of its side. Slow routers cause one too, because the lease expires.
+    let options: &[_] = if now == started { &[] } else { &["--no-unlogged-table-data"] };
+    let [theirs, ours] = [import.source.port, import.cluster.ports()[0]].map(|port| {
+        let mut lines = dump(port, options);
+        // A crash of the source may advance its sequences.
+        lines.retain(|line| now[0] == started[0] || !line.contains("setval"));
+        lines
+    });
     assert!(theirs == ours, "{:?}", theirs.iter().zip(&ours).find(|(a, b)| a != b));
     let more = "SELECT day FROM days; SELECT has_function_privilege('public', 'is_small(int)', 'EXECUTE')";
     assert_eq!(rows(&session, more).await.unwrap(), rows(&source, more).await.unwrap());
@@ -288,5 +309,5 @@ async fn migrations_of_the_source_arrive_also_during_the_comparison() {
     drop(blocker);
     import.until(|it| it.phase == Phase::Done).await;
     import.leaves_nothing().await;
-    assert_eq!(dump(import.source.port), dump(import.cluster.ports()[0]));
+    assert_eq!(dump(import.source.port, &[]), dump(import.cluster.ports()[0], &[]));
 }
