@@ -201,14 +201,10 @@ impl Drop for Cluster {
         }
         let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(self.folder.path().file_name().unwrap());
         let _ = std::fs::create_dir_all(&kept);
-        let logs = self
-            .shards
-            .iter()
-            .flatten()
-            .map(|it| it.process.log())
-            .chain(self.routers.iter().map(|it| it.process.log()));
-        for log in logs {
-            let _ = std::fs::copy(log, kept.join(log.file_name().unwrap()));
+        // The folder also has the logs of shards that a move has replaced.
+        let files = std::fs::read_dir(self.folder.path()).into_iter().flatten().flatten();
+        for log in files.filter(|it| it.file_name().to_string_lossy().starts_with("log-")) {
+            let _ = std::fs::copy(log.path(), kept.join(log.file_name()));
         }
         println!("the logs are in {}", kept.display());
     }
