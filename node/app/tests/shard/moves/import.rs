@@ -110,6 +110,21 @@ impl Import {
         [ask(self.on_source().await).await, ask(self.cluster.session().await).await]
     }
 
+    /// A crash may empty the unlogged tables of its side. One of the source may also advance its sequences.
+    async fn equals_source(&self, [source_crashed, target_crashed]: [bool; 2]) {
+        let unlogged = "TABLE hens; TABLE eggs";
+        let is_emptied = async |session: Client| rows(&session, unlogged).await.unwrap().is_empty();
+        let emptied = (source_crashed && is_emptied(self.on_source().await).await)
+            || (target_crashed && is_emptied(self.cluster.session().await).await);
+        let options: &[_] = if emptied { &["--no-unlogged-table-data"] } else { &[] };
+        let [theirs, ours] = [self.source.port, self.cluster.ports()[0]].map(|port| {
+            let mut lines = dump(port, options);
+            lines.retain(|line| !(source_crashed && line.contains("setval")));
+            lines
+        });
+        assert!(theirs == ours, "{:?}", theirs.iter().zip(&ours).find(|(a, b)| a != b));
+    }
+
     async fn suffer(&mut self, fault: Fault, phase: Phase) {
         let phase = self.until(|it| it.phase >= phase).await.phase;
         println!("{fault:?} in {phase:?}");
@@ -224,15 +239,11 @@ async fn import_with(faults: [Option<Fault>; 5]) {
 
     let (source, session) = (import.on_source().await, import.cluster.session().await);
     let now = import.start_times().await;
-    // A crash empties the unlogged tables of its side. Slow routers cause one too, because the lease expires.
-    let options: &[_] = if now == started { &[] } else { &["--no-unlogged-table-data"] };
-    let [theirs, ours] = [import.source.port, import.cluster.ports()[0]].map(|port| {
-        let mut lines = dump(port, options);
-        // A crash of the source may advance its sequences.
-        lines.retain(|line| now[0] == started[0] || !line.contains("setval"));
-        lines
-    });
-    assert!(theirs == ours, "{:?}", theirs.iter().zip(&ours).find(|(a, b)| a != b));
+    let crashed = [0, 1].map(|side| now[side] != started[side]);
+    // Routers that restart slowly cause a crash too, because the lease expires.
+    let may_crash = faults[3..].iter().flatten().any(|it| !matches!(it, Fault::Ddl));
+    assert!(may_crash || crashed == [false; 2], "a server has restarted without a fault");
+    import.equals_source(crashed).await;
     let more = "SELECT day FROM days; SELECT has_function_privilege('public', 'is_small(int)', 'EXECUTE')";
     assert_eq!(rows(&session, more).await.unwrap(), rows(&source, more).await.unwrap());
     session
