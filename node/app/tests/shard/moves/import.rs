@@ -264,6 +264,18 @@ async fn an_import_under_writes_and_faults_equals_its_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_copy_starts_again_if_a_table_has_lost_its_slot() {
+    let import = Import::start(DATA, 1).await;
+    import.until(|it| it.phase == Phase::Following).await;
+    // A crash leaves this state if it comes just after PostgreSQL has dropped the slot.
+    let forget = "UPDATE pg_subscription_rel SET srsubstate = 'f'";
+    import.cluster.shards[0][0].superuser().await.unwrap().batch_execute(forget).await.unwrap();
+    import.until(|it| it.phase == Phase::Following && it.message.contains("the slot of a table")).await;
+    import.on_source().await.batch_execute("INSERT INTO data VALUES (1, 'b')").await.unwrap();
+    import.has_same("TABLE data").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_different_row_fails_an_import_and_the_source_protects_itself() {
     let mut import = Import::start(DATA, 1).await;
     import.until(|it| it.phase == Phase::Following).await;

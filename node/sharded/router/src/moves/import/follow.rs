@@ -60,6 +60,7 @@ impl Import<'_> {
         }
         let (mut errors, mut positions, mut kept_from) = (Errors::default(), VecDeque::new(), None);
         let (advice, mut next_attempt) = (self.list(UNLIMITED_WAL).await?.concat(), Instant::now());
+        let mut lost_slots = Vec::new();
         let mut waiting = String::from(if self.request.finish {
             "Checking that the source is no longer written."
         } else {
@@ -73,6 +74,11 @@ impl Import<'_> {
             let wal_bytes = kept_from.map(|from| source.position.saturating_sub(from));
             if let Some(why) = self.cause_to_start_again(&source, wal_bytes)? {
                 return self.start_again(why).await;
+            }
+            // A healthy table is without its slot for a moment, so only the second round counts.
+            let lost_before = std::mem::replace(&mut lost_slots, self.lost_table_slots().await?);
+            if lost_slots.iter().any(|slot| lost_before.contains(slot)) {
+                return self.start_again("the source no longer has the slot of a table").await;
             }
             if needs_watchdog {
                 self.start_watchdog("").await?;
@@ -120,6 +126,23 @@ impl Import<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The slots that copied tables need to catch up, and that the source does not have.
+    ///
+    /// PostgreSQL drops such a slot before it commits that the table has caught up. After a crash in between, it
+    /// asks for the slot for ever, and counts no error.
+    async fn lost_table_slots(&mut self) -> Result<Vec<String>, Stop> {
+        let needed = format!(
+            "SELECT format('pg_%s_sync_%s_{}', srsubid, srrelid) FROM pg_subscription_rel WHERE srsubstate = 'f'",
+            self.system
+        );
+        let mut slots = self.admin.query(&needed).await?.concat();
+        if !slots.is_empty() {
+            let existing = self.list("SELECT slot_name FROM pg_replication_slots").await?;
+            slots.retain(|slot| !existing.contains(slot));
+        }
+        Ok(slots)
     }
 
     /// Fails if another copy would end in the same way.
