@@ -15,3 +15,4 @@ mod released;
 mod s3;
 mod shard;
 mod sqs;
+mod transfers;

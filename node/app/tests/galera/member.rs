@@ -182,7 +182,7 @@ impl Cluster {
         }
     }
 
-    fn manager(&self, member: usize) -> Option<u32> {
+    pub(super) fn manager(&self, member: usize) -> Option<u32> {
         let id = self.processes[member].id()?;
         fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok()?.trim().parse().ok()
     }

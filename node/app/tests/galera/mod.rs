@@ -18,6 +18,7 @@ mod repairs;
 mod streams;
 #[cfg(feature = "long")]
 mod to_a_time;
+mod transfers;
 #[cfg(feature = "long")]
 mod upgrade;
 

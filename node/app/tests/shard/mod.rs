@@ -20,6 +20,7 @@ mod sequences;
 mod space;
 mod streams;
 mod tls;
+mod transfers;
 mod users;
 mod volumes;
 mod writer;

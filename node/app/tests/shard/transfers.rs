@@ -1,0 +1,1 @@
+//! Random faults while an instance copies its primary, or rewinds to it.

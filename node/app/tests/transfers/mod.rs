@@ -1,0 +1,1 @@
+//! Random faults during the long transfers of all four kinds.
