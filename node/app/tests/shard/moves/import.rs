@@ -34,15 +34,15 @@ enum Fault {
 const FAULTS: [Fault; 6] =
     [Fault::Routers, Fault::Lease, Fault::Server, Fault::Primary, Fault::Source, Fault::Ddl];
 
-struct Import {
-    source: Server,
-    cluster: Cluster,
+pub(crate) struct Import {
+    pub(crate) source: Server,
+    pub(crate) cluster: Cluster,
     request: Request,
 }
 
 impl Import {
     /// The source's user is no superuser.
-    async fn start(schema: &str, instances: usize) -> Self {
+    pub(crate) async fn start(schema: &str, instances: usize) -> Self {
         let setup = "CREATE ROLE app LOGIN REPLICATION PASSWORD 'secret'\nCREATE DATABASE app OWNER app\n";
         let options = ["-U", "postgres", "--auth-host=scram-sha-256", "--locale=C"];
         let source = Postgres::create(&options, setup).start(&["wal_level=logical"]);
@@ -67,14 +67,14 @@ impl Import {
         import
     }
 
-    fn ask(&mut self, change: impl FnOnce(&mut Request)) {
+    pub(crate) fn ask(&mut self, change: impl FnOnce(&mut Request)) {
         change(&mut self.request);
         let file = self.cluster.folder.path().join("passwords").join(FILE);
         std::fs::write(file.with_extension("new"), serde_json::to_vec(&self.request).unwrap()).unwrap();
         std::fs::rename(file.with_extension("new"), file).unwrap();
     }
 
-    async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
+    pub(crate) async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
         let (routers, mut last) =
             (self.cluster.routers.iter().map(crate::shard::router::Router::admin).collect::<Vec<_>>(), None);
         let found = within(3 * WAIT_TIMEOUT, async || {

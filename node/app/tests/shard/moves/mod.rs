@@ -2,8 +2,8 @@
 
 #[cfg(feature = "long")]
 mod faults;
-mod import;
-mod operator;
+pub(super) mod import;
+pub(super) mod operator;
 mod oracle;
 mod surprises;
 #[cfg(feature = "long")]

@@ -10,16 +10,16 @@ use serde_json::{Value, json};
 use crate::shard::cluster::Cluster;
 use crate::shard::instance::Instance;
 
-pub(super) struct Move<'a> {
-    pub(super) cluster: &'a mut Cluster,
-    pub(super) new: Vec<Vec<Instance>>,
-    pub(super) generation: u32,
+pub(crate) struct Move<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) new: Vec<Vec<Instance>>,
+    pub(crate) generation: u32,
     layout: Value,
 }
 
 impl<'a> Move<'a> {
     /// The new shards have as many instances as the old shard 0. They do not run yet.
-    pub(super) fn ask(cluster: &'a mut Cluster, generation: u32, mut layout: Value) -> Self {
+    pub(crate) fn ask(cluster: &'a mut Cluster, generation: u32, mut layout: Value) -> Self {
         layout["generation"] = generation.into();
         let (folder, shards) =
             (cluster.folder.path(), serde_json::from_value(layout["shards"].clone()).unwrap());
@@ -34,17 +34,17 @@ impl<'a> Move<'a> {
         asked
     }
 
-    pub(super) fn create(mut self) -> Self {
+    pub(crate) fn create(mut self) -> Self {
         self.new.iter_mut().flatten().for_each(Instance::start);
         self
     }
 
-    pub(super) fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         set(self.cluster, &json!({"canceled": true}));
     }
 
     /// Asks without a pause during a hold, whose steps are short.
-    pub(super) async fn until(&self, holds: impl Fn(&Moves) -> bool) -> Moves {
+    pub(crate) async fn until(&self, holds: impl Fn(&Moves) -> bool) -> Moves {
         let began = Instant::now();
         loop {
             let moves = Moves::parse(
@@ -63,7 +63,7 @@ impl<'a> Move<'a> {
     }
 
     /// Returns whether the new shards serve. The others are stopped.
-    pub(super) async fn end(self, is_canceled: bool) -> bool {
+    pub(crate) async fn end(self, is_canceled: bool) -> bool {
         let end =
             self.until(|it| !it.is_under_way() || !is_canceled && it.progress.phase <= Phase::Blocked).await;
         assert!(!end.is_under_way(), "{end:?}");
@@ -95,7 +95,7 @@ impl<'a> Move<'a> {
 }
 
 /// Until it is dropped, this session looks like a router with an open transaction. So a move stays in `Comparing`.
-pub(super) async fn hold_back(cluster: &Cluster) -> tokio_postgres::Client {
+pub(crate) async fn hold_back(cluster: &Cluster) -> tokio_postgres::Client {
     let port = cluster.shards[0][cluster.primary(0).await].port;
     let uri = format!("postgresql://quartet:internal@127.0.0.1:{port}/postgres");
     let (client, connection) = tokio_postgres::connect(&uri, tokio_postgres::NoTls).await.unwrap();
@@ -108,7 +108,7 @@ pub(super) async fn hold_back(cluster: &Cluster) -> tokio_postgres::Client {
 }
 
 /// Changes fields of the routers' settings.
-pub(super) fn set(cluster: &Cluster, changes: &Value) {
+pub(crate) fn set(cluster: &Cluster, changes: &Value) {
     let file = cluster.folder.path().join("sharding.json");
     let mut settings: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     settings.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
