@@ -22,6 +22,7 @@ pub mod members;
 pub mod metrics;
 pub mod names;
 pub mod plan;
+pub mod progress;
 pub mod raft;
 pub mod reconcile;
 pub mod run;

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Mutex, sync::PoisonError, time::Duration};
 
+use jiff::Timestamp;
 use prometheus_client::{
     encoding::text,
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
@@ -9,10 +10,13 @@ use prometheus_client::{
 };
 use serde_json::Value;
 
+use crate::progress::{Records, Steps};
+
 /// Names and values of labels.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 /// Prometheus sets `namespace` to that of the operator.
-type OfResource = Family<[(&'static str, String); 3], Gauge>;
+type ResourceLabels = [(&'static str, String); 3];
+type OfResource = Family<ResourceLabels, Gauge>;
 type ConditionLabels = Vec<(&'static str, String)>;
 
 pub struct Metrics {
@@ -26,6 +30,9 @@ pub struct Metrics {
     conditions: Family<ConditionLabels, Gauge>,
     /// The series in `conditions`, by the kind, namespace and name of their resource.
     exported: Mutex<HashMap<[String; 3], Vec<ConditionLabels>>>,
+    progress: Family<ResourceLabels, Counter>,
+    /// Only of resources that are not Ready.
+    records: Mutex<HashMap<ResourceLabels, Records>>,
     leader: Gauge,
     resident: Gauge,
 }
@@ -44,6 +51,8 @@ impl Default for Metrics {
             last_backup: Family::default(),
             conditions: Family::default(),
             exported: Mutex::default(),
+            progress: Family::default(),
+            records: Mutex::default(),
             leader: Gauge::default(),
             resident: Gauge::default(),
         };
@@ -64,6 +73,8 @@ impl Default for Metrics {
         registry.register("quartet_last_backup_timestamp_seconds", help, metrics.last_backup.clone());
         let help = "1 for the current status and reason of each condition";
         registry.register("quartet_condition", help, metrics.conditions.clone());
+        let help = "Reconciliations in which a resource that is not Ready has advanced";
+        registry.register("quartet_progress", help, metrics.progress.clone());
         registry.register("quartet_leader", "1 on the active replica", metrics.leader.clone());
         registry.register("process_resident_memory_bytes", "Resident memory", metrics.resident.clone());
         metrics.registry = Mutex::new(registry);
@@ -83,8 +94,7 @@ impl Metrics {
 
     /// `state`: the condition BackedUp, and the time of the last backup. None for a resource without backups.
     pub fn set_backed_up(&self, kind: &str, namespace: &str, name: &str, state: Option<(bool, i64)>) {
-        let labels = [("kind", kind), ("resource_namespace", namespace), ("resource", name)];
-        let labels = labels.map(|(label, value)| (label, value.to_owned()));
+        let labels = resource_labels([kind, namespace, name]);
         if let Some((holds, last)) = state {
             self.backed_up.get_or_create(&labels).set(holds.into());
             self.last_backup.get_or_create(&labels).set(last);
@@ -123,6 +133,27 @@ impl Metrics {
         }
     }
 
+    /// `resource`: its kind, namespace and name. `steps`: None while it is Ready.
+    pub(crate) fn set_progress(&self, resource: [&str; 3], steps: Option<&Steps>, now: Timestamp) {
+        let labels = resource_labels(resource);
+        let counter = self.progress.get_or_create(&labels).clone();
+        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let Some(steps) = steps else {
+            records.remove(&labels);
+            return;
+        };
+        if records.entry(labels).or_default().update(steps, now) {
+            counter.inc();
+        }
+    }
+
+    pub(crate) fn remove_progress(&self, resource: [&str; 3]) {
+        let labels = resource_labels(resource);
+        self.progress.remove(&labels);
+        self.records.lock().unwrap_or_else(PoisonError::into_inner).remove(&labels);
+    }
+
     pub fn watch_failed(&self) {
         self.watch_errors.inc();
     }
@@ -139,6 +170,11 @@ impl Metrics {
         text::encode(&mut text, &self.registry.lock().unwrap_or_else(PoisonError::into_inner))?;
         Ok(text)
     }
+}
+
+fn resource_labels([kind, namespace, name]: [&str; 3]) -> ResourceLabels {
+    [("kind", kind), ("resource_namespace", namespace), ("resource", name)]
+        .map(|(label, value)| (label, value.to_owned()))
 }
 
 fn resident_bytes() -> Option<i64> {

@@ -25,6 +25,7 @@ use crate::{
     kube::Context,
     members::Members,
     plan::{Guard, ObjectKind, Plan},
+    progress::Steps,
     security::Secured,
     spec::faults,
 };
@@ -112,6 +113,9 @@ pub trait Kind: Send + Sync + 'static {
     ) -> Option<(&'a Members, Option<u16>)> {
         None
     }
+
+    /// Adds the long operations that can keep the resource from being Ready. Restarts of pods are known already.
+    fn progress(_obj: &Self::Resource, _seen: &Self::Observed, _steps: &mut Steps) {}
 
     /// Sends one command. If the member rejects it, the error has the class Conflict.
     fn call(

@@ -19,10 +19,11 @@ groups:
       - alert: QuartetNotReady
         expr: |-
           max by (kind, resource_namespace, resource) (quartet_condition{condition="Ready", status="False", reason!="Hibernated"}) == 1
+            unless max by (kind, resource_namespace, resource) (increase(quartet_progress_total[5m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not Ready"
+          summary: "{{ $labels.resource_namespace }}/{{ $labels.resource }} is not Ready, and makes no progress"
       - alert: QuartetMoveOrImportBlocked
         expr: |-
           max by (kind, resource_namespace, resource) (quartet_condition{reason=~"MoveBlocked|ImportBlocked"}) == 1

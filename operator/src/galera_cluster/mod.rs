@@ -14,6 +14,7 @@ mod storage_users;
 pub mod user_secrets;
 pub mod validate;
 
+use quartet_client::galera::MemberState;
 use quartet_console::fleet;
 use quartet_crds::galera_cluster::{GaleraCluster, GaleraClusterStatus};
 
@@ -28,6 +29,7 @@ use crate::{
     members::Members,
     names,
     plan::{ObjectKind, Plan},
+    progress::Steps,
     reconcile::{Fault, Inputs, Kind, Verdict},
     security::Secured,
 };
@@ -105,6 +107,27 @@ impl Kind for GaleraClusters {
 
     fn backup_members<'a>(_: &'a GaleraCluster, seen: &'a LiveCluster) -> Option<(&'a Members, Option<u16>)> {
         Some((&seen.members, seen.member_for_backup()))
+    }
+
+    fn progress(obj: &GaleraCluster, seen: &LiveCluster, steps: &mut Steps) {
+        for report in seen.reports() {
+            let member = report.ordinal.to_string();
+            match (report.state, report.transferred_bytes, report.position) {
+                (MemberState::Joining, Some(bytes), _) => steps.add_done(format!("copy for {member}"), bytes),
+                (MemberState::Joining, None, Some(at)) => {
+                    steps.add_done(format!("seqno of {member}"), at.seqno)
+                }
+                // It may be restoring a backup.
+                (MemberState::Initialising, ..) => {
+                    steps.add_volume(&member, report.disk_total_bytes, report.disk_free_bytes);
+                }
+                _ => {}
+            }
+        }
+
+        if let Some((progress, import)) = seen.import.as_ref().zip(obj.spec.import.as_ref()) {
+            steps.add_import(progress, import.finish);
+        }
     }
 
     async fn call(ctx: &Context, _: &GaleraCluster, seen: &LiveCluster, call: &Call) -> Result<(), Failure> {

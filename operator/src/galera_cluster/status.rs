@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     children::Parent,
-    members::pods::explain,
+    members::pods::{explain, is_ready},
     plan::list,
     reconcile::Verdict,
     spec::faults::fault,
@@ -38,7 +38,7 @@ const LEAST_FREE_BYTES: u64 = 64 << 20;
 const HELD_UP_FROM: f64 = 0.25;
 const HELD_UP_UNTIL: f64 = 0.1;
 /// How a member's message begins if its server cannot load `provider.c` of `quartet-galera`.
-const PLAIN_GALERA: &str = "runs plain Galera";
+pub(super) const PLAIN_GALERA: &str = "runs plain Galera";
 
 pub fn status(
     obj: &GaleraCluster,
@@ -190,7 +190,11 @@ impl Conditions<'_> {
             let message = if self.is_blocked() { self.common.message() } else { quorate.message.clone() };
             return Observation::new(Type::Available, false, reason, message);
         }
-        if self.view.writer().is_none() {
+        // The pod of a donor is ready only while it serves clients, because no other member can.
+        let serves = |report: &MemberReport| {
+            report.state == MemberState::Donor && self.view.pod(report.ordinal).is_some_and(is_ready)
+        };
+        if self.view.writer().is_none() && !self.view.seen.reports().any(serves) {
             let message = "No member is Synced and ready. Check the events and logs of the pods.";
             return Observation::new(Type::Available, false, Reason::MembersUnready, message);
         }

@@ -46,6 +46,7 @@ use crate::{
         rollout, volumes,
     },
     plan::{Child, IDLE, WAITING, close, member_list},
+    progress::Steps,
 };
 
 pub type Plan = crate::plan::Plan<Call>;
@@ -59,6 +60,15 @@ impl Observed {
 
     pub fn incarnation(&self, ordinal: u16) -> Option<Uuid> {
         self.report(ordinal).map(|report| report.incarnation)
+    }
+
+    /// A member that is not ready may be receiving snapshots, or restoring a backup.
+    pub(crate) fn add_progress(&self, steps: &mut Steps) {
+        for (ordinal, report) in &self.reports {
+            if report.state != MemberState::Blocked && !self.members.pods.get(ordinal).is_some_and(is_ready) {
+                steps.add_volume(&ordinal.to_string(), report.disk_total_bytes, report.disk_free_bytes);
+            }
+        }
     }
 
     /// The ready member that leads the fewest groups, so that a backup delays the fewest requests.

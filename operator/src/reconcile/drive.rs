@@ -29,6 +29,7 @@ use crate::{
     },
     names,
     plan::{Grounds, ObjectKind, Plan},
+    progress,
     status::{name_taken, stalled, with_warning},
 };
 
@@ -76,6 +77,7 @@ pub async fn reconcile<K: Kind>(ctx: &Context, namespace: &str, name: &str) -> R
         Ok(None) => {
             ctx.metrics.set_backed_up(K::LABEL, namespace, name, None);
             ctx.metrics.set_conditions(K::LABEL, namespace, name, &Value::Null);
+            ctx.metrics.remove_progress([K::LABEL, namespace, name]);
             return Ok(Done::default());
         }
         Err(failure) => {
@@ -262,6 +264,14 @@ async fn report<K: Kind>(
     stalled::report(&mut next, situation.inputs.now);
     let Parent { namespace, name, .. } = &situation.parent;
     ctx.metrics.set_conditions(K::LABEL, namespace, name, &next["conditions"]);
+    progress::publish::<K>(
+        &ctx.metrics,
+        &situation.obj,
+        &situation.seen,
+        &next["conditions"],
+        situation.inputs.now,
+    );
+
     let written = match status::merge_patch(&before, &next) {
         Some(patch) => write_status(ctx, situation, patch).await,
         None => Ok(()),

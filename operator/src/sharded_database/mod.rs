@@ -18,6 +18,7 @@ pub mod switchover;
 mod users;
 pub mod validate;
 
+use quartet_client::database::InstanceState;
 use quartet_client::moves::{shard_id, shard_name};
 use quartet_console::fleet;
 use quartet_crds::sharded_database::{ShardedDatabase, ShardedDatabaseStatus};
@@ -32,6 +33,7 @@ use crate::{
     kube::Context,
     members::{Members, pods::is_ready},
     names,
+    progress::Steps,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
     security::Secured,
@@ -116,6 +118,33 @@ impl Kind for ShardedDatabases {
         let serves = |ordinal: &u16| routers.members.pods.get(ordinal).is_some_and(is_ready);
         let taker = routers.reports.keys().copied().find(serves);
         Some((&routers.members, taker.filter(|_| seen.shards.iter().all(|shard| shard.primary().is_some()))))
+    }
+
+    fn progress(obj: &ShardedDatabase, seen: &Observed, steps: &mut Steps) {
+        let instances =
+            || seen.running().flat_map(|shard| shard.reports.iter().map(move |report| (shard, report)));
+        for (shard, (ordinal, report)) in instances() {
+            let instance = format!("{}-{ordinal}", report.shard);
+            match report.state {
+                InstanceState::Initialising | InstanceState::Cloning | InstanceState::Rewinding => {
+                    steps.add_volume(&instance, report.volume.size_bytes, report.volume.free_bytes);
+                }
+                _ if !shard.is_ready(*ordinal) => {
+                    steps.add_done(format!("WAL of {instance}"), report.replayed.0)
+                }
+                _ => {}
+            }
+        }
+        let restarts = instances().filter(|(_, (_, report))| report.pending_restart).count();
+        steps.add_left("restarts for parameters", restarts as u64);
+
+        if let Some(progress) = seen.moves.progress() {
+            steps.add_move(progress);
+        } else if let Some((progress, import)) =
+            seen.moves.import.progress.as_ref().zip(obj.spec.import.as_ref())
+        {
+            steps.add_import(progress, import.finish);
+        }
     }
 
     async fn call(ctx: &Context, _: &ShardedDatabase, seen: &Observed, call: &Call) -> Result<(), Failure> {

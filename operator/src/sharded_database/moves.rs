@@ -145,7 +145,7 @@ impl Moves {
         self.record.r#move.is_some() && self.phase().is_none_or(|phase| phase > Phase::Creating)
     }
 
-    fn progress(&self) -> Option<&Progress> {
+    pub(super) fn progress(&self) -> Option<&Progress> {
         let generation = self.record.r#move.as_ref()?.to.generation.unsigned_abs();
         self.reports.iter().find(|report| report.generation == generation).map(|report| &report.progress)
     }

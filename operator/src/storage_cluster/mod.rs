@@ -21,9 +21,10 @@ use crate::{
     children::Parent,
     failure::Failure,
     kube::Context,
-    members::Members,
+    members::{Members, pods::is_ready},
     names,
     plan::Plan,
+    progress::Steps,
     raft::{self, Recorded},
     reconcile::{Fault, Inputs, Kind, Verdict},
     security::Secured,
@@ -87,6 +88,20 @@ impl Kind for StorageClusters {
 
     fn backup_members<'a>(_: &'a StorageCluster, seen: &'a Observed) -> Option<(&'a Members, Option<u16>)> {
         Some((&seen.cluster.members, seen.cluster.backup_taker()))
+    }
+
+    fn progress(obj: &StorageCluster, seen: &Observed, steps: &mut Steps) {
+        seen.cluster.add_progress(steps);
+
+        // The repair after the loss of a member must not hide that it is down.
+        let all_are_ready = seen.cluster.members.pods.values().all(is_ready);
+        let report = seen.cluster.reports.values().find_map(|report| report.storage.as_ref());
+        if let Some(report) = report.filter(|_| all_are_ready) {
+            let leaving =
+                report.holders.iter().filter(|(ordinal, _)| i32::from(**ordinal) >= obj.spec.replicas);
+            steps.add_left("copies to move", leaving.map(|(_, copies)| copies).sum());
+            steps.add_left("copies to make", report.under_replicated);
+        }
     }
 
     async fn call(ctx: &Context, _: &StorageCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -18,6 +18,7 @@ use crate::{
     failure::Failure,
     kube::Context,
     members,
+    progress::Steps,
     raft::{
         self, Call, ClusterView, Desired, Observed, Plan, Recorded,
         status::{Member, Members, Membership, observations},
@@ -134,6 +135,10 @@ impl Kind for SyncClusters {
         seen: &'a Observed,
     ) -> Option<(&'a members::Members, Option<u16>)> {
         Some((&seen.members, seen.backup_taker()))
+    }
+
+    fn progress(_: &SyncCluster, seen: &Observed, steps: &mut Steps) {
+        seen.add_progress(steps);
     }
 
     async fn call(ctx: &Context, _: &SyncCluster, seen: &Observed, call: &Call) -> Result<(), Failure> {

@@ -28,32 +28,36 @@ fn members(view: &ClusterView<'_>) -> Option<Plan> {
     if unsynced.is_empty() {
         return None;
     }
-    // Foreign data is never overwritten, so such a member does not catch up.
-    let catches_up = |ordinal: &u16| {
-        view.seen.report(*ordinal).is_some_and(|report| {
-            let joins = matches!(
-                report.state,
-                MemberState::Joining
-                    | MemberState::Donor
-                    | MemberState::Examining
-                    | MemberState::Waiting
-                    | MemberState::Empty
-                    | MemberState::Unusable
-            );
-            joins && !view.is_foreign(report)
-        })
-    };
+
     let details = view.messages(&unsynced);
-    if unsynced.iter().all(catches_up) {
-        let message = format!("Members {} are receiving data from others.{details}", list(&unsynced));
-        return Some(Plan::wait(Reason::Joining, message));
+    let sentence =
+        |ordinal: &u16| Some(format!("{} {}.", view.name(*ordinal), part_in_join(view, *ordinal)?));
+    if let Some(sentences) = unsynced.iter().map(sentence).collect::<Option<Vec<_>>>() {
+        return Some(Plan::wait(Reason::Joining, sentences.join(" ") + &details));
     }
+
     let message = format!(
         "Members {} are not Synced, or not ready.{}{details}",
         list(&unsynced),
         explain(&view.seen.members.pods, &unsynced)
     );
     Some(Plan::wait(Reason::MembersUnready, message).after(WAITING))
+}
+
+/// What a member that is not Synced does. None if it neither catches up nor helps another member to.
+fn part_in_join(view: &ClusterView<'_>, ordinal: u16) -> Option<&'static str> {
+    // Foreign data is never overwritten, so such a member does not catch up.
+    let report = view.seen.report(ordinal).filter(|report| !view.is_foreign(report))?;
+    let has_joiner = view.seen.reports().any(|other| other.state == MemberState::Joining);
+    let accepts_queries = report.server.as_ref().is_some_and(|server| server.ready);
+
+    match report.state {
+        MemberState::Donor if has_joiner && accepts_queries => Some("is a donor"),
+        MemberState::Joining => Some("is joining"),
+        MemberState::Examining => Some("is checking its data"),
+        MemberState::Waiting | MemberState::Empty | MemberState::Unusable => Some("is waiting to join"),
+        _ => None,
+    }
 }
 
 /// Outdated proxies serve clients, too, but the rollout is complete only without them.

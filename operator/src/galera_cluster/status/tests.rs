@@ -1,13 +1,13 @@
-use quartet_client::galera::{FlowControl, MemberReport};
+use quartet_client::galera::{self, FlowControl, MemberReport};
 use quartet_crds::{
     conditions::Type,
     galera_cluster::{CONDITIONS, GaleraClusterStatus, MemberState},
 };
 
 use crate::{
-    fixture,
-    galera_cluster::fixture::cluster,
-    reconcile::{Outcome, Verdict},
+    fixture::{self, alerts::set_unready},
+    galera_cluster::{GaleraClusters, fixture::cluster},
+    reconcile::{Kind, Outcome, Verdict},
 };
 
 fn condition(status: &GaleraClusterStatus, r#type: Type) -> (String, String, String) {
@@ -40,6 +40,37 @@ fn the_status_of_a_member_comes_from_its_report() {
     assert_eq!(member.wsrep_local_state_comment.as_deref(), Some("Synced"));
     assert_eq!(member.version.as_deref(), Some("10.11.14"));
     assert!(member.last_seen.is_some());
+}
+
+#[test]
+fn the_status_says_whether_the_only_donor_serves() {
+    let cluster = cluster().settled();
+    let (valid, inputs) = (cluster.valid(), cluster.inputs());
+
+    for (serves, reason, words) in [
+        (true, "Joining", "shop-0 is a donor. shop-1 is joining. shop-2 is waiting to join."),
+        (false, "MembersUnready", "are not Synced"),
+    ] {
+        let mut seen = cluster.seen();
+        let states = [galera::MemberState::Donor, galera::MemberState::Joining, galera::MemberState::Waiting];
+        for (report, state) in seen.reports.values_mut().zip(states) {
+            report.state = state;
+            report.server.as_mut().unwrap().ready = serves;
+        }
+        for ordinal in u16::from(serves)..3 {
+            set_unready(&mut seen.members, ordinal);
+        }
+
+        let plan = GaleraClusters::plan(&cluster.resource, &valid, &seen, &inputs);
+        let outcome = Outcome::of(&plan);
+        let verdict =
+            Verdict { faults: &[], valid: Some(&valid), plan: &plan, outcome: &outcome, inputs: &inputs };
+        let status = GaleraClusters::status(&cluster.resource, &seen, &verdict);
+
+        let (_, found, message) = condition(&status, Type::Ready);
+        assert!(found == reason && message.contains(words), "{found}: {message}");
+        assert_eq!(condition(&status, Type::Available).0 == "True", serves);
+    }
 }
 
 #[test]
