@@ -194,7 +194,11 @@ impl Spec {
         for sql in spec.databases.iter_mut().filter_map(|database| database.init_sql.as_mut()) {
             *sql = text::unmarked(sql).to_owned();
         }
-        for user in &mut spec.users {
+        for (index, user) in spec.users.iter_mut().enumerate() {
+            // The CRD refuses the other reserved names.
+            if user.name == "none" {
+                bail!("spec.users[{index}].name: \"none\" is reserved by PostgreSQL; choose another name");
+            }
             user.password = match &user.password_secret_ref {
                 Some(secret) => secret_value(&documents, secret)
                     .with_context(|| format!("password of user {}", user.name))?,
@@ -414,6 +418,11 @@ mod tests {
             format!("{:#}", Spec::parse(&text).unwrap_err())
         };
         assert!(refused("{reads: {maxLag: 10}}").contains("maxLag"));
+        for name in ["none", "public", "pg_monitor", "quartet"] {
+            let why =
+                refused(&format!("{{databases: [{{name: a}}], users: [{{name: {name}, database: a}}]}}"));
+            assert!(why.contains("spec.users[0].name"), "{why}");
+        }
         assert!(refused("{sharding: [{table: t, column: id}]}").contains("exactly one of"));
         assert!(
             refused(
