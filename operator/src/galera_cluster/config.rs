@@ -57,16 +57,52 @@ const GALERA: [&str; 10] = [
     "wsrep_trx_fragment_unit",
 ];
 
-/// Returns one line per setting, or an error for each rejected line.
-pub(super) fn parse(text: &str) -> Result<String, Vec<String>> {
-    let (mut settings, mut wrong) = (String::new(), Vec::new());
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        match setting(line.trim()) {
-            Ok(setting) => settings.extend(setting.map(|setting| setting + "\n")),
-            Err(why) => wrong.push(format!("line {number}: {why}")),
-        }
-    }
-    if wrong.is_empty() { Ok(settings) } else { Err(wrong) }
+/// Settings with which members have different data, and nobody notices. Each has the values that are safe, and advice.
+const DIVERGING: [(&str, &[&str], &str); 16] = [
+    ("binlog_do_db", &[], FILTER),
+    ("binlog_ignore_db", &[], FILTER),
+    ("replicate_do_db", &[], FILTER),
+    ("replicate_do_table", &[], FILTER),
+    ("replicate_ignore_db", &[], FILTER),
+    ("replicate_ignore_table", &[], FILTER),
+    ("replicate_rewrite_db", &[], FILTER),
+    ("replicate_wild_do_table", &[], FILTER),
+    ("replicate_wild_ignore_table", &[], FILTER),
+    ("slave_exec_mode", &["STRICT"], "a member must not skip a change that it cannot apply"),
+    ("slave_skip_errors", &["OFF"], "a member must not skip a change that it cannot apply"),
+    ("slave_type_conversions", &[""], "a member must not convert the values that it receives"),
+    ("slave_run_triggers_for_rbr", &["NO"], "triggers must run only on the member that a client writes to"),
+    ("secure_timestamp", &["NO"], "all members must use the time of the client's statement"),
+    ("enforce_storage_engine", &["", "InnoDB"], "only InnoDB is replicated"),
+    ("init_file", &[], "each member would run the file by itself. Use spec.databases[].initSql"),
+];
+const FILTER: &str =
+    "each member needs all changes. To limit a replica outside of the cluster, set a filter there";
+/// The server accepts any number of these before a name, in any order.
+const PREFIXES: [&str; 6] = ["loose_", "skip_", "disable_", "enable_", "maximum_", "autoset_"];
+
+/// Returns an error for each rejected line.
+pub(super) fn faults(text: &str) -> Vec<String> {
+    let fault = |(number, line): (u32, &str)| {
+        let why = match setting(line) {
+            Ok(setting) => divergence(&setting?)?,
+            Err(why) => why,
+        };
+        Some(format!("line {number}: {why}"))
+    };
+    (1..).zip(lines(text)).filter_map(fault).collect()
+}
+
+/// Returns one line per setting of an accepted spec.
+///
+/// It keeps a setting of [`DIVERGING`] that an earlier release has accepted. The members may differ already, and without
+/// that setting the majority would replace the data of the others. The user must decide whose data to keep.
+pub(super) fn settings(text: &str) -> String {
+    lines(text).filter_map(|line| Some(setting(line).ok()?? + "\n")).collect()
+}
+
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.trim_start_matches('\u{feff}').lines().map(str::trim)
 }
 
 /// Returns `NAME = VALUE` with the name as in the MariaDB documentation, or None if the line has no setting.
@@ -101,12 +137,9 @@ fn setting(line: &str) -> Result<Option<String>, String> {
     Ok(Some(value.map_or(name.clone(), |value| format!("{name} = {value}"))))
 }
 
-/// The reserved setting that `name` refers to, and the field to use instead. The server also accepts these prefixes,
-/// and unambiguous abbreviations.
+/// The reserved setting that `name` refers to, and the field to use instead.
 fn reserved(name: &str) -> Option<(&str, &'static str)> {
-    let name = name.strip_prefix("loose_").unwrap_or(name);
-    let bare = ["skip_", "disable_", "enable_", "maximum_"].iter().find_map(|word| name.strip_prefix(word));
-    [Some(name), bare].into_iter().flatten().find_map(|name| {
+    meanings(name).find_map(|name| {
         let is_galera = name.starts_with("wsrep") && !GALERA.contains(&name);
         let ours = RESERVED
             .iter()
@@ -117,6 +150,34 @@ fn reserved(name: &str) -> Option<(&str, &'static str)> {
     })
 }
 
+/// Why this result of [`setting`] would make the members differ.
+fn divergence(setting: &str) -> Option<String> {
+    let (name, value) =
+        setting.split_once(" = ").map_or((setting, None), |(name, value)| (name, Some(value)));
+    let (known, safe_values, advice) =
+        meanings(name).find_map(|name| DIVERGING.iter().find(|(known, ..)| known.starts_with(name)))?;
+
+    // Most prefixes replace the value.
+    let is_plain = known.starts_with(name.trim_start_matches("loose_"));
+    let is_safe = is_plain
+        && value
+            .is_some_and(|value| safe_values.iter().any(|safe| safe.eq_ignore_ascii_case(unquoted(value))));
+    (!is_safe).then(|| format!("{known} would make the members differ: {advice}; remove this line"))
+}
+
+/// The names, or beginnings of names, that the server may take this one for. It ignores what comes before a dot.
+fn meanings(name: &str) -> impl Iterator<Item = &str> {
+    let after_dot = name.split_once('.').map_or(name, |(_, rest)| rest);
+    std::iter::successors(Some(after_dot), |&name| {
+        PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))
+    })
+    .filter(|name| !name.is_empty())
+}
+
+fn unquoted(value: &str) -> &str {
+    value.split('#').next().unwrap_or_default().trim().trim_matches(['"', '\''])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,10 +186,10 @@ mod tests {
     fn a_section_of_my_cnf_is_accepted_in_any_common_format() {
         let text = "\u{feff}# tuned\r\n[MySQLd]\r\nMax-Connections=500 # peak\r\n\r\n; more\r\nsql_mode = \"A,B\"\r\n\
                     skip-log-bin\r\nWSREP_slave_threads=4\r\n\t innodb-io-capacity = 2000\r\n[mariadb]";
-        let settings = "max_connections = 500 # peak\nsql_mode = \"A,B\"\nskip_log_bin\nwsrep_slave_threads = 4\n\
+        let wanted = "max_connections = 500 # peak\nsql_mode = \"A,B\"\nskip_log_bin\nwsrep_slave_threads = 4\n\
                         innodb_io_capacity = 2000\n";
-        assert_eq!(parse(text).unwrap(), settings);
-        assert_eq!(parse("\n").unwrap(), "");
+        assert_eq!((settings(text).as_str(), faults(text)), (wanted, vec![]));
+        assert_eq!(settings("\n"), "");
     }
 
     #[test]
@@ -138,6 +199,8 @@ mod tests {
             ("innodb-flush-log-at-trx-commit=0", "innodb_flush_log_at_trx_commit is set"),
             ("innodb_flush_log_at_trx=0", "innodb_flush_log_at_trx_commit is set"),
             ("loose-skip-innodb-doublewrite", "innodb_doublewrite is set"),
+            ("skip-loose-binlog-format=MIXED", "binlog_format is set"),
+            ("cache.datadir=/tmp", "datadir is set"),
             ("Innodb_Buffer_Pool_Size=1G", "is set by spec.server.bufferPoolSize"),
             ("wsrep_provider_options=gcs.fc_limit=1", "wsrep_provider_options is set"),
             ("disable-wsrep-on", "wsrep_on is set"),
@@ -147,8 +210,29 @@ mod tests {
             ("!include /etc/my.cnf", "is not NAME=VALUE"),
             ("[client]", "[client] is not allowed"),
         ] {
-            let wrong = parse(&format!("long_query_time=1\n{line}")).unwrap_err().join("; ");
+            let wrong = faults(&format!("long_query_time=1\n{line}")).join("; ");
             assert!(wrong.contains(why), "{line}: {wrong}");
         }
+    }
+
+    #[test]
+    fn settings_that_make_members_differ_are_rejected_in_every_spelling() {
+        for (name, ..) in DIVERGING {
+            let abbreviated = &name[..name.len() - 1];
+            for spelling in [name, abbreviated, &name.to_uppercase(), &name.replace('_', "-")] {
+                for prefix in
+                    ["", "loose-", "loose_loose_", "enable-", "maximum-loose-", "skip_", "x.", "x.loose-"]
+                {
+                    let wrong = faults(&format!("{prefix}{spelling} = blog")).concat();
+                    assert!(wrong.contains(&format!("{name} would make")), "{prefix}{spelling}: {wrong}");
+                }
+            }
+        }
+        assert_eq!(faults("enable-slave-exec-mode = STRICT\nslave-skip-errors").len(), 2);
+
+        let harmless = "slave_exec_mode = 'strict' # default\nloose-slave-skip-errors=OFF\nslave_type_conversions=\n\
+                        binlog_row_metadata = FULL\nreplicate_annotate_row_events\ninit_connect = 'SET NAMES utf8mb4'\n\
+                        hot.key_buffer_size = 1M\nskip_slave_start";
+        assert_eq!(faults(harmless), [""; 0]);
     }
 }

@@ -55,7 +55,7 @@ pub fn validate(obj: &GaleraCluster, seen: &LiveCluster, inputs: &Inputs) -> Res
     if spec.import.is_some() && spec.common.restore.is_some() {
         all.push(fault("spec.import", Reason::SpecInvalid, "cannot be combined with spec.restore"));
     }
-    let wrong = config::parse(&spec.config).err().unwrap_or_default();
+    let wrong = config::faults(&spec.config);
     all.extend(wrong.into_iter().map(|why| fault("spec.config", Reason::SpecInvalid, why)));
     let outer = [("spec.service", &spec.service), ("spec.writerService", &spec.writer_service)];
     all.extend(outer.into_iter().flat_map(|(field, service)| faults::of_service(field, Some(service))));
@@ -104,7 +104,7 @@ pub fn restore(obj: &GaleraCluster, inputs: &Inputs) -> Option<Valid> {
         pull_policy: settings.pull_policy(spec.common.image_pull_policy),
         user_ids: settings.user_ids,
         bootstrap_from: bootstrap_from(obj),
-        server_config: config::parse(&spec.config).unwrap_or_default(),
+        server_config: config::settings(&spec.config),
         spec: spec.clone(),
     })
 }
@@ -172,6 +172,15 @@ mod tests {
         });
         let fields: Vec<&str> = wrong.iter().map(|(field, _)| field.as_str()).collect();
         assert_eq!(fields, ["spec.config", "spec.writerService.metadata.annotations"]);
+    }
+
+    #[test]
+    fn a_filter_that_an_earlier_release_accepted_is_reported_and_restarts_no_member() {
+        let config = "max_connections = 50\nbinlog_do_db = blog\n";
+        let cluster = cluster().with_spec(|spec| config.clone_into(&mut spec.config));
+
+        assert_eq!(faults(&cluster), [("spec.config".to_owned(), "SpecInvalid")]);
+        assert_eq!(restore(&cluster.resource, &cluster.inputs()).unwrap().server_config, config);
     }
 
     #[test]
