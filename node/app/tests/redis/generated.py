@@ -209,12 +209,24 @@ def command():
     ])
 
 
+def in_transaction():
+    """More often than others, commands that depend on the earlier ones of other keys."""
+    chosen = pick([command] * 6 + [
+        lambda: [pick(["RENAME", "RENAME", "RENAMENX"]), pick([hash_key(), "s", "z"]), pick([key(), key(), "s"])],
+        lambda: pick([["MSETNX", key(), value(), key(), value()], ["DBSIZE"], ["KEYS", pick(["*", "a*"])], ["PUBLISH", "a", 1]]),
+    ])()
+    return in_transaction() if chosen[0] in ("MULTI", "EXEC", "DISCARD") else chosen
+
+
 def pipeline():
+    is_transaction = rng.random() < float(os.environ["TRANSACTIONS"])
+    if is_transaction:
+        yield ["MULTI"]
     for _ in range(rng.randint(1, 10)):
-        chosen = command()
+        chosen = in_transaction() if is_transaction else command()
         if chosen == ["DBSIZE"]:
             # Redis counts a key that was set with a time in the past, until a command looks for it.
-            yield ["EXISTS", *KEYS]
+            yield ["EXISTS", *KEYS, "h", "s", "z"]
         yield chosen
     yield ["EXEC"]
 
@@ -254,7 +266,7 @@ for _ in range(ROUNDS):
         is_same = all(map(same, queued, our[1], their[1])) if is_executed else same(sent, our, their)
         assert is_same, "\n".join([f"seed {SEED}", *history, f"Redis: {their}"])
         queued = [] if sent == ["MULTI"] and their[0] == "+" else queued + [sent] * (their == ("+", b"QUEUED"))
-        kinds[our[0]] += 1
+        kinds.update(kind for kind, _ in [our, *(our[1] if is_executed else [])])
     if rng.random() < 0.2:
         pattern = "".join(rng.choices(["*", "*", "?", "a", "b", "[a-b]", "[^a]", "\\*", "[b"], k=rng.randint(1, 3)))
         kind = pick([[], [], ["TYPE", pick(["hash", "set", "zset"])], ["TYPE", "string"]])

@@ -15,6 +15,9 @@ async function main() {
   await redis.mset(Object.fromEntries(keys.map(key => [key, key])));
   assert.deepEqual(await redis.mget(keys), keys);
   assert.deepEqual((await redis.scanStream({match: 'key:*'}).toArray()).flat().sort(), keys.sort());
+  // ioredis sends a script only once on a connection, and does not recover from NOSCRIPT in a transaction.
+  for (const key of keys.slice(0, 60)) await redis.set(key, Buffer.alloc(300000));
+  assert.deepEqual(await redis.multi().set('lock', 'me').unlock('lock', 'me').exec(), [[null, 'OK'], [null, 1]]);
   assert.equal(await redis.quit(), 'OK');
 }
 

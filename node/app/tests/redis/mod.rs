@@ -4,6 +4,7 @@ mod libraries;
 mod limits;
 mod order;
 mod restarts;
+mod transactions;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -82,10 +83,22 @@ async fn redis_cli_redis_py_ioredis_and_django_get_what_the_manual_promises() {
 
 #[tokio::test]
 async fn generated_commands_get_the_replies_of_redis() {
-    let cluster = Cluster::start(&["sync", "--partitions", "2"]).await;
+    compare_with_redis(&["sync", "--partitions", "2"], "0.2").await;
+}
+
+#[tokio::test]
+async fn generated_transactions_get_the_replies_of_redis() {
+    for partitions in ["1", "4"] {
+        compare_with_redis(&["sync", "--partitions", partitions, "--durable-keys", "a*,z"], "1").await;
+    }
+}
+
+/// `transactions`: the share of the pipelines that are one transaction.
+async fn compare_with_redis(role: &[&str], transactions: &str) {
+    let cluster = Cluster::start(role).await;
     let size = [("SEED", sized(1, fastrand::u32(..))), ("ROUNDS", sized(800, 5000))]
         .map(|(name, it)| (name, it.to_string()));
-    beside_redis(script("generated.py", &cluster).envs(size)).await;
+    beside_redis(script("generated.py", &cluster).envs(size).env("TRANSACTIONS", transactions)).await;
 }
 
 #[tokio::test]

@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quartet_raft::MemberId;
 
 use crate::home::Home;
-use crate::job::{Finished, IsDeclared, IsDurable, Job};
+use crate::job::{DoneParts, Finished, IsDeclared, IsDurable, Job};
 use crate::lines::{Lines, Response};
-use crate::message::{Clear, Kind, Message, Recalled};
+use crate::message::{Clear, Kind, Message, Recalled, Refusal, Transaction};
 use crate::pending::Pending;
 use crate::{LOCK_TIMEOUT, Limits, NewValue, Outcome, millis};
 
@@ -179,6 +180,19 @@ impl Cache {
         self.send_update(now, partition, key, value, timeout)
     }
 
+    /// Locks or updates several keys of a partition together. To avoid deadlocks, a transaction locks keys only once in each
+    /// partition, and in the order of the partitions.
+    pub fn transact(
+        &mut self,
+        now: Duration,
+        partition: u32,
+        id: &str,
+        transaction: &Transaction,
+        timeout: Duration,
+    ) -> Response {
+        self.update_locked(now, partition, "", id, transaction.encode_to_vec().into(), timeout)
+    }
+
     /// Restarts the [`LOCK_TIMEOUT`] of a transaction in one partition.
     pub fn renew_locks(&mut self, now: Duration, partition: u32, transaction: &str) {
         self.lock(now, partition, "", transaction, LOCK_TIMEOUT);
@@ -209,7 +223,16 @@ impl Cache {
     }
 
     pub fn finish(&mut self, now: Duration, job: &Job, finished: Finished) {
-        self.home.finish(now, job, finished, &mut self.effects);
+        self.home.finish(now, job, finished, Vec::new(), &mut self.effects);
+        self.deliver_to_self(now);
+    }
+
+    pub fn finish_parts(&mut self, now: Duration, job: &Job, finished: Result<DoneParts, Refusal>) {
+        let (finished, parts) = match finished.map(DoneParts::split) {
+            Ok((whole, parts)) => (Ok(whole), parts),
+            Err(refusal) => (Err(refusal), Vec::new()),
+        };
+        self.home.finish(now, job, finished, parts, &mut self.effects);
         self.deliver_to_self(now);
     }
 

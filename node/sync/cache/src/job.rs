@@ -17,7 +17,7 @@ pub type IsDurable = Box<dyn Fn(u32, &str) -> bool + Send>;
 /// Whether every write makes a key durable. Must not block.
 pub type IsDeclared = Box<dyn Fn(&str) -> bool + Send>;
 
-/// Must be ended with [`crate::Cache::finish`].
+/// Must be ended with [`crate::Cache::finish`], or with [`crate::Cache::finish_parts`] if it has parts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
     pub partition: u32,
@@ -30,6 +30,12 @@ pub struct Job {
     pub must_load: bool,
     /// A write must not begin from then on.
     pub times_out_at: Duration,
+    /// For the update of a [transaction](crate::message::Transaction): one for each of its keys, in their order.
+    pub parts: Vec<Job>,
+    /// For a part: the value after the transaction's previous update. It may have expired or been evicted since.
+    pub seen: Option<Value>,
+    /// The transaction that the parts belong to.
+    pub(crate) transaction: Option<String>,
     pub(crate) from: MemberId,
     pub(crate) id: u64,
     pub(crate) once: Option<String>,
@@ -63,6 +69,14 @@ pub struct Value {
 /// The result of a job.
 pub type Finished = Result<Done, Refusal>;
 
+/// The result of a job with parts.
+#[derive(Debug)]
+pub struct DoneParts {
+    /// One for each part. If one is committed, all have taken effect.
+    pub parts: Vec<Done>,
+    pub answer: Bytes,
+}
+
 #[derive(Debug)]
 pub struct Done {
     /// The value from now on.
@@ -83,4 +97,17 @@ pub enum Change {
     InMemory,
     /// Has taken effect in the log.
     Committed,
+}
+
+impl DoneParts {
+    /// The result of the whole job, and those of its parts.
+    pub(crate) fn split(self) -> (Done, Vec<Done>) {
+        let Self { mut parts, answer } = self;
+        let is_committed = parts.iter().any(|part| part.change == Change::Committed);
+        let change = if is_committed { Change::Committed } else { Change::InMemory };
+        for part in parts.iter_mut().filter(|part| part.change != Change::None) {
+            part.change = change;
+        }
+        (Done { value: None, change, existed: false, answer, shared: Vec::new() }, parts)
+    }
 }

@@ -80,6 +80,7 @@ pub mod ask {
         ///
         /// `once` names the transaction that has locked the key. Without a value, the request locks the key for
         /// `ttl_ms`. With the empty key, it renews all locks of the transaction, or ends them if it has no `ttl_ms`.
+        /// With the empty key and a value, that is a [`Transaction`](super::Transaction).
         #[prost(message, tag = "7")]
         Update(super::Write),
     }
@@ -118,6 +119,21 @@ pub struct Write {
     /// The writer wants no line. Homes of older versions ignore it.
     #[prost(bool, tag = "6")]
     pub without_line: bool,
+}
+
+/// A request for several keys of one partition. Send it only when all members support it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Transaction {
+    /// Without duplicates.
+    #[prost(string, repeated, tag = "1")]
+    pub keys: Vec<String>,
+    /// None locks the keys, until the transaction unlocks them or stops renewing its locks.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub update: Option<Bytes>,
+    /// The transaction has locked the keys, and the update fails if it has lost a lock. Otherwise they are locked only for
+    /// the update.
+    #[prost(bool, tag = "3")]
+    pub is_locked: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -63,8 +63,10 @@ impl Pending {
         }
     }
 
+    /// The updates of a transaction do not count, so that it is not refused halfway. Their sender limits them.
     pub(crate) fn bytes(&self) -> usize {
-        self.write.as_ref().and_then(|write| write.value.as_ref()).map_or(0, Bytes::len)
+        let write = self.write.as_ref().filter(|write| !(self.is_update && write.once.is_some()));
+        write.and_then(|write| write.value.as_ref()).map_or(0, Bytes::len)
     }
 
     /// The failure to report if no home responds.

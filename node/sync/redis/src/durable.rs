@@ -48,6 +48,38 @@ pub struct Put {
     pub bytes_max: u64,
 }
 
+/// Writes several keys, or none of them.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Writes {
+    /// Each for another key. Their own limits are ignored.
+    #[prost(message, repeated, tag = "1")]
+    pub puts: Vec<Put>,
+    /// Limit for all keys of the partition, if they grow. None: the writes are not refused, even by a full member.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes_max: Option<u64>,
+    /// Instead of puts.
+    #[prost(message, optional, tag = "3")]
+    pub probe: Option<Probe>,
+}
+
+/// Changes nothing, but a member without capacity refuses it like a new key.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Probe {
+    /// See [`Table::backlog_bytes`].
+    #[prost(bool, tag = "1")]
+    pub is_backlog: bool,
+}
+
+/// The answer to [`Writes`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Written {
+    #[prost(enumeration = "Verdict", tag = "1")]
+    pub verdict: i32,
+    /// One for each put, if they are done.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: Vec<Answer>,
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Query {
     #[prost(string, tag = "1")]
@@ -184,7 +216,12 @@ impl Table {
     }
 
     pub fn adds_backlog(&self, command: &Command) -> bool {
-        matches!(&command.put, Some(Put { name, value: Some(value), .. }) if self.keys.usage().rank(name, value) == 0)
+        command.put.as_ref().is_some_and(|put| self.is_backlog(put))
+    }
+
+    pub fn writes_add_backlog(&self, writes: &Writes) -> bool {
+        writes.probe.is_some_and(|probe| probe.is_backlog)
+            || writes.puts.iter().any(|put| self.growth(put) > 0 && self.is_backlog(put))
     }
 
     pub fn deadline(&self) -> Option<u64> {
@@ -201,6 +238,24 @@ impl Table {
 
     pub fn may_grow(&self, command: &Command) -> bool {
         command.put.as_ref().is_some_and(|put| self.growth(put) > 0)
+    }
+
+    /// Whether a member without capacity refuses them.
+    pub fn writes_may_grow(&self, writes: &Writes) -> bool {
+        writes.probe.is_some() || (writes.bytes_max.is_some() && self.total_growth(&writes.puts) > 0)
+    }
+
+    pub fn apply_writes(&mut self, now: u64, Writes { puts, bytes_max, .. }: Writes) -> Written {
+        let verdict = self.check(&puts, bytes_max.unwrap_or(u64::MAX));
+        let mut keys = Vec::new();
+        if verdict == Verdict::Done {
+            for put in puts {
+                let name = put.name.clone();
+                self.store(now, put);
+                keys.push(Answer { value: Bytes::new(), ..self.query(now, &name) });
+            }
+        }
+        Written { verdict: verdict.into(), keys }
     }
 
     pub fn apply(&mut self, now: u64, command: Command) -> Answer {
@@ -223,13 +278,24 @@ impl Table {
     }
 
     fn put(&mut self, now: u64, put: Put) -> Verdict {
-        if put.epoch != self.epoch || put.revision != self.query(now, &put.name).revision {
+        let verdict = self.check(std::slice::from_ref(&put), put.bytes_max);
+        if verdict == Verdict::Done {
+            self.store(now, put);
+        }
+        verdict
+    }
+
+    fn check(&self, puts: &[Put], bytes_max: u64) -> Verdict {
+        let revision = |name: &str| self.keys.entries().get(name).map_or(0, |entry| entry.revision);
+        if puts.iter().any(|put| put.epoch != self.epoch || put.revision != revision(&put.name)) {
             return Verdict::Conflict;
         }
-        let growth = self.growth(&put);
-        if growth > 0 && self.bytes() + growth > put.bytes_max {
-            return Verdict::Full;
-        }
+
+        let growth = self.total_growth(puts);
+        if growth > 0 && self.bytes() + growth > bytes_max { Verdict::Full } else { Verdict::Done }
+    }
+
+    fn store(&mut self, now: u64, put: Put) {
         let before = self.remove(&put.name).and_then(|entry| entry.expires_at);
         if let Some(value) = put.value {
             self.revision += 1;
@@ -238,12 +304,22 @@ impl Table {
             let expires_at = if put.keeps_ttl { before } else { after };
             self.insert(put.name, Entry { value: value.into(), revision: self.revision, expires_at });
         }
-        Verdict::Done
+    }
+
+    fn is_backlog(&self, put: &Put) -> bool {
+        put.value.as_ref().is_some_and(|value| self.keys.usage().rank(&put.name, value) == 0)
     }
 
     fn growth(&self, put: &Put) -> u64 {
-        let before = self.keys.entries().get(&put.name).map_or(0, |entry| size(&put.name, &entry.value));
-        put.value.as_ref().map_or(0, |value| size(&put.name, value)).saturating_sub(before)
+        self.total_growth(std::slice::from_ref(put))
+    }
+
+    /// What one put frees, another one may use.
+    fn total_growth(&self, puts: &[Put]) -> u64 {
+        let entries = self.keys.entries();
+        let before = puts.iter().filter_map(|put| Some(size(&put.name, &entries.get(&put.name)?.value)));
+        let after = puts.iter().filter_map(|put| Some(size(&put.name, put.value.as_ref()?)));
+        after.sum::<u64>().saturating_sub(before.sum())
     }
 
     fn insert(&mut self, name: String, entry: Entry) {
@@ -269,7 +345,7 @@ pub fn size(name: &str, value: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::vec;
+    use proptest::collection::{btree_map, vec};
     use proptest::option;
     use proptest::prelude::*;
     use prost::Message;
@@ -279,6 +355,33 @@ mod tests {
     const BYTES_MAX: u64 = 900;
 
     proptest! {
+        #[test]
+        fn several_writes_apply_together_and_are_refused_only_for_growth(
+            rounds in vec((btree_map("[a-e]", option::of(0..200_usize), 1..4), 0..8_u8), 0..40),
+        ) {
+            let mut table = Table::default();
+            for (lengths, kind) in rounds {
+                let (is_stale, is_admitted) = (kind == 0, kind == 1);
+                let mut puts: Vec<_> = lengths.into_iter().map(|(name, length)| {
+                    let revision = table.query(0, &name).revision;
+                    Put { name, revision, value: length.map(|length| vec![7; length]), ..Put::default() }
+                }).collect();
+
+                let before = table.snapshot();
+                let mut one_by_one = Table::restored(before.clone());
+                for put in &puts {
+                    one_by_one.put(0, Put { bytes_max: u64::MAX, ..put.clone() });
+                }
+                let fits = is_admitted || one_by_one.bytes() <= BYTES_MAX.max(table.bytes());
+
+                puts.last_mut().unwrap().revision += u64::from(is_stale);
+                let writes = Writes { puts, bytes_max: (!is_admitted).then_some(BYTES_MAX), probe: None };
+                let is_done = table.apply_writes(0, writes).verdict() == Verdict::Done;
+                prop_assert_eq!(is_done, fits && !is_stale);
+                prop_assert_eq!(table.snapshot(), if is_done { one_by_one.snapshot() } else { before });
+            }
+        }
+
         /// `wrong`: 0 is a command of another epoch, 1 one for another revision, 2 opens an epoch.
         #[test]
         fn only_current_commands_apply_and_a_snapshot_keeps_everything(

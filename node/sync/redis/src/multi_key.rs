@@ -1,10 +1,14 @@
 //! The steps of which `RENAME` and `MSETNX` are made. Clients cannot send them, because they are no commands.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 
 use crate::Reply;
+use crate::command::Step;
 use crate::operation::{Slot, flag};
+use crate::run::Action;
 
 /// Answers with a [`Dump`], or nil.
 pub const DUMP: &str = "key dump";
@@ -37,6 +41,51 @@ impl Dump {
         (0..=passed_ms).contains(&less_ms)
             && (before.value, before.is_durable) == (after.value, after.is_durable)
     }
+}
+
+/// The steps that read what the command depends on. None if the action is not one of these commands.
+pub fn questions(command: &Action) -> Option<Vec<Action>> {
+    match command.keys[..] {
+        _ if command.step.is("msetnx") => {
+            Some(command.keys.iter().map(|key| step(*key, "exists", None)).collect())
+        }
+        [from, to] => Some(vec![step(from, DUMP, None), step(to, "exists", None)]),
+        _ => None,
+    }
+}
+
+/// The writes of the command and its reply, for the answers to its [`questions`].
+pub fn decide(command: &Action, answers: &[Reply]) -> (Vec<Action>, Reply) {
+    if command.step.is("msetnx") {
+        if answers.iter().any(|exists| *exists != flag(false)) {
+            return (Vec::new(), flag(false));
+        }
+        let values = command.step.arguments.iter().skip(2).step_by(2);
+        let mut created = BTreeSet::new();
+        let writes = command.keys.iter().zip(values).map(|(key, value)| {
+            // If a key is repeated, its last value counts.
+            step(*key, if created.insert(*key) { "setnx" } else { "set" }, Some(value))
+        });
+        return (writes.collect(), flag(true));
+    }
+
+    let (&[from, to], [Reply::Bulk(dump), target_exists]) = (&command.keys[..], answers) else {
+        return (Vec::new(), Reply::error("no such key"));
+    };
+    let only_if_new = command.step.is("renamenx");
+    if only_if_new && *target_exists != flag(false) {
+        return (Vec::new(), flag(false));
+    }
+
+    // The copy comes first, so that a failure leaves at least one of the keys.
+    let writes =
+        if from == to { Vec::new() } else { vec![step(to, RESTORE, Some(dump)), step(from, "del", None)] };
+    (writes, if only_if_new { flag(true) } else { Reply::ok() })
+}
+
+fn step(key: u32, name: &'static str, argument: Option<&Bytes>) -> Action {
+    let arguments = [name.into(), Bytes::new()].into_iter().chain(argument.cloned()).collect();
+    Action { keys: vec![key], step: Step { arguments }, is_silent: false }
 }
 
 impl Slot {

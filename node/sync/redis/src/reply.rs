@@ -59,6 +59,8 @@ struct Item {
 
 impl Reply {
     pub const NIL: Self = Self::Nil(());
+    /// Such a reply is no larger than the error that would replace it.
+    pub const TINY_BYTES: usize = 128;
 
     pub fn ok() -> Self {
         Self::Status("OK".into())
@@ -91,6 +93,17 @@ impl Reply {
 
     pub fn too_large() -> Self {
         Self::error("a reply may have at most 8 MiB")
+    }
+
+    /// This reply, or an error if it is too large together with the earlier ones of its transaction.
+    #[must_use]
+    pub fn within_limit(self, earlier_bytes: usize) -> Self {
+        let bytes = self.size_bytes();
+        if bytes > Self::TINY_BYTES && earlier_bytes + bytes > REPLY_BYTES_MAX {
+            Self::too_large()
+        } else {
+            self
+        }
     }
 
     pub fn bulk(bytes: impl Into<Bytes>) -> Self {

@@ -21,7 +21,7 @@ pub use gauges::Gauges;
 /// New kinds of state get new tags.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5, 20, 40")]
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 5, 20, 40, 41")]
     pub kind: Option<command::Kind>,
 }
 
@@ -42,13 +42,18 @@ pub mod command {
         Declared(quartet_queue::declared::Command),
         #[prost(message, tag = "40")]
         Durable(quartet_redis::durable::Command),
+        #[prost(message, tag = "41")]
+        Writes(quartet_redis::durable::Writes),
     }
 }
 
-/// The highest level. Level 1 adds queues, level 2 declared queues, and level 3 keeps bodies on disk.
-pub const LEVEL: u32 = 3;
-/// Each level, with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
-pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (LEVEL, 5)];
+/// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, and level 4 adds
+/// transactions of the cache.
+pub const LEVEL: u32 = 4;
+/// The first levels, each with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
+pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (BLOBS_LEVEL, 5)];
+/// The same for the later levels.
+pub(crate) const LATER_LEVEL_VERSIONS: [(u32, u16); 1] = [(TRANSACTION_LEVEL, TRANSACTION_VERSION)];
 
 /// A command without effect. It is sent with an idempotency key to the partition of the key, which then remembers the
 /// request that the key belongs to, even if the request itself goes to another partition.
@@ -82,7 +87,7 @@ pub mod query {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Answer {
-    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 40")]
+    #[prost(oneof = "answer::Kind", tags = "1, 2, 3, 40, 41")]
     pub kind: Option<answer::Kind>,
 }
 
@@ -98,6 +103,8 @@ pub mod answer {
         Queue(quartet_queue::Answer),
         #[prost(message, tag = "40")]
         Durable(quartet_redis::durable::Answer),
+        #[prost(message, tag = "41")]
+        Written(quartet_redis::durable::Written),
     }
 
     impl From<crate::lock::answer::Kind> for Kind {
@@ -212,6 +219,10 @@ impl StateMachine for Partition {
                 settled
                     .settle(at.index, encode(answer::Kind::Durable(self.durable.apply(at.time.0, command))));
             }
+            Ok(Some(command::Kind::Writes(writes))) if self.level >= TRANSACTION_LEVEL => {
+                let written = self.durable.apply_writes(at.time.0, writes);
+                settled.settle(at.index, encode(answer::Kind::Written(written)));
+            }
             Ok(Some(command::Kind::Reserve(Reserve { .. }))) => settled.settle(at.index, Bytes::new()),
             Ok(Some(command::Kind::Queue(command))) if self.level > 0 => {
                 self.queue(settled, |queues, answers| queues.apply(at, command, answers));
@@ -225,7 +236,13 @@ impl StateMachine for Partition {
             }
             // It is in the log anyway, so every member must give the same answer.
             Ok(
-                None | Some(command::Kind::Queue(_) | command::Kind::Declared(_) | command::Kind::Durable(_)),
+                None
+                | Some(
+                    command::Kind::Queue(_)
+                    | command::Kind::Declared(_)
+                    | command::Kind::Durable(_)
+                    | command::Kind::Writes(_),
+                ),
             ) => {
                 settled.refuse(at.index, unsupported(UNKNOWN_COMMAND));
             }
@@ -267,6 +284,7 @@ impl StateMachine for Partition {
             Ok(Some(command::Kind::Queue(command))) => self.queues.adds_backlog(&command),
             Ok(Some(command::Kind::Declared(command))) => self.queues.declared_adds_backlog(&command),
             Ok(Some(command::Kind::Durable(command))) => self.durable.adds_backlog(&command),
+            Ok(Some(command::Kind::Writes(writes))) => self.durable.writes_add_backlog(&writes),
             _ => false,
         }
     }
@@ -275,6 +293,7 @@ impl StateMachine for Partition {
         match Command::decode(command).map(|command| command.kind) {
             Ok(Some(command::Kind::Lock(command))) => command.may_grow() && !self.locks.renews(&command),
             Ok(Some(command::Kind::Durable(command))) => self.durable.may_grow(&command),
+            Ok(Some(command::Kind::Writes(writes))) => self.durable.writes_may_grow(&writes),
             Ok(Some(command::Kind::Reserve(Reserve { urgent }))) => !urgent,
             Ok(Some(command::Kind::Queue(command))) => self.queues.may_grow(&command),
             Ok(Some(command::Kind::Declared(command))) => command.may_grow(),
@@ -380,6 +399,9 @@ impl StateMachine for Partition {
 pub const DURABLE_LEVEL: u32 = 2;
 /// The level from which snapshots have no bodies.
 const BLOBS_LEVEL: u32 = 3;
+/// The level from which homes run transactions, and write several durable keys together.
+pub(crate) const TRANSACTION_LEVEL: u32 = 4;
+pub(crate) const TRANSACTION_VERSION: u16 = 8;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

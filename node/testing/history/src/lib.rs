@@ -10,6 +10,7 @@ pub mod lock;
 mod operation;
 pub mod pipeline;
 pub mod queue;
+pub mod transaction;
 
 pub use operation::{Operation, Outcome};
 

@@ -1,4 +1,4 @@
-//! Checks pipelines and transactions over several keys: all commands must have one order that matches the clock, and the
+//! Checks pipelines over several keys: all commands must have one order that matches the clock, and the
 //! order in which each client sent them.
 //!
 //! Linearizability of each key does not show this, because the commands of a pipeline overlap in time. The keys must not
@@ -38,16 +38,23 @@ impl Model for Database {
 
     fn step(state: &Self::State, request: &KeyCommand, answer: Option<&Self::Answer>) -> Option<Self::State> {
         let mut next = state.clone();
-        let expected = match *request {
-            KeyCommand::Get(key) => next.get(&key).copied(),
-            KeyCommand::Set(key, None) => next.remove(&key),
-            KeyCommand::Set(key, Some(value)) | KeyCommand::GetSet(key, value) => next.insert(key, value),
-            KeyCommand::Rename(from, to) => next.remove(&from).map(|value| {
-                next.insert(to, value);
+        request.apply(&mut next, answer).then_some(next)
+    }
+}
+
+impl KeyCommand {
+    /// Returns whether the answer is right. None stands for an unknown one.
+    pub(crate) fn apply(self, values: &mut BTreeMap<u8, u64>, answer: Option<&Option<u64>>) -> bool {
+        let expected = match self {
+            Self::Get(key) => values.get(&key).copied(),
+            Self::Set(key, None) => values.remove(&key),
+            Self::Set(key, Some(value)) | Self::GetSet(key, value) => values.insert(key, value),
+            Self::Rename(from, to) => values.remove(&from).map(|value| {
+                values.insert(to, value);
                 1
             }),
         };
-        (matches!(request, KeyCommand::Set(..)) || answer.is_none_or(|it| *it == expected)).then_some(next)
+        matches!(self, Self::Set(..)) || answer.is_none_or(|answer| *answer == expected)
     }
 }
 

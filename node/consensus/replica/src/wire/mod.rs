@@ -26,7 +26,8 @@ pub use frame::{FRAME_BYTES_MAX, Frame};
 /// | 5 | transfers of snapshots with blobs |
 /// | 6 | withheld deliveries of SyncCluster |
 /// | 7 | policies, lifecycle rules and tags of StorageCluster |
-pub const VERSION: u16 = 7;
+/// | 8 | transactions of SyncCluster over several keys |
+pub const VERSION: u16 = 8;
 /// The first version that supports [`PeerMessage::RoleMessage`].
 pub(crate) const ROLE_MESSAGE_VERSION: u16 = 2;
 

@@ -65,6 +65,8 @@ pub(crate) struct Request {
     pub(super) is_update: bool,
     /// See [`ask::What::Update`].
     pub(super) transaction: Option<String>,
+    /// The home has made this request, to lock one of the keys that the transaction has claimed.
+    pub(super) is_claimed: bool,
     /// Empty for a write.
     pub(super) get: Get,
     /// When a write times out: it must not be applied from then on.
@@ -84,6 +86,7 @@ impl Request {
                 write: None,
                 is_update,
                 transaction: None,
+                is_claimed: false,
                 get,
                 times_out_at: Duration::MAX,
             },
@@ -97,6 +100,7 @@ impl Request {
                     write: Some(write),
                     is_update,
                     transaction,
+                    is_claimed: false,
                     get: Get::default(),
                     times_out_at,
                 }
@@ -146,6 +150,12 @@ impl Entry {
             self.holders.reserve_exact(1);
             self.holders.push(new);
         }
+    }
+
+    /// All lines must have been recalled.
+    pub(super) fn lock(&mut self) {
+        self.is_locked = true;
+        self.holders.clear();
     }
 
     /// Whether new requests must wait.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
-use crate::job::{Finished, IsDeclared, IsDurable, Job};
+use crate::job::{Done, Finished, IsDeclared, IsDurable, Job};
 use crate::message::{Ask, Fetch, Fetched, Kind, Refusal, Reply, reply};
 use crate::{Effect, LEASE_MAX, Limits, with_clock_drift};
 pub(crate) use directory::Request;
@@ -93,12 +93,27 @@ impl Home {
         self.handed_over.retain(|(of, term), _| *of != partition || *term >= before_term);
     }
 
-    pub(crate) fn finish(&mut self, now: Duration, job: &Job, finished: Finished, out: &mut Vec<Effect>) {
+    /// `parts`: the results of the job's parts, if it has succeeded.
+    pub(crate) fn finish(
+        &mut self,
+        now: Duration,
+        job: &Job,
+        finished: Finished,
+        parts: Vec<Done>,
+        out: &mut Vec<Effect>,
+    ) {
         if let Some((leadership, mut step)) = self.step(now, job.partition, job.term, out) {
-            return leadership.finish_job(&mut step, job, finished);
+            return leadership.finish_job(&mut step, job, finished, parts);
         }
+
         if let Some(handed) = self.handed_over.get_mut(&(job.partition, job.term)) {
-            handed.finish(now, job, &finished);
+            match &finished {
+                _ if job.parts.is_empty() => handed.finish(now, job, &finished),
+                Ok(_) => {
+                    job.parts.iter().zip(parts).for_each(|(part, done)| handed.finish(now, part, &Ok(done)))
+                }
+                Err(refusal) => job.parts.iter().for_each(|part| handed.finish(now, part, &Err(*refusal))),
+            }
         }
         job.finish_without_home(finished, out);
     }

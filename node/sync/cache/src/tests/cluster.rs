@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quartet_raft::MemberId;
 
-use crate::job::{Change, Done, Finished, Job, Task, Value};
-use crate::message::{Kind, Message, Recalled, Refusal};
+use crate::job::{Change, Done, DoneParts, Finished, Job, Task, Value};
+use crate::message::{Kind, Message, Recalled, Refusal, Transaction};
 use crate::{Cache, Effect, Limits, NewValue, Outcome, Response};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
@@ -81,6 +81,27 @@ pub(super) fn member(ordinal: u16) -> MemberId {
 
 fn cache(ordinal: u16, limits: Limits, first_id: u64) -> Cache {
     Cache::new(member(ordinal), limits, first_id).with_durable_keys(Box::new(|_, key| key == SUM))
+}
+
+/// The answer has a line for each key, with the new version and the previous value.
+fn set_all(job: &Job) -> DoneParts {
+    let Task::Update(bytes) = &job.task else { panic!("{job:?}") };
+    let mut lines = Vec::new();
+    let mut parts = Vec::new();
+    for part in &job.parts {
+        let before = part.value.as_ref().map(|value| String::from_utf8_lossy(&value.bytes));
+        lines.push(format!("{} {}", part.version, before.unwrap_or_default()));
+
+        let value = Some(Value { bytes: bytes.clone(), expires_at: None, revision: 0 });
+        parts.push(Done {
+            value,
+            change: Change::InMemory,
+            existed: true,
+            answer: Bytes::new(),
+            shared: Vec::new(),
+        });
+    }
+    DoneParts { parts, answer: lines.join("\n").into() }
 }
 
 impl Cluster {
@@ -169,6 +190,23 @@ impl Cluster {
     pub(super) fn increment(&mut self, at: u16) -> u64 {
         let now = self.clock(at);
         let response = self.nodes[usize::from(at)].cache.update(now, PARTITION, SUM, Bytes::new(), TIMEOUT);
+        self.answer_id(at, response)
+    }
+
+    /// Locks the keys, or sets all to one value. See [`set_all`].
+    pub(super) fn transact(
+        &mut self,
+        at: u16,
+        id: &str,
+        keys: &[&str],
+        value: Option<u64>,
+        is_locked: bool,
+    ) -> u64 {
+        let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+        let transaction =
+            Transaction { keys, update: value.map(|value| value.to_string().into()), is_locked };
+        let now = self.clock(at);
+        let response = self.nodes[usize::from(at)].cache.transact(now, PARTITION, id, &transaction, TIMEOUT);
         self.answer_id(at, response)
     }
 
@@ -325,6 +363,9 @@ impl Cluster {
                 self.opened = self.opened.max(if confirmed { term } else { 0 });
             }
             Event::Wake { .. } => {}
+            Event::Run { job, .. } if !job.parts.is_empty() => {
+                cache.finish_parts(now, &job, Ok(set_all(&job)))
+            }
             Event::Run { job, .. } => {
                 let finished = self.run_job(&job);
                 self.nodes[usize::from(ordinal)].cache.finish(now, &job, finished);

@@ -6,3 +6,4 @@ mod handover;
 mod locks;
 mod random;
 mod states;
+mod transactions;

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use quartet_history::cache::{CacheAnswer, CacheOperation, CacheRequest, Violation, check};
 use quartet_history::{Operation, Outcome as Known};
 use rand_xoshiro::SplitMix64;
@@ -225,6 +227,82 @@ fn no_random_schedule_loses_an_update_of_a_durable_key_or_reads_an_old_value() {
         answered += sums.len() as u64;
     }
     assert!(answered > 50 * seeds(), "{answered} updates");
+}
+
+/// A transaction that sets its keys to one value.
+struct Sent {
+    at: u16,
+    id: u64,
+    keys: Vec<&'static str>,
+    value: u64,
+    start_us: u64,
+}
+
+impl Sent {
+    /// Adds a put for each key to the history. Returns the previous values that were not lost.
+    fn record(&self, run: &mut Run, outcome: Option<Outcome>) -> BTreeMap<&'static str, String> {
+        let mut before = BTreeMap::new();
+        for (at, key) in self.keys.iter().enumerate() {
+            let known = match &outcome {
+                Some(Outcome::Updated(answer)) => {
+                    let line = std::str::from_utf8(answer).unwrap().lines().nth(at).unwrap();
+                    let (version, value) = line.split_once(' ').unwrap();
+                    if !value.is_empty() {
+                        before.insert(*key, value.to_owned());
+                    }
+                    Known::Answered(CacheAnswer::Written { version: version.parse().unwrap() })
+                }
+                None | Some(Outcome::Failed(Failure::Unknown)) => Known::Unknown,
+                Some(_) => Known::Failed,
+            };
+            run.history.push(Operation {
+                client: self.at.into(),
+                start_us: self.start_us,
+                end_us: outcome.as_ref().map(|_| run.cluster.now_us),
+                request: CacheRequest::Put { key: (*key).into(), value: self.value },
+                outcome: known,
+            });
+        }
+        before
+    }
+}
+
+/// Keys 0 and 1 also get all other requests. Only transactions write `left` and `right`, and always both.
+#[test]
+fn no_random_schedule_mixes_transactions_or_lets_a_line_outlast_one() {
+    let choices = [&["left", "0", "right"][..], &["right", "1", "left"], &["1", "0"], &["0", "1"]];
+    let mut pairs = 0;
+    for seed in 0..seeds() {
+        let mut run = Run::new(seed, None);
+        let mut pending: Vec<Sent> = Vec::new();
+        for step in 1..1000 {
+            let at = u16::try_from(run.rng.below(3)).unwrap();
+            if run.rng.below(3) == 0 && !run.cluster.nodes[usize::from(at)].is_suspended {
+                let keys = choices[usize::try_from(run.rng.below(4)).unwrap()].to_vec();
+                let (value, start_us) = (1_000_000 + step, run.cluster.now_us);
+                let id = run.cluster.transact(at, &value.to_string(), &keys, Some(value), false);
+                pending.push(Sent { at, id, keys, value, start_us });
+            }
+            run.step(step);
+
+            pending.retain(|sent| {
+                let Some(outcome) = run.cluster.answers.remove(&(sent.at, sent.id)) else { return true };
+                let before = sent.record(&mut run, Some(outcome));
+                if let (Some(left), Some(right)) = (before.get("left"), before.get("right")) {
+                    assert_eq!(left, right, "seed {seed}");
+                    pairs += 1;
+                }
+                false
+            });
+        }
+
+        for sent in pending {
+            sent.record(&mut run, None);
+        }
+        run.history.extend(run.pending.into_iter().map(|pending| pending.operation));
+        assert_eq!(check(&run.history), Ok(()), "seed {seed}");
+    }
+    assert!(pairs > 20 * seeds(), "{pairs} pairs");
 }
 
 #[test]

@@ -79,6 +79,23 @@ fn durable_keys_wait_for_their_level_and_are_in_a_snapshot() {
 }
 
 #[test]
+fn writes_of_several_keys_wait_for_their_level() {
+    let mut partition = Partition::at_level(TRANSACTION_LEVEL - 1);
+    let put =
+        |name: &str| durable::Put { name: name.into(), value: Some(vec![1]), ..durable::Put::default() };
+    let writes = durable::Writes { puts: vec![put("a"), put("b")], ..durable::Writes::default() };
+    let writes = command::Kind::Writes(writes);
+
+    let refused = (false, answer::Kind::Unsupported(UNKNOWN_COMMAND.into()));
+    assert_eq!(apply(&mut partition, 1, writes.clone()), refused);
+    assert_eq!(partition.durable.bytes(), 0);
+
+    apply(&mut partition, 2, command::Kind::Level(TRANSACTION_LEVEL));
+    apply(&mut partition, 3, writes);
+    assert!(["a", "b"].iter().all(|name| partition.durable.keys().contains(name)));
+}
+
+#[test]
 fn a_missing_part_of_a_snapshot_is_not_taken_as_empty() {
     let whole = || Snapshot::decode(Partition::at_level(LEVEL).snapshot()).unwrap();
     for part in [
@@ -114,6 +131,6 @@ fn a_snapshot_of_version_1_can_be_restored() {
     partition.restore(version_1.clone().into()).unwrap();
     assert_eq!(partition.snapshot().joined(), version_1);
     assert!(
-        partition.restore(vec![8, 5].into()).unwrap_err().to_string().contains("version 5 is not supported")
+        partition.restore(vec![8, 6].into()).unwrap_err().to_string().contains("version 6 is not supported")
     );
 }

@@ -12,7 +12,7 @@ use quartet_replica::engine::GroupReport;
 
 use super::Service;
 use super::replicated::TIMEOUT;
-use crate::partition::{LEVEL, LEVEL_VERSIONS, command};
+use crate::partition::{LATER_LEVEL_VERSIONS, LEVEL, LEVEL_VERSIONS, command};
 
 /// Longest delay between the upgrade of the last member and the first use of new commands.
 const POLL: Duration = Duration::from_millis(200);
@@ -45,7 +45,8 @@ impl Service {
                 let others = group.configuration.members().into_iter().filter(|id| *id != report.id);
                 let oldest =
                     others.map(|id| versions.get(&id).copied().unwrap_or(0)).min().unwrap_or(u16::MAX);
-                LEVEL_VERSIONS.iter().rfind(|(_, version)| *version <= oldest).map_or(0, |(level, _)| *level)
+                let mut levels = LEVEL_VERSIONS.iter().chain(&LATER_LEVEL_VERSIONS);
+                levels.rfind(|(_, version)| *version <= oldest).map_or(0, |(level, _)| *level)
             };
             for group in report.groups.iter().filter(|group| group.role == Role::Leader) {
                 let level = supported(group);

@@ -55,7 +55,8 @@ pub(super) fn lock_answer(answer: partition::answer::Kind) -> Result<answer::Kin
         partition::answer::Kind::Lock(lock::Answer { kind: Some(kind) }) => Ok(kind),
         partition::answer::Kind::Lock(lock::Answer { kind: None })
         | partition::answer::Kind::Queue(_)
-        | partition::answer::Kind::Durable(_) => Err(NotExecuted::later_version()),
+        | partition::answer::Kind::Durable(_)
+        | partition::answer::Kind::Written(_) => Err(NotExecuted::later_version()),
         partition::answer::Kind::Unsupported(what) => Err(NotExecuted::Unreadable(what)),
     }
 }

@@ -21,6 +21,7 @@ fn is_urgent(command: &command::Kind) -> bool {
     match command {
         command::Kind::Lock(command) => !command.may_grow(),
         command::Kind::Durable(command) => command.put.is_none(),
+        command::Kind::Writes(writes) => writes.bytes_max.is_none() && writes.probe.is_none(),
         command::Kind::Reserve(Reserve { urgent }) => *urgent,
         command::Kind::Queue(command) => !command.may_grow(),
         command::Kind::Declared(command) => !command.may_grow(),

@@ -30,11 +30,10 @@ impl Leadership {
         if !needs_job || has_no_effect {
             return Some(request);
         }
-        let Request { from, id, key, write, is_update, mut times_out_at, get: Get { bytes_max, .. }, .. } =
-            request;
-        let (task, once) = match write {
+        let (key, mut times_out_at) = (request.key.clone(), request.times_out_at);
+        let (task, once) = match request.write.clone() {
             None => (Task::Read, None),
-            Some(Write { value, .. }) if is_update => (Task::Update(value.unwrap_or_default()), None),
+            Some(Write { value, .. }) if request.is_update => (Task::Update(value.unwrap_or_default()), None),
             Some(Write { value, ttl_ms, once, .. }) => (Task::Write { value, ttl_ms }, once),
         };
         let entry = self.directory.entry(key.clone()).or_default();
@@ -56,80 +55,109 @@ impl Leadership {
             others.into_iter().rev().for_each(|other| entry.queue.push_front(other));
             times_out_at = followers.iter().map(|it| it.times_out_at).fold(times_out_at, Duration::min);
         }
+        let job = Job { times_out_at, once, followers, ..self.new_job(step, &request, key, task) };
+        self.writes += job.followers.len() as u64;
+        step.out.push(Effect::Run(Box::new(job)));
+        None
+    }
+
+    /// A job for the key as it is now, with the next version.
+    pub(super) fn new_job(&mut self, step: &mut Step, request: &Request, key: String, task: Task) -> Job {
         let value = step.values.get(step.now, self.partition, &key).map(|stored| Value {
             bytes: stored.value.clone(),
             expires_at: stored.expires_at,
             revision: stored.revision,
         });
+        let must_load = value.is_none() && step.values.is_durable(self.partition, &key);
+
         self.writes += 1;
-        let (partition, term, version) = (self.partition, self.term, self.version());
-        self.writes += followers.len() as u64;
-        let job = Job {
-            partition,
-            term,
+        Job {
+            partition: self.partition,
+            term: self.term,
             key,
             task,
             value,
             must_load,
-            times_out_at,
-            from,
-            id,
-            once,
-            bytes_max,
-            version,
-            followers,
-        };
-        step.out.push(Effect::Run(Box::new(job)));
-        None
+            times_out_at: request.times_out_at,
+            parts: Vec::new(),
+            seen: None,
+            transaction: None,
+            from: request.from,
+            id: request.id,
+            once: None,
+            bytes_max: request.get.bytes_max,
+            version: self.version(),
+            followers: Vec::new(),
+        }
     }
 
-    pub(crate) fn finish_job(&mut self, step: &mut Step, job: &Job, finished: Finished) {
-        let may_act = self.may_act(step.now);
+    pub(crate) fn finish_job(&mut self, step: &mut Step, job: &Job, finished: Finished, parts: Vec<Done>) {
         let finished = match finished {
             // After a refusal, the job would run again and take as long.
-            Ok(done) if !may_act && done.change != Change::Committed => {
-                self.unconfirmed.push((job.clone(), done));
+            Ok(done) if !self.may_act(step.now) && done.change != Change::Committed => {
+                self.unconfirmed.push((job.clone(), done, parts));
                 return self.confirm(step.out);
             }
             finished => finished,
         };
+        if !job.parts.is_empty() {
+            return self.apply_parts(step, job, finished, parts);
+        }
+
         let left = job.answer_followers(&finished, step.out);
         let result = match finished {
             Ok(done) => self.apply(step, job, done),
             Err(refusal) => {
-                // The log may have another value now.
-                if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|it| it.revision > 0) {
-                    step.values.remove(self.partition, &job.key);
-                }
+                self.drop_doubtful(step, job, refusal);
                 reply::Result::Refused(refusal.into())
             }
         };
         answer(job.from, job.id, result, step.out);
+
         if let Some(entry) = self.directory.get_mut(&job.key) {
-            entry.has_job = false;
             left.iter().rev().for_each(|request| entry.queue.push_front(request.clone()));
         }
-        while let Some(next) = self.next_request(&job.key) {
-            if may_act {
+        self.resume(step, &job.key);
+    }
+
+    /// After a refusal, the log may have another value than the home.
+    pub(super) fn drop_doubtful(&self, step: &mut Step, job: &Job, refusal: Refusal) {
+        if refusal == Refusal::Unknown || job.value.as_ref().is_some_and(|value| value.revision > 0) {
+            step.values.remove(self.partition, &job.key);
+        }
+    }
+
+    /// Continues with the requests that have waited for the key's job.
+    pub(super) fn resume(&mut self, step: &mut Step, key: &str) {
+        if let Some(entry) = self.directory.get_mut(key) {
+            entry.has_job = false;
+        }
+        while let Some(next) = self.next_request(key) {
+            if self.may_act(step.now) {
                 return self.begin(step, next);
             }
             self.ask(step, next);
         }
-        self.schedule(&job.key, None);
+        self.schedule(key, None);
+    }
+
+    pub(super) fn store(&self, step: &mut Step, job: &Job, done: &Done) {
+        if !job.must_load && done.change == Change::None {
+            return;
+        }
+        step.values.remove(self.partition, &job.key);
+        if let Some(Value { bytes: value, expires_at, revision }) = done.value.clone() {
+            let (used_at_us, version) = (micros(step.now), job.version_after(done.shared.len()));
+            step.values.put(
+                self.partition,
+                &job.key,
+                Stored { value, version, expires_at, revision, used_at_us },
+            );
+        }
     }
 
     fn apply(&mut self, step: &mut Step, job: &Job, done: Done) -> reply::Result {
-        if job.must_load || done.change != Change::None {
-            step.values.remove(self.partition, &job.key);
-            if let Some(Value { bytes: value, expires_at, revision }) = done.value.clone() {
-                let (used_at_us, version) = (micros(step.now), job.version_after(done.shared.len()));
-                step.values.put(
-                    self.partition,
-                    &job.key,
-                    Stored { value, version, expires_at, revision, used_at_us },
-                );
-            }
-        }
+        self.store(step, job, &done);
         if job.task == Task::Read
             && let Some(granted) = self.grant(
                 step,

@@ -9,20 +9,26 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Leadership;
+use super::transactions::Claim;
 use crate::LOCK_TIMEOUT;
 use crate::home::{Request, Step, answer, refuse};
+use crate::job::Value;
 use crate::message::{Refusal, Write, reply};
 
 /// Locks beyond this size are not handed over.
 const HANDED_BYTES_MAX: usize = 1 << 20;
 /// See [`crate::Cache::lock`].
-const LOCKED: reply::Result = reply::Result::Updated(Bytes::from_static(b"locked"));
+pub(super) const LOCKED: reply::Result = reply::Result::Updated(Bytes::from_static(b"locked"));
 
 /// The locks of one transaction in this partition.
 #[derive(Default)]
 pub(super) struct Locks {
-    keys: BTreeSet<String>,
+    pub(super) keys: BTreeSet<String>,
     pub(super) until: Duration,
+    /// None if it has locked one key at a time, or at an earlier home.
+    pub(super) claim: Option<Claim>,
+    /// See [`crate::job::Job::seen`].
+    pub(super) seen: BTreeMap<String, Value>,
 }
 
 impl Leadership {
@@ -31,6 +37,12 @@ impl Leadership {
         let (Some(transaction), Some(write)) = (&request.transaction, &request.write) else {
             return Some(request);
         };
+        if let Some(encoded) = write.value.clone().filter(|_| request.key.is_empty()) {
+            let id = transaction.clone();
+            self.transact(step, &id, request, encoded);
+            return None;
+        }
+
         let locks = self.locks.get_mut(transaction);
         if request.key.is_empty() {
             match (locks, write.ttl_ms) {
@@ -57,6 +69,10 @@ impl Leadership {
         else {
             return Some(request);
         };
+        if request.is_claimed {
+            self.lock_claimed(step, transaction, &request);
+            return None;
+        }
         if step.now >= request.times_out_at {
             return Some(request);
         }
@@ -66,9 +82,7 @@ impl Leadership {
     }
 
     pub(super) fn add_lock(&mut self, transaction: String, key: String, until: Duration) {
-        let entry = self.directory.entry(key.clone()).or_default();
-        entry.is_locked = true;
-        entry.holders.clear();
+        self.directory.entry(key.clone()).or_default().lock();
         let locks = self.locks.entry(transaction).or_default();
         locks.keys.insert(key);
         locks.until = until;
@@ -81,8 +95,8 @@ impl Leadership {
     }
 
     pub(super) fn locks_to_hand_over(&self) -> BTreeMap<String, String> {
-        let all =
-            self.locks.iter().flat_map(|(id, locks)| locks.keys.iter().map(|key| (key.clone(), id.clone())));
+        let lasting = self.locks.iter().filter(|(_, locks)| locks.outlast_home());
+        let all = lasting.flat_map(|(id, locks)| locks.keys.iter().map(|key| (key.clone(), id.clone())));
         let mut bytes = 0;
         all.take_while(|(key, id)| {
             bytes += key.len() + id.len();
@@ -91,14 +105,20 @@ impl Leadership {
         .collect()
     }
 
-    fn unlock(&mut self, step: &mut Step, transaction: &str) {
-        for key in self.locks.remove(transaction).unwrap_or_default().keys {
+    pub(super) fn unlock(&mut self, step: &mut Step, transaction: &str) {
+        let Some(Locks { keys, claim, .. }) = self.locks.remove(transaction) else { return };
+        let unblocked = claim.map(|claim| self.withdraw(step, transaction, claim)).unwrap_or_default();
+
+        for key in keys {
             let Some(entry) = self.directory.get_mut(&key) else { continue };
             entry.is_locked = false;
             for request in std::mem::take(&mut entry.queue) {
                 self.ask(step, request);
             }
             self.schedule(&key, None);
+        }
+        for next in unblocked {
+            self.ask_for_locks(step, &next);
         }
     }
 }

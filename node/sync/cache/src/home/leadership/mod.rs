@@ -4,6 +4,7 @@ mod grants;
 mod handover;
 mod jobs;
 mod locks;
+mod transactions;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -49,12 +50,14 @@ pub(crate) struct Leadership {
     waiting: VecDeque<Request>,
     /// Keys whose request is no longer blocked by other lines, but waits for a quorum.
     unblocked: BTreeSet<String>,
-    /// Jobs that outlasted the confirmation of this leadership, and wait for the next one.
-    unconfirmed: Vec<(Job, Done)>,
+    /// Jobs that outlasted the confirmation of this leadership, and wait for the next one. With the results of their parts.
+    unconfirmed: Vec<(Job, Done, Vec<Done>)>,
     timers: BTreeSet<(Duration, String)>,
     idempotency_keys: IdempotencyKeys,
     /// The locks of each transaction.
     locks: BTreeMap<String, Locks>,
+    /// For each key, the [`transactions`] that have claimed it, the earliest first.
+    claims: HashMap<String, VecDeque<String>>,
 }
 
 impl Leadership {
@@ -77,28 +80,27 @@ impl Leadership {
             timers: BTreeSet::new(),
             idempotency_keys: IdempotencyKeys::default(),
             locks: BTreeMap::new(),
+            claims: HashMap::new(),
         }
     }
 
     /// Refuses all waiting requests. The caller adds the values to the result.
     pub(super) fn close(self, now: Duration, out: &mut Vec<Effect>) -> HandedOverValues {
         let locks = self.locks_to_hand_over();
-        let jobs = self
-            .directory
-            .values()
-            .filter(|entry| entry.has_job)
-            .count()
-            .saturating_sub(self.unconfirmed.len());
-        for (job, done) in self.unconfirmed {
+        let finished: usize = self.unconfirmed.iter().map(|(job, ..)| job.parts.len().max(1)).sum();
+        let jobs = self.directory.values().filter(|entry| entry.has_job).count().saturating_sub(finished);
+        for (job, done, _) in self.unconfirmed {
             job.finish_without_home(Ok(done), out);
         }
         let entries = self.directory.into_values();
         let queued = entries
             .flat_map(|entry| entry.active.map(|active| active.request).into_iter().chain(entry.queue));
+        let claiming = self.locks.into_values().filter_map(|locks| Some(locks.claim?.waiting?.0));
         let mut requests: Vec<_> =
-            queued.chain(self.waiting).map(|request| (request.from, request.id)).collect();
+            queued.chain(self.waiting).chain(claiming).map(|request| (request.from, request.id)).collect();
         // The order of the directory is random.
         requests.sort_unstable();
+        requests.dedup();
         for (from, id) in requests {
             refuse(from, id, Refusal::NotHome, out);
         }
@@ -190,9 +192,9 @@ impl Leadership {
             return;
         }
         self.start_fetching(step);
-        for (job, done) in std::mem::take(&mut self.unconfirmed) {
+        for (job, done, parts) in std::mem::take(&mut self.unconfirmed) {
             let finished = if step.now < job.times_out_at { Ok(done) } else { Err(Refusal::Late) };
-            self.finish_job(step, &job, finished);
+            self.finish_job(step, &job, finished, parts);
         }
         for key in std::mem::take(&mut self.unblocked) {
             self.finish(step, &key);

@@ -6,6 +6,7 @@ mod leaders;
 mod locks;
 mod log;
 mod room;
+mod runs;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quartet_cache::message::{Kind, Message};
+use quartet_cache::message::{Kind, Message, Transaction};
 use quartet_cache::{Cache, Effect, Failure, Limits, NewValue, Outcome, Response};
 use quartet_client::cache::VALUE_BYTES_MAX;
 use quartet_client::partition_of;
@@ -56,6 +57,8 @@ pub(in crate::service) enum Access {
     Lock(String),
     /// See [`Cache::update_locked`].
     UpdateLocked(String, Bytes),
+    /// See [`Cache::transact`]. Needs [`Runtime::supports_transactions`].
+    Transact(String, Transaction),
 }
 
 #[derive(Clone)]
@@ -71,6 +74,7 @@ struct Inner {
     computing: Semaphore,
     /// Signals that the next deadline is earlier than before.
     rescheduled: Notify,
+    started_at: Duration,
 }
 
 struct State {
@@ -80,6 +84,8 @@ struct State {
     wakes_at: Option<Duration>,
     /// Standings that the cache already knows.
     standings: Standings,
+    /// When a transaction of this member has last taken or renewed locks.
+    locked_at: Option<Duration>,
 }
 
 impl Runtime {
@@ -96,6 +102,7 @@ impl Runtime {
             waiting: HashMap::new(),
             wakes_at: None,
             standings: Standings::new(),
+            locked_at: None,
         };
         let (state, computing) = (Mutex::new(state), Semaphore::new(COMPUTING_MAX));
         let inner = Arc::new(Inner {
@@ -107,6 +114,7 @@ impl Runtime {
             log,
             computing,
             rescheduled: Notify::new(),
+            started_at: clock::now(),
         });
         Self(inner)
     }
@@ -198,6 +206,9 @@ impl Runtime {
                     Access::Lock(id) => state.cache.lock(now, partition, key, &id, TIMEOUT),
                     Access::UpdateLocked(id, update) => {
                         state.cache.update_locked(now, partition, key, &id, update, TIMEOUT)
+                    }
+                    Access::Transact(id, transaction) => {
+                        state.cache.transact(now, partition, &id, &transaction, TIMEOUT)
                     }
                 };
                 waits.push(match response {

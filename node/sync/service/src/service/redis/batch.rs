@@ -1,19 +1,20 @@
-//! Executes one command, or those of a transaction. All steps of one key take effect together.
+//! Executes commands key by key: a single one, or a MULTI without keys. All steps of one key take effect together.
 //!
-//! A transaction handles one key after the other. If it returns to a key after another one, that alone would change the
-//! order of its commands. So it locks all its keys, and other clients see them only before or after it.
+//! Until all members support [transactions](super::transaction), it executes every MULTI. If that returns to a key after
+//! another one, it locks all its keys, and other clients see them only before or after it.
 
 use std::collections::{HashMap, VecDeque};
-use std::time::Instant;
 
 use bytes::Bytes;
 use quartet_redis::command::{Combine, Command, Kind, Step};
-use quartet_redis::operation::{check_size, number};
-use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
+use quartet_redis::operation::check_size;
+use quartet_redis::{REPLY_BYTES_MAX, Reply, key};
 
 use super::cache::{
     Attempt, Work, attempt, fetch_copies, full, is_interruption, is_read, skipped, unavailable,
 };
+use super::memory::Memory;
+use super::scripts::{Call, Scripts};
 use super::{database, multi_key};
 use crate::service::cache::LockedKeys;
 use crate::service::transit::{NoMemory, SMALL_BYTES, Share, with_margin};
@@ -21,19 +22,10 @@ use crate::service::{Service, channels};
 
 /// Keys of one command that are on their way at the same time.
 pub(super) const KEYS_AT_ONCE: usize = 32;
-const SCRIPT_BYTES_MAX: usize = 4 << 20;
-/// As it arrives from its home, and in the buffer of the connection.
-const REPLY_COPIES: usize = 2;
-/// The names of one page of `SCAN` or `FLUSHDB`.
-const PAGE_BYTES: usize = 4 << 20;
-/// Such a reply is no larger than the error that would replace it.
-const TINY_BYTES: usize = 128;
 
 pub(super) struct Batch<'a> {
     service: &'a Service,
-    share: &'a mut Share,
-    /// The part of the share that is not for replies.
-    request_bytes: usize,
+    memory: Memory<'a>,
     /// See [`quartet_redis::purpose::Fills`].
     may_fill: bool,
     /// The error for all further keys, which must not overtake the one that has failed.
@@ -44,8 +36,6 @@ pub(super) struct Batch<'a> {
     group_of: HashMap<String, usize>,
     planned: Vec<Planned>,
     replies: Vec<Reply>,
-    reply_bytes: usize,
-    script_bytes: usize,
 }
 
 enum Planned {
@@ -64,8 +54,7 @@ impl<'a> Batch<'a> {
         let (groups, planned, replies) = (Vec::new(), Vec::new(), Vec::new());
         Self {
             service,
-            request_bytes: share.bytes(),
-            share,
+            memory: Memory::new(share),
             may_fill,
             failure: None,
             is_transaction,
@@ -73,8 +62,6 @@ impl<'a> Batch<'a> {
             group_of: HashMap::new(),
             planned,
             replies,
-            reply_bytes: 0,
-            script_bytes: 0,
         }
     }
 
@@ -83,9 +70,17 @@ impl<'a> Batch<'a> {
         self.planned.push(Planned::Done(reply));
     }
 
-    pub(super) async fn add(&mut self, database: u8, command: &Command, arguments: Vec<Bytes>) {
+    pub(super) async fn add(
+        &mut self,
+        database: u8,
+        scripts: &mut Scripts,
+        command: &Command,
+        arguments: Vec<Bytes>,
+    ) {
         let added = match command.kind {
-            Kind::Script => self.add_script(database, command, &arguments).await,
+            _ if command.kind == Kind::Script || command.name == "script" => {
+                self.add_script(database, scripts, command, &arguments).await
+            }
             Kind::Moving => self.add_multi_key(database, command.name, &arguments[1..]).await,
             Kind::Channels => self.add_for_channels(Step { arguments }).await,
             Kind::Database => self.add_for_database(database, command.name, &arguments[1..]).await,
@@ -109,18 +104,15 @@ impl<'a> Batch<'a> {
     }
 
     async fn add_for_database(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
-        if name != "script" {
-            self.execute_earlier().await?;
-            self.hold(if name == "keys" { REPLY_BYTES_MAX } else { PAGE_BYTES }).await?;
-        }
-        let reply = database::execute(self.service, database, name, arguments).await?;
+        self.execute_earlier().await?;
+        let reply = database::execute(self.service, &mut self.memory, database, name, arguments).await?;
         self.add_reply(reply).await;
         Ok(())
     }
 
     async fn add_multi_key(&mut self, database: u8, name: &str, arguments: &[Bytes]) -> Result<(), Reply> {
         self.execute_earlier().await?;
-        self.hold(2 * self.service.cache.value_bytes_max()).await?;
+        self.memory.hold(2 * self.service.cache.value_bytes_max()).await?;
         let reply = multi_key::execute(self.service, database, name, arguments).await?;
         self.add_reply(reply).await;
         Ok(())
@@ -131,7 +123,7 @@ impl<'a> Batch<'a> {
         channels::check(&command)?;
         self.execute_earlier().await?;
         if command.is("pubsub") && command.key().eq_ignore_ascii_case(b"channels") {
-            self.hold(channels::LIST_BYTES_MAX).await?;
+            self.memory.hold(channels::LIST_BYTES_MAX).await?;
         }
         let replies = self.service.channels.execute(vec![command]).await;
         self.add_reply(replies?.pop().unwrap_or_else(Reply::unknown)).await;
@@ -159,49 +151,16 @@ impl<'a> Batch<'a> {
     async fn add_script(
         &mut self,
         database: u8,
+        scripts: &mut Scripts,
         command: &Command,
         arguments: &[Bytes],
     ) -> Result<(), Reply> {
-        let [_, script, count, rest @ ..] = arguments else { return Err(Reply::syntax_error()) };
-        let count =
-            usize::try_from(number(count)?).map_err(|_| Reply::error("Number of keys can't be negative"))?;
-        let (keys, rest) = rest
-            .split_at_checked(count)
-            .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))?;
-        if count > 1 {
-            return Err(Reply::error(format!("a script may have at most one key, not {count}")));
-        }
-        let source = if command.name == "eval" {
-            database::load_script(self.service, script).await?;
-            script.clone()
-        } else {
-            let found = database::script(self.service, script).await?;
-            found.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into()))?
-        };
-        // Each step carries its script, which its request may not have.
-        self.script_bytes += source.len();
-        if self.script_bytes > SCRIPT_BYTES_MAX {
-            return Err(Reply::error("the scripts of a transaction may have at most 4 MiB"));
-        }
-        self.hold(0).await?;
-        if let [key] = keys {
-            let arguments = [&[Bytes::from("eval"), key.clone(), source], rest].concat();
-            return self.add_steps(database, vec![Step { arguments }], Combine::First);
-        }
-        let mut room = SMALL_BYTES;
-        // Without a key it has no effect, so it can run again when there is memory for its reply.
-        loop {
-            let (source, rest) = (source.clone(), rest.to_vec());
-            let reply = self.service.cache.compute(move || script::run(&source, None, &rest, Instant::now()));
-            let reply = reply.await.ok_or_else(unavailable)?;
-            let bytes = reply.size_bytes();
-            if bytes <= room || self.share.try_hold(self.bytes_with(bytes)) {
+        match scripts.prepare(&mut self.memory, command, arguments).await? {
+            Call::Step(step) => self.add_steps(database, vec![step], Combine::First),
+            Call::Done(reply) => {
                 self.add_reply(reply).await;
-                return Ok(());
+                Ok(())
             }
-            drop(reply);
-            room = with_margin(bytes as u64);
-            self.hold(room).await?;
         }
     }
 
@@ -239,7 +198,7 @@ impl<'a> Batch<'a> {
         for keys in keys.chunks(KEYS_AT_ONCE) {
             let only_reads = keys.len() > 1 && keys.iter().all(|(_, steps)| steps.iter().all(is_read));
             if only_reads && self.failure.is_none() {
-                fetch_copies(self.service, keys, self.share).await;
+                fetch_copies(self.service, keys, self.memory.share).await;
             }
             for keys in keys.chunks(if self.is_transaction || only_reads { 1 } else { KEYS_AT_ONCE }) {
                 replies.extend(self.execute_together(keys, None).await);
@@ -272,7 +231,7 @@ impl<'a> Batch<'a> {
         keys: &[(String, Vec<Step>)],
         locked: Option<&LockedKeys>,
     ) -> Vec<Vec<Reply>> {
-        let has_plenty = self.share.try_hold(self.bytes_with(keys.len() * SMALL_BYTES));
+        let has_plenty = self.memory.try_hold(keys.len() * SMALL_BYTES);
         let room = if has_plenty { SMALL_BYTES } else { SMALL_BYTES / keys.len() };
         let mut open: VecDeque<_> = (0..keys.len()).map(|at| (at, room)).collect();
         let mut replies = vec![Vec::new(); keys.len()];
@@ -283,7 +242,7 @@ impl<'a> Batch<'a> {
                 bytes += room;
             }
             if self.failure.is_none() {
-                self.failure = self.hold(bytes).await.err().map(Reply::from);
+                self.failure = self.memory.hold(bytes).await.err().map(Reply::from);
             }
             let (service, may_fill) = (self.service, self.may_fill);
             let attempts = match &self.failure {
@@ -318,29 +277,12 @@ impl<'a> Batch<'a> {
 
     /// Counts the reply, or replaces it with an error.
     async fn keep(&mut self, reply: Reply) -> Reply {
-        let bytes = reply.size_bytes();
-        if bytes > TINY_BYTES {
-            if self.reply_bytes + bytes > REPLY_BYTES_MAX {
-                return Reply::too_large();
-            }
-            if self.bytes_with(bytes) > self.share.bytes()
-                && (self.failure == Some(NoMemory.into()) || self.hold(bytes).await.is_err())
-            {
-                self.failure = Some(NoMemory.into());
-                return Reply::unknown();
-            }
-        }
-        self.reply_bytes += bytes;
-        reply
-    }
-
-    async fn hold(&mut self, more_bytes: usize) -> Result<(), NoMemory> {
-        self.share.hold(self.bytes_with(more_bytes)).await
-    }
-
-    /// The share with so many more bytes of replies. A large request with small replies does not wait twice.
-    fn bytes_with(&self, more_bytes: usize) -> usize {
-        let bytes = self.script_bytes + self.reply_bytes + more_bytes;
-        self.request_bytes + REPLY_COPIES * bytes.saturating_sub(2 * SMALL_BYTES)
+        let has_waited_in_vain = self.failure == Some(NoMemory.into());
+        let kept =
+            if has_waited_in_vain { self.memory.try_keep(reply) } else { self.memory.keep(reply).await };
+        kept.unwrap_or_else(|NoMemory| {
+            self.failure = Some(NoMemory.into());
+            Reply::unknown()
+        })
     }
 }

@@ -215,7 +215,7 @@ fn not_upgraded() -> Reply {
     Reply::Error("TRYAGAIN this member is catching up, or not all members are upgraded yet".into())
 }
 
-fn failure(outcome: &Outcome) -> Reply {
+pub(super) fn failure(outcome: &Outcome) -> Reply {
     match outcome {
         Outcome::Failed(Failure::Unavailable) => unavailable(),
         Outcome::Failed(Failure::Full) => full(),

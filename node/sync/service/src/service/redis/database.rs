@@ -1,4 +1,4 @@
-//! Commands for a whole database, and the scripts, which are cached like values so that all members know them.
+//! Commands for a whole database.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -6,37 +6,29 @@ use futures::{StreamExt, TryStreamExt};
 use prost::Message as _;
 use quartet_redis::command::{lowercase, wrong_count};
 use quartet_redis::program::{self, Filter, POSITION_BITS, Page, Program, Scan};
-use quartet_redis::{REPLY_BYTES_MAX, Reply, key, script};
+use quartet_redis::{REPLY_BYTES_MAX, Reply, key};
 
 use super::batch::KEYS_AT_ONCE;
-use super::cache::{at_home, unavailable, update, value, write};
-use super::session::unknown_subcommand;
+use super::cache::{at_home, unavailable, update, write};
+use super::memory::Memory;
+use super::scripts;
 use crate::service::Service;
 
 /// A reply has the keys of one more partition only while it has fewer than this.
 const SCANNED_KEYS: usize = 256;
+/// The names of one page of `SCAN` or `FLUSHDB`.
+pub(super) const PAGE_BYTES: usize = 4 << 20;
 
 pub(super) async fn execute(
     service: &Service,
+    memory: &mut Memory<'_>,
     database: u8,
     name: &str,
     arguments: &[Bytes],
 ) -> Result<Reply, Reply> {
+    memory.hold(if name == "keys" { REPLY_BYTES_MAX } else { PAGE_BYTES }).await?;
     match (name, arguments) {
         ("scan", [cursor, options @ ..]) => scan(service, database, cursor, options).await,
-        ("script", [what, rest @ ..]) => match (lowercase(what).as_str(), rest) {
-            ("load", [source]) => load_script(service, source).await.map(Reply::bulk),
-            ("exists", [_, ..]) => {
-                let mut found = Vec::new();
-                for digest in rest {
-                    found.push(Reply::Integer(script(service, digest).await?.is_some().into()));
-                }
-                Ok(Reply::array(found))
-            }
-            ("flush", _) => flush(service, key::SCRIPTS, rest).await,
-            (known @ ("load" | "exists"), _) => Err(wrong_count(&format!("script|{known}"))),
-            _ => Err(unknown_subcommand(what, "LOAD, EXISTS or FLUSH")),
-        },
         ("keys", [pattern]) => keys(service, database, pattern).await,
         ("dbsize", []) => count(service, database).await,
         ("flushall", _) => {
@@ -49,24 +41,6 @@ pub(super) async fn execute(
         ("flushdb", _) => flush(service, database, arguments).await,
         _ => Err(wrong_count(name)),
     }
-}
-
-pub(super) async fn script(service: &Service, digest: &[u8]) -> Result<Option<Bytes>, Reply> {
-    let name = key::name(key::SCRIPTS, lowercase(digest).as_bytes())?;
-    value(service, service.cache.get(&name, script::SOURCE_BYTES_MAX).await)
-}
-
-/// Returns its digest.
-pub(super) async fn load_script(service: &Service, source: &Bytes) -> Result<String, Reply> {
-    let digest = script::digest(source);
-    if script(service, digest.as_bytes()).await?.as_ref() != Some(source) {
-        let checked = source.clone();
-        service.cache.compute(move || script::check(&checked)).await.ok_or_else(unavailable)??;
-        let name = key::name(key::SCRIPTS, digest.as_bytes())?;
-        // The script has not run, whether it was stored or not.
-        write(service, &name, Some(source.clone()), None).await.map_err(|_| unavailable())?;
-    }
-    Ok(digest)
 }
 
 async fn scan(service: &Service, database: u8, cursor: &[u8], options: &[Bytes]) -> Result<Reply, Reply> {
@@ -134,21 +108,38 @@ async fn next_keys(
     Ok(names.iter().filter_map(|name| key::key(name)).map(Reply::bulk).collect())
 }
 
-async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply, Reply> {
-    if options.len() > 1
-        || options.iter().any(|option| !["sync", "async"].contains(&lowercase(option).as_str()))
-    {
-        return Err(Reply::syntax_error());
+pub(super) fn check_flush_options(options: &[Bytes]) -> Result<(), Reply> {
+    match options {
+        [] => Ok(()),
+        [option] if ["sync", "async"].contains(&lowercase(option).as_str()) => Ok(()),
+        _ => Err(Reply::syntax_error()),
     }
+}
+
+/// The next names that a flush deletes. The cursor begins and ends with 0.
+pub(super) async fn names_to_flush(
+    service: &Service,
+    space: u8,
+    cursor: &mut u64,
+) -> Result<Vec<String>, Reply> {
+    let scan = Scan { space: space.into(), with_lent: true, ..Scan::default() };
+    Ok(page(service, &scan, cursor).await?.names)
+}
+
+pub(super) async fn flush(service: &Service, space: u8, options: &[Bytes]) -> Result<Reply, Reply> {
+    check_flush_options(options)?;
     let (mut cursor, mut has_begun) = (0, false);
     loop {
-        let next =
-            page(service, &Scan { space: space.into(), with_lent: true, ..Scan::default() }, &mut cursor)
-                .await;
-        let names = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?.names;
+        let next = names_to_flush(service, space, &mut cursor).await;
+        let names = next.map_err(|error| if has_begun { Reply::unknown() } else { error })?;
         has_begun |= !names.is_empty();
-        let deletions = futures::stream::iter(names)
-            .map(|name| async move { write(service, &name, None, None).await.map(drop) });
+        let deletions = futures::stream::iter(names).map(|name| async move {
+            if space == key::SCRIPTS {
+                scripts::flush(service, &name).await
+            } else {
+                write(service, &name, None, None).await.map(drop)
+            }
+        });
         deletions
             .buffer_unordered(KEYS_AT_ONCE)
             .boxed()

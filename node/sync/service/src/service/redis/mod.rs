@@ -1,15 +1,19 @@
 //! The port for Redis clients. `quartet-redis` has the protocol and the meaning of commands.
 //!
 //! A `connection` reads requests and writes replies. Its `session` checks them and keeps what the client has chosen. A
-//! `batch` sends commands to the `cache`, by key. A `pipeline` does that for small commands that arrived together.
+//! `batch` sends commands to the `cache`, by key. A `pipeline` does that for small commands that arrived together,
+//! and a `transaction` for those that must be isolated.
 
 mod batch;
 mod cache;
 mod connection;
 mod database;
+mod memory;
 mod multi_key;
 mod pipeline;
+mod scripts;
 mod session;
+mod transaction;
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,11 +47,16 @@ pub struct Settings {
 pub(super) struct Clients {
     connected: AtomicUsize,
     filled: Mutex<FilledFamilies>,
+    sources: Mutex<scripts::Sources>,
 }
 
 impl Clients {
     fn filled(&self) -> MutexGuard<'_, FilledFamilies> {
         self.filled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn sources(&self) -> MutexGuard<'_, scripts::Sources> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn count(&self) -> usize {

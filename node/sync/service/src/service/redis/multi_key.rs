@@ -1,4 +1,5 @@
-//! `RENAME` and `MSETNX`. Their keys may have different homes, so they lock them and take several steps.
+//! `RENAME` and `MSETNX`, until all members support [transactions](super::transaction). They lock their keys and take
+//! several steps.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

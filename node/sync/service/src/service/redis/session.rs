@@ -16,6 +16,8 @@ use quartet_security::{Peer, Port, Security};
 use super::batch::Batch;
 use super::cache::{is_interruption, skipped};
 use super::pipeline::{self, Class};
+use super::scripts::{self, Scripts};
+use super::transaction::Transaction;
 use crate::service::Service;
 use crate::service::channels::Subscriber;
 use crate::service::transit::{SMALL_BYTES, Share};
@@ -33,7 +35,8 @@ pub(super) struct Session {
     is_resp3: bool,
     database: u8,
     name: Option<Bytes>,
-    transaction: Option<Transaction>,
+    transaction: Option<Queued>,
+    scripts: Scripts,
     fills: Fills,
     subscriber: Option<Subscriber>,
     has_quit: bool,
@@ -45,6 +48,7 @@ pub(super) struct Session {
     hits: u64,
 }
 
+#[derive(Clone)]
 struct Login {
     user: Bytes,
     token: Bytes,
@@ -58,16 +62,20 @@ enum Access {
     Write,
 }
 
+/// The commands since `MULTI`.
 #[derive(Default)]
-struct Transaction {
+struct Queued {
     commands: Vec<Vec<Bytes>>,
     bytes: usize,
     has_failed: bool,
+    /// It has failed because of the cluster.
+    is_interrupted: bool,
 }
 
 impl Session {
     pub(super) fn new(service: Arc<Service>, security: Security, peer: Peer, id: i64) -> Self {
         Self {
+            scripts: Scripts::new(Arc::clone(&service)),
             service,
             security,
             peer,
@@ -163,7 +171,12 @@ impl Session {
         self.update_access();
         let part = self.fills.begin(self.database, &arguments, Instant::now());
         match self.allowed(&arguments) {
-            Err(error) => Some(self.fail(error)),
+            Err(error) => {
+                if error == skipped() {
+                    self.skip(&arguments);
+                }
+                Some(self.fail(error))
+            }
             Ok(command) if command.kind == Kind::Subscription => {
                 let subscriber =
                     self.subscriber.get_or_insert_with(|| Subscriber::new(&self.service.channels, self.id));
@@ -183,18 +196,19 @@ impl Session {
         match (command.name, &mut self.transaction) {
             ("multi", Some(_)) => Reply::error("MULTI calls can not be nested"),
             ("multi", None) => {
-                self.transaction = Some(Transaction::default());
+                self.transaction = Some(Queued::default());
                 Reply::ok()
             }
             ("exec" | "discard", transaction) => match transaction.take() {
                 None => Reply::error(format!("{} without MULTI", command.name.to_uppercase())),
                 Some(_) if command.name == "discard" => Reply::ok(),
-                Some(Transaction { has_failed: true, .. }) => {
+                Some(Queued { has_failed: true, is_interrupted, commands, .. }) => {
+                    if is_interrupted {
+                        self.scripts.remember_all(commands.iter().filter_map(|it| scripts::source(it)));
+                    }
                     Reply::Error("EXECABORT Transaction discarded because of previous errors.".into())
                 }
-                Some(Transaction { commands, .. }) => {
-                    Reply::array(self.run(commands, share, true, false).await)
-                }
+                Some(Queued { commands, .. }) => Reply::array(self.run(commands, share, true, false).await),
             },
             (name, Some(transaction)) if name != "quit" => {
                 let bytes: usize = arguments.iter().map(|argument| argument.len() + ARGUMENT_BYTES).sum();
@@ -230,6 +244,14 @@ impl Session {
         if is_optional && reply == super::cache::full() { Reply::NIL } else { reply }
     }
 
+    /// The client may count a script as sent, whatever the reply.
+    fn skip(&mut self, arguments: &[Bytes]) {
+        self.scripts.remember_all(scripts::source(arguments));
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_interrupted = true;
+        }
+    }
+
     fn fail(&mut self, error: Reply) -> Reply {
         if let Some(transaction) = &mut self.transaction {
             transaction.has_failed = true;
@@ -238,6 +260,59 @@ impl Session {
     }
 
     async fn run(
+        &mut self,
+        commands: Vec<Vec<Bytes>>,
+        share: &mut Share,
+        is_transaction: bool,
+        may_fill: bool,
+    ) -> Vec<Reply> {
+        let needs_isolation =
+            commands.iter().filter_map(|it| Command::named(it.first()?)).any(|it| match it.kind {
+                Kind::Moving => true,
+                Kind::Key | Kind::Keys(..) | Kind::Script => is_transaction,
+                _ => false,
+            });
+        let sources: Vec<_> = commands.iter().filter_map(|it| scripts::source(it)).collect();
+
+        let replies = if needs_isolation && self.service.cache.supports_transactions().await {
+            Box::pin(self.run_isolated(commands, share)).await
+        } else {
+            self.run_by_key(commands, share, is_transaction, may_fill).await
+        };
+
+        if !sources.is_empty() && replies.iter().any(|reply| is_interruption(reply) || *reply == skipped()) {
+            self.scripts.remember_all(sources);
+        }
+        self.is_interrupted |= replies.iter().any(is_interruption);
+        replies
+    }
+
+    async fn run_isolated(&mut self, commands: Vec<Vec<Bytes>>, share: &mut Share) -> Vec<Reply> {
+        let service = Arc::clone(&self.service);
+        let count = commands.len();
+        let chosen = (self.database, self.is_resp3, self.name.clone(), self.login.clone());
+
+        let mut transaction = Transaction::new(&service, share);
+        for arguments in commands {
+            // Again, because a token may have changed since the command was queued.
+            match self.allowed(&arguments) {
+                Ok(command) if command.kind == Kind::Connection => {
+                    let reply = self.local(command.name, &arguments[1..]).unwrap_or_else(|error| error);
+                    transaction.add_reply(reply).await;
+                }
+                Ok(command) => transaction.add(self.database, &mut self.scripts, command, arguments).await,
+                Err(error) => transaction.add_reply(error).await,
+            }
+        }
+
+        transaction.finish().await.unwrap_or_else(|error| {
+            (self.database, self.is_resp3, self.name, self.login) = chosen;
+            self.update_access();
+            vec![error; count]
+        })
+    }
+
+    async fn run_by_key(
         &mut self,
         commands: Vec<Vec<Bytes>>,
         share: &mut Share,
@@ -254,13 +329,11 @@ impl Session {
                         .add_reply(self.local(command.name, &arguments[1..]).unwrap_or_else(|error| error))
                         .await;
                 }
-                Ok(command) => batch.add(self.database, command, arguments).await,
+                Ok(command) => batch.add(self.database, &mut self.scripts, command, arguments).await,
                 Err(error) => batch.add_reply(error).await,
             }
         }
-        let replies = batch.finish().await;
-        self.is_interrupted |= replies.iter().any(is_interruption);
-        replies
+        batch.finish().await
     }
 
     fn access_with(&self, login: Option<&Login>) -> Access {

@@ -20,30 +20,33 @@ use super::{Runtime, clock};
 use crate::service::redis::unix_ms;
 
 /// A longer program does not run while the cache is locked.
-const QUICK_STEPS_MAX: usize = 64;
+pub(super) const QUICK_STEPS_MAX: usize = 64;
 /// Nor does one whose steps may go through more bytes of the value together.
 const QUICK_BYTES_MAX: usize = 8 << 20;
-const QUICK_COLLECTION_BYTES_MAX: usize = 256 << 10;
+pub(super) const QUICK_COLLECTION_BYTES_MAX: usize = 256 << 10;
 /// A script starts only with so much time left, so that its client learns the outcome.
-const SCRIPT_TIME: Duration = script::TIME_MAX.saturating_add(Duration::from_millis(500));
+pub(super) const SCRIPT_TIME: Duration = script::TIME_MAX.saturating_add(Duration::from_millis(500));
 
 /// The result of a job before it has any effect.
 #[derive(Clone)]
-struct Draft {
-    before: Option<Value>,
-    slot: Slot,
+pub(super) struct Draft {
+    pub(super) before: Option<Value>,
+    pub(super) slot: Slot,
     answer: Bytes,
     /// See [`Done::shared`].
     shared: Vec<Bytes>,
     began: Duration,
-    declared: Option<Durability>,
+    pub(super) declared: Option<Durability>,
     /// A script has created the key after reading that it was missing.
-    is_conditional: bool,
+    pub(super) is_conditional: bool,
 }
 
 impl Runtime {
     /// Finishes the job at once if it needs neither the log nor much time.
     pub(super) fn start(&self, cache: &mut Cache, job: Box<Job>) {
+        if !job.parts.is_empty() {
+            return self.start_run(job);
+        }
         let Some(program) = program(&job.task) else {
             return cache.finish(clock::now(), &job, Err(Refusal::Late));
         };
@@ -117,8 +120,7 @@ impl Runtime {
         }
         let is_new = draft.revision() == 0;
         let fits = !is_new || self.check_room(job.partition, &job.key, &value);
-        let resembles_data = is_large_data(&job.key, &value) || !draft.slot.becomes_durable;
-        if is_new && draft.declared.is_none() && !is_renamed && resembles_data {
+        if !is_renamed && draft.is_new_data(&job.key) {
             if fits {
                 match self.commit(job, draft.clone(), self.room_bytes()).await {
                     Err(Refusal::Full) => self.mark_full(job.partition),
@@ -142,33 +144,20 @@ impl Runtime {
 
     /// Writes the key to the log, if the durable keys of its partition then have at most `bytes_max`.
     async fn commit(&self, job: &Job, draft: Draft, bytes_max: u64) -> Finished {
-        let put = Put {
-            name: job.key.clone(),
-            revision: draft.revision(),
-            value: draft.slot.value.as_deref().map(<[u8]>::to_vec),
-            ttl_ms: draft.slot.ttl_ms.map(i64::unsigned_abs),
-            keeps_ttl: !draft.slot.is_ttl_changed && draft.revision() > 0,
-            bytes_max,
-            ..Put::default()
-        };
-        let stored = self.0.log.put(job, put).await?;
-        let Draft { before, slot, answer, shared, .. } = draft;
-        let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
-        Ok(Done { value, change: Change::Committed, existed: before.is_some(), answer, shared })
+        let stored = self.0.log.put(job, Put { bytes_max, ..draft.put(&job.key) }).await?;
+        Ok(draft.committed(stored))
     }
 
     /// The key is evictable from now on.
-    async fn keep_in_memory(&self, job: &Job, mut draft: Draft) -> Finished {
-        let revision = draft.revision();
-        if revision == 0 {
+    async fn keep_in_memory(&self, job: &Job, draft: Draft) -> Finished {
+        if draft.revision() == 0 {
             return if clock::now() < job.times_out_at { Ok(draft.in_memory()) } else { Err(Refusal::Late) };
         }
-        self.0.log.put(job, Put { name: job.key.clone(), revision, ..Put::default() }).await?;
-        draft.slot.is_changed = true;
-        Ok(Done { change: Change::Committed, ..draft.in_memory() })
+        self.0.log.put(job, draft.removal(&job.key)).await?;
+        Ok(draft.removed_from_log())
     }
 
-    fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
+    pub(super) fn draft(&self, job: &Job, before: Option<Value>) -> Draft {
         let began = clock::now();
         let left = before.as_ref().and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
         let declared = self.0.declared.durability(&job.key);
@@ -254,17 +243,53 @@ impl Draft {
     }
 
     /// 0 if the key was not durable.
-    fn revision(&self) -> u64 {
+    pub(super) fn revision(&self) -> u64 {
         self.before.as_ref().map_or(0, |value| value.revision)
     }
 
-    fn needs_log(&self) -> bool {
+    pub(super) fn becomes_durable(&self) -> bool {
         let is_conditional = self.slot.becomes_durable || self.is_conditional;
-        let becomes_durable = self.declared.map_or(is_conditional, |it| it == Durability::Durable);
-        self.slot.is_changed && (self.revision() > 0 || (becomes_durable && self.slot.value.is_some()))
+        self.declared.map_or(is_conditional, |it| it == Durability::Durable)
     }
 
-    fn in_memory(self) -> Done {
+    pub(super) fn needs_log(&self) -> bool {
+        self.slot.is_changed && (self.revision() > 0 || (self.becomes_durable() && self.slot.value.is_some()))
+    }
+
+    /// Whether it is a new, undeclared key that resembles cached data. In a full room, it is evictable.
+    pub(super) fn is_new_data(&self, name: &str) -> bool {
+        let value = self.slot.value.as_deref().unwrap_or_default();
+        let resembles_data = is_large_data(name, value) || !self.slot.becomes_durable;
+        self.revision() == 0 && self.declared.is_none() && resembles_data
+    }
+
+    pub(super) fn put(&self, name: &str) -> Put {
+        Put {
+            value: self.slot.value.as_deref().map(<[u8]>::to_vec),
+            ttl_ms: self.slot.ttl_ms.map(i64::unsigned_abs),
+            keeps_ttl: !self.slot.is_ttl_changed && self.revision() > 0,
+            ..self.removal(name)
+        }
+    }
+
+    pub(super) fn removal(&self, name: &str) -> Put {
+        Put { name: name.to_owned(), revision: self.revision(), ..Put::default() }
+    }
+
+    /// `stored`: what the log has answered to [`Self::put`].
+    pub(super) fn committed(self, stored: Option<Value>) -> Done {
+        let Self { before, slot, answer, shared, .. } = self;
+        let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
+        Done { value, change: Change::Committed, existed: before.is_some(), answer, shared }
+    }
+
+    /// After [`Self::removal`], the value is only in memory.
+    pub(super) fn removed_from_log(mut self) -> Done {
+        self.slot.is_changed = true;
+        Done { change: Change::Committed, ..self.in_memory() }
+    }
+
+    pub(super) fn in_memory(self) -> Done {
         let Self { before, slot, answer, shared, began, .. } = self;
         let existed = before.is_some();
         if !slot.is_changed {

@@ -14,9 +14,11 @@ use crate::service::level::HANDOVER_VERSION;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Runtime {
+    /// Whether a stop would lose values, or end a transaction halfway.
     pub(in crate::service) fn is_handing_over(&self) -> bool {
         self.update_leaders();
-        self.0.state().cache.is_handing_over(clock::now())
+        let is_handing_over = self.0.state().cache.is_handing_over(clock::now());
+        is_handing_over || (self.0.shell.is_draining() && self.has_locked_recently())
     }
 
     /// Confirms the leadership with a linearizable read, which needs a quorum. It counts only if this member is still

@@ -1,12 +1,19 @@
 //! Locks several keys at their homes, so that no other client sees or changes them between the steps of a command.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
-use quartet_cache::{LOCK_TIMEOUT, Outcome};
+use quartet_cache::Outcome;
+use quartet_cache::message::Transaction;
 use tokio::task::JoinHandle;
 
-use super::{Access, Runtime};
+use super::{Access, CONFIRM_AGAIN, Runtime, TIMEOUT, clock};
+use crate::partition::{TRANSACTION_LEVEL, TRANSACTION_VERSION};
+
+/// For so long after its start, a member may not have applied the level of its partitions yet.
+const CATCH_UP_TIME: Duration = Duration::from_secs(30);
+const RENEW_AFTER: Duration = Duration::from_millis(500);
 
 /// Unlocks the keys when it is dropped.
 pub(in crate::service) struct LockedKeys {
@@ -19,13 +26,51 @@ pub(in crate::service) struct LockedKeys {
 }
 
 impl Runtime {
-    /// None if a key was not locked in time.
+    /// Whether all members do. Waits for that a little after a start, unless an older member is connected.
+    pub(in crate::service) async fn supports_transactions(&self) -> bool {
+        let deadline = (clock::now() + TIMEOUT / 2).min(self.0.started_at + CATCH_UP_TIME);
+        let has_level = |partition: u16| self.0.log.has_level(partition.into(), TRANSACTION_LEVEL);
+        while !self.0.shell.groups().is_some_and(|partitions| (0..partitions).all(has_level)) {
+            let has_older_member = self.0.shell.versions().values().any(|it| *it < TRANSACTION_VERSION);
+            if has_older_member || clock::now() >= deadline {
+                return false;
+            }
+            tokio::time::sleep(CONFIRM_AGAIN).await;
+        }
+        true
+    }
+
+    /// Runs an update of several keys at their home. Without `locked`, they are locked only for that.
+    pub(in crate::service) async fn update_together(
+        &self,
+        partition: u32,
+        keys: Vec<String>,
+        update: Bytes,
+        locked: Option<&LockedKeys>,
+    ) -> Outcome {
+        let id = locked.map_or_else(new_transaction_id, |locked| locked.transaction.clone());
+        let transaction = Transaction { keys, update: Some(update), is_locked: locked.is_some() };
+        self.request(partition, "", Access::Transact(id, transaction)).await
+    }
+
+    /// Locks the keys of each partition together. None if some were not locked in time.
+    pub(in crate::service) async fn lock_together(
+        &self,
+        names: BTreeMap<u32, Vec<String>>,
+    ) -> Option<LockedKeys> {
+        let locked = self.begin_transaction(names.keys().copied().collect());
+        for (partition, keys) in names {
+            let lock =
+                Access::Transact(locked.transaction.clone(), Transaction { keys, ..Transaction::default() });
+            let Outcome::Updated(_) = self.request(partition, "", lock).await else { return None };
+        }
+        Some(locked)
+    }
+
+    /// Locks one key after the other, until all members support transactions. None if a key was not locked in time.
     pub(in crate::service) async fn lock(&self, names: BTreeSet<&str>) -> Option<LockedKeys> {
         let partitions = names.iter().map(|name| self.partition(name)).collect::<Option<BTreeSet<_>>>()?;
-        let transaction = uuid::Uuid::new_v4().simple().to_string();
-        let renewals = tokio::spawn(self.clone().renew_locks(transaction.clone(), partitions.clone()));
-        let mut locked =
-            LockedKeys { runtime: self.clone(), transaction, partitions, renewals, is_enforced: true };
+        let mut locked = self.begin_transaction(partitions);
         for name in names {
             let (partition, lock) = (self.partition(name)?, Access::Lock(locked.transaction.clone()));
             self.supports_updates(partition).await.then_some(())?;
@@ -35,9 +80,22 @@ impl Runtime {
         Some(locked)
     }
 
+    /// True while a transaction of this member has locks, and for a moment after that.
+    pub(super) fn has_locked_recently(&self) -> bool {
+        self.0.state().locked_at.is_some_and(|at| clock::now() < at + 2 * RENEW_AFTER)
+    }
+
+    fn begin_transaction(&self, partitions: BTreeSet<u32>) -> LockedKeys {
+        self.0.state().locked_at = Some(clock::now());
+        let transaction = new_transaction_id();
+        let renewals = tokio::spawn(self.clone().renew_locks(transaction.clone(), partitions.clone()));
+        LockedKeys { runtime: self.clone(), transaction, partitions, renewals, is_enforced: true }
+    }
+
     async fn renew_locks(self, transaction: String, partitions: BTreeSet<u32>) {
         loop {
-            tokio::time::sleep(LOCK_TIMEOUT / 8).await;
+            tokio::time::sleep(RENEW_AFTER).await;
+            self.0.state().locked_at = Some(clock::now());
             self.step(|cache, now| {
                 for partition in &partitions {
                     cache.renew_locks(now, *partition, &transaction);
@@ -45,6 +103,10 @@ impl Runtime {
             });
         }
     }
+}
+
+fn new_transaction_id() -> String {
+    uuid::Uuid::new_v4().simple().to_string()
 }
 
 impl LockedKeys {

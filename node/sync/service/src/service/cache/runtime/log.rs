@@ -9,7 +9,7 @@ use quartet_cache::job::{Job, Value};
 use quartet_cache::message::Refusal;
 use quartet_member::Shell;
 use quartet_raft::Role;
-use quartet_redis::durable::{Answer, Command, Keys, Put, Query, Verdict};
+use quartet_redis::durable::{Answer, Command, Keys, Probe, Put, Query, Verdict, Writes, Written};
 use quartet_replica::GroupId;
 use quartet_replica::wire::Failure;
 
@@ -31,8 +31,12 @@ impl Log {
 
     /// Whether all members support updates and durable keys.
     pub(super) fn is_supported(&self, partition: u32) -> bool {
+        self.has_level(partition, DURABLE_LEVEL)
+    }
+
+    pub(super) fn has_level(&self, partition: u32, level: u32) -> bool {
         let gauges = self.gauges.get(partition as usize);
-        gauges.is_some_and(|gauges| gauges.level.load(Ordering::Relaxed) >= DURABLE_LEVEL.into())
+        gauges.is_some_and(|gauges| gauges.level.load(Ordering::Relaxed) >= level.into())
     }
 
     /// Complete only after [`Self::open`].
@@ -83,22 +87,59 @@ impl Log {
         let put = Put { epoch, ..put };
         let since = clock::now();
         match self.execute(job.partition, Command { open: None, put: Some(put) }).await {
-            Ok(answer) => match answer.verdict() {
-                Verdict::Done => Ok(copy(since, answer)),
-                Verdict::Full => Err(Refusal::Full),
-                Verdict::Conflict => Err(Refusal::NotHome),
-            },
-            Err(NotExecuted::Failed(Failure::Full | Failure::NoSpace)) => Err(Refusal::Full),
-            Err(error) if error.is_unknown() => {
-                // The key must stay blocked while the command can still be applied behind the home's back.
+            Ok(answer) => check(answer.verdict()).map(|()| copy(since, answer)),
+            Err(error) => Err(self.refusal(job, error).await),
+        }
+    }
+
+    /// Like [`Self::put`], for all keys or none. See [`Writes::bytes_max`].
+    pub(super) async fn put_all(
+        &self,
+        job: &Job,
+        puts: Vec<Put>,
+        bytes_max: Option<u64>,
+    ) -> Result<Vec<Option<Value>>, Refusal> {
+        let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
+        let puts = puts.into_iter().map(|put| Put { epoch, ..put }).collect();
+        let since = clock::now();
+        match self.write(job.partition, Writes { puts, bytes_max, probe: None }).await {
+            Ok(written) => {
+                check(written.verdict())?;
+                Ok(written.keys.into_iter().map(|answer| copy(since, answer)).collect())
+            }
+            Err(error) => Err(self.refusal(job, error).await),
+        }
+    }
+
+    /// Whether the leader's memory and volume allow new keys.
+    pub(super) async fn has_capacity(&self, partition: u32, probe: Probe) -> Result<bool, Refusal> {
+        match self.write(partition, Writes { probe: Some(probe), ..Writes::default() }).await {
+            Ok(_) => Ok(true),
+            Err(NotExecuted::Failed(Failure::Full | Failure::NoSpace)) => Ok(false),
+            Err(_) => Err(Refusal::NotHome),
+        }
+    }
+
+    async fn refusal(&self, job: &Job, error: NotExecuted) -> Refusal {
+        match error {
+            NotExecuted::Failed(Failure::Full | Failure::NoSpace) => Refusal::Full,
+            error if error.is_unknown() => {
+                // The keys must stay blocked while the command can still be applied behind the home's back.
                 while self.leads(job.partition, job.term)
                     && self.execute(job.partition, Command::default()).await.is_err()
                 {
                     tokio::time::sleep(CONFIRM_AGAIN).await;
                 }
-                Err(Refusal::Unknown)
+                Refusal::Unknown
             }
-            Err(_) => Err(Refusal::NotHome),
+            _ => Refusal::NotHome,
+        }
+    }
+
+    async fn write(&self, partition: u32, writes: Writes) -> Result<Written, NotExecuted> {
+        match self.replicated.execute(group(partition), command::Kind::Writes(writes), None, TIMEOUT).await? {
+            answer::Kind::Written(written) => Ok(written),
+            _ => Err(NotExecuted::later_version()),
         }
     }
 
@@ -128,6 +169,14 @@ impl Log {
 
     fn epochs(&self) -> MutexGuard<'_, HashMap<u32, (u64, u64)>> {
         self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn check(verdict: Verdict) -> Result<(), Refusal> {
+    match verdict {
+        Verdict::Done => Ok(()),
+        Verdict::Full => Err(Refusal::Full),
+        Verdict::Conflict => Err(Refusal::NotHome),
     }
 }
 

@@ -123,7 +123,7 @@ impl Runtime {
             Some((partition, clock::now()));
     }
 
-    fn used_bytes(&self, partition: u32) -> u64 {
+    pub(super) fn used_bytes(&self, partition: u32) -> u64 {
         self.with_usage(partition, |usage| usage.bytes)
     }
 
@@ -132,7 +132,7 @@ impl Runtime {
     }
 
     /// While the usage is not known, the room counts as empty, so that no key becomes evictable.
-    fn with_usage<T>(&self, partition: u32, read: impl FnOnce(&Usage) -> T) -> T {
+    pub(super) fn with_usage<T>(&self, partition: u32, read: impl FnOnce(&Usage) -> T) -> T {
         read(&self.0.log.keys(partition).unwrap_or_default().usage())
     }
 }

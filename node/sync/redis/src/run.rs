@@ -1,0 +1,185 @@
+//! A *run*: commands for several keys of one partition, which their home executes in order and applies together. It is
+//! sent as protobuf. Never reuse a tag.
+
+use std::time::Instant;
+
+use crate::command::Step;
+use crate::multi_key::{self, DUMP, RESTORE};
+use crate::operation::Slot;
+use crate::purpose::is_large_data;
+use crate::{List, Reply, script};
+
+/// By how much the values of a run may grow together.
+const GROWTH_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Run {
+    #[prost(message, repeated, tag = "1")]
+    pub actions: Vec<Action>,
+    /// The sender has no memory for larger replies.
+    #[prost(uint64, tag = "2")]
+    pub reply_bytes_max: u64,
+    #[prost(enumeration = "Mode", tag = "3")]
+    pub mode: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Mode {
+    /// Changes nothing. The report says whether the room would be enough.
+    Trial = 0,
+    /// Takes effect if the room is enough.
+    Checked = 1,
+    /// Takes effect also in a full room, because the trials of its transaction have passed.
+    Admitted = 2,
+}
+
+/// A step for one key, or a whole `RENAME`, `RENAMENX` or `MSETNX`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Action {
+    /// Positions in the list of keys that comes with the run.
+    #[prost(uint32, repeated, tag = "1")]
+    pub keys: Vec<u32>,
+    #[prost(message, required, tag = "2")]
+    pub step: Step,
+    /// The sender does not need the reply, and gets nil.
+    #[prost(bool, tag = "3")]
+    pub is_silent: bool,
+}
+
+/// The answer to a run.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Report {
+    /// One for each action.
+    #[prost(message, required, tag = "1")]
+    pub replies: List,
+    /// Above 0: the run had no effect, because its replies have so many bytes.
+    #[prost(uint64, tag = "2")]
+    pub oversize_bytes: u64,
+    /// The run had no effect, for this reason.
+    #[prost(string, optional, tag = "3")]
+    pub error: Option<String>,
+    /// After a trial: by how much the durable keys would grow.
+    #[prost(sint64, tag = "4")]
+    pub growth_bytes: i64,
+    /// After a trial: there is no room for that.
+    #[prost(bool, tag = "5")]
+    pub is_full: bool,
+}
+
+/// One key while a run is executed.
+#[derive(Clone, Debug, Default)]
+pub struct KeyState {
+    pub name: String,
+    pub slot: Slot,
+    /// A script has created the key after reading that it was missing.
+    pub is_conditional: bool,
+    /// A full room must not make it evictable: it was renamed, or has not resembled cached data at some step.
+    pub is_never_data: bool,
+    /// The size of the largest value that was written.
+    pub written_bytes_max: usize,
+}
+
+/// Why the changes of a run must be discarded.
+#[derive(Debug, PartialEq)]
+pub enum Stop {
+    Late,
+    /// The replies have so many bytes.
+    Oversize(u64),
+    /// The text of an error.
+    Invalid(String),
+}
+
+impl Run {
+    pub fn has_script(&self) -> bool {
+        self.actions.iter().any(|action| action.step.is_script())
+    }
+
+    /// No action starts after the deadline.
+    pub fn execute(&self, keys: &mut [KeyState], deadline: Instant) -> Result<List, Stop> {
+        let mut execution = Execution { keys, grown_bytes: 0 };
+        let mut replies = Vec::with_capacity(self.actions.len());
+        let mut bytes = 0;
+        for action in &self.actions {
+            if Instant::now() >= deadline {
+                return Err(Stop::Late);
+            }
+
+            let reply = execution.action(action)?;
+            let reply = if action.is_silent { Reply::NIL } else { reply.within_limit(bytes) };
+            bytes += reply.size_bytes();
+            replies.push(reply);
+        }
+
+        if bytes as u64 > self.reply_bytes_max {
+            return Err(Stop::Oversize(bytes as u64));
+        }
+        Ok(replies.into_iter().collect())
+    }
+}
+
+struct Execution<'a> {
+    keys: &'a mut [KeyState],
+    grown_bytes: usize,
+}
+
+impl Execution<'_> {
+    fn action(&mut self, action: &Action) -> Result<Reply, Stop> {
+        let Some(questions) = multi_key::questions(action) else { return self.step(action) };
+        let answers: Vec<_> =
+            questions.iter().map(|question| self.step(question)).collect::<Result<_, _>>()?;
+
+        let (writes, reply) = multi_key::decide(action, &answers);
+        for write in &writes {
+            self.step(write)?;
+        }
+        Ok(reply)
+    }
+
+    fn step(&mut self, Action { keys, step, .. }: &Action) -> Result<Reply, Stop> {
+        let key = keys.first().and_then(|at| self.keys.get_mut(*at as usize));
+        let key = key.ok_or_else(|| Stop::Invalid("ERR a command has no key".into()))?;
+        let bytes_before = key.bytes().max(key.written_bytes_max);
+
+        let reply = key.apply(step);
+        let is_no_data = key.slot.value.as_ref().is_some_and(|value| !is_large_data(&key.name, value));
+        key.is_never_data |= step.is(RESTORE) || (key.slot.becomes_durable && is_no_data);
+        if let Reply::Error(error) = &reply
+            && step.is(RESTORE)
+        {
+            // The next step would delete the only copy.
+            return Err(Stop::Invalid(error.clone()));
+        }
+
+        if key.slot.is_changed {
+            key.written_bytes_max = key.written_bytes_max.max(key.bytes());
+        }
+        self.grown_bytes += key.bytes().saturating_sub(bytes_before);
+        if self.grown_bytes > GROWTH_BYTES_MAX {
+            return Err(Stop::Invalid("ERR a transaction may add at most 16 MiB to one partition".into()));
+        }
+        Ok(reply)
+    }
+}
+
+impl KeyState {
+    fn apply(&mut self, step: &Step) -> Reply {
+        if let [_, key, source, arguments @ ..] = step.arguments.as_slice()
+            && step.is_script()
+        {
+            let (reply, has_created) =
+                script::run_and_trace(source, Some((key, &mut self.slot)), arguments, Instant::now());
+            self.is_conditional |= has_created;
+            return reply;
+        }
+
+        if step.is(DUMP) {
+            self.slot.is_durable |= self.slot.becomes_durable || self.is_conditional;
+        }
+        self.slot.apply(step)
+    }
+
+    fn bytes(&self) -> usize {
+        self.slot.value.as_ref().map_or(0, bytes::Bytes::len)
+    }
+}

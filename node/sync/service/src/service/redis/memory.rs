@@ -1,0 +1,66 @@
+//! The memory of one command or transaction, as a part of its connection's share.
+
+use quartet_redis::Reply;
+
+use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
+
+/// As it arrives from its home, and in the buffer of the connection.
+const REPLY_COPIES: usize = 2;
+
+pub(super) struct Memory<'a> {
+    pub(super) share: &'a mut Share,
+    /// The part of the share that is not for replies.
+    request_bytes: usize,
+    reply_bytes: usize,
+    /// Each step carries its script, which its request may not have.
+    pub(super) script_bytes: usize,
+    /// Other steps and values that the request does not have.
+    pub(super) added_bytes: usize,
+}
+
+impl<'a> Memory<'a> {
+    pub(super) fn new(share: &'a mut Share) -> Self {
+        Self { request_bytes: share.bytes(), share, reply_bytes: 0, script_bytes: 0, added_bytes: 0 }
+    }
+
+    /// Makes room for so many more bytes of replies.
+    pub(super) async fn hold(&mut self, more_bytes: usize) -> Result<(), NoMemory> {
+        self.share.hold(self.bytes_with(more_bytes)).await
+    }
+
+    /// The same, if it needs no wait.
+    pub(super) fn try_hold(&mut self, more_bytes: usize) -> bool {
+        self.share.try_hold(self.bytes_with(more_bytes))
+    }
+
+    /// Counts the reply, or an error in its place if all replies are too large.
+    pub(super) async fn keep(&mut self, reply: Reply) -> Result<Reply, NoMemory> {
+        let reply = reply.within_limit(self.reply_bytes);
+        if !self.has_room_for(&reply) {
+            self.hold(reply.size_bytes()).await?;
+        }
+        self.reply_bytes += reply.size_bytes();
+        Ok(reply)
+    }
+
+    /// The same, if the share need not grow.
+    pub(super) fn try_keep(&mut self, reply: Reply) -> Result<Reply, NoMemory> {
+        let reply = reply.within_limit(self.reply_bytes);
+        if !self.has_room_for(&reply) {
+            return Err(NoMemory);
+        }
+        self.reply_bytes += reply.size_bytes();
+        Ok(reply)
+    }
+
+    fn has_room_for(&self, reply: &Reply) -> bool {
+        let bytes = reply.size_bytes();
+        bytes <= Reply::TINY_BYTES || self.bytes_with(bytes) <= self.share.bytes()
+    }
+
+    /// The share with so many more bytes of replies. A large request with small replies does not wait twice.
+    fn bytes_with(&self, more_bytes: usize) -> usize {
+        let bytes = self.script_bytes + self.added_bytes + self.reply_bytes + more_bytes;
+        self.request_bytes + REPLY_COPIES * bytes.saturating_sub(2 * SMALL_BYTES)
+    }
+}
