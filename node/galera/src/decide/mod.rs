@@ -7,11 +7,14 @@
 //! - A peer is evicted only if its server is proven dead, and only by a majority. A timeout proves nothing.
 //! - A member that lost the majority waits for permission. If another member has newer data, it stops, so that the
 //!   other one can bootstrap.
+//!
+//! `waits` has the rules for a member that does not become Synced.
 
 pub mod grant;
 mod run;
 mod start;
 pub mod view;
+pub(crate) mod waits;
 
 use std::net::IpAddr;
 

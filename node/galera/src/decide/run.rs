@@ -26,7 +26,8 @@ pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// while it runs. These are the limits if all members respond, and if some do not.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const JOIN_TIMEOUT_IF_SILENT: Duration = Duration::from_secs(15);
-/// The limit while the joiner receives data: if a survivor bootstraps in time, the transfer is not lost.
+/// The limit while the joiner receives data: if a survivor bootstraps in time, the transfer is not lost. Silence of peers
+/// never ends such a transfer.
 pub(super) const JOIN_TIMEOUT_IN_TRANSFER: Duration = Duration::from_mins(1);
 /// A server that was expelled from its group does not return to it.
 pub(super) const DISCONNECTED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,6 +79,9 @@ pub(super) fn run(view: &View, server: ServerState) -> Action {
 fn has_lost_primary(view: &View, server: ServerState) -> bool {
     let all_respond = view.peers.iter().all(|peer| peer.report.is_some());
     let limit = if view.transfer_progresses {
+        if !is_primary_proven_gone(view) {
+            return false;
+        }
         JOIN_TIMEOUT_IN_TRANSFER
     } else if all_respond {
         JOIN_TIMEOUT
@@ -86,6 +90,13 @@ fn has_lost_primary(view: &View, server: ServerState) -> bool {
     };
     matches!(server, ServerState::Starting | ServerState::NonPrimary { .. })
         && view.no_primary_for.is_some_and(|elapsed| elapsed >= limit)
+}
+
+/// Given that no peer reports a Primary component: all have answered, or a survivor waits for permission to bootstrap.
+fn is_primary_proven_gone(view: &View) -> bool {
+    let mut reports = view.peers.iter().filter_map(|peer| peer.report.as_ref());
+    !view.peers.iter().any(Peer::is_late)
+        || reports.any(|report| report.state == MemberState::NonPrimary && report.position.is_some())
 }
 
 /// A dead server that the group may still wait for. Only the majority of a Primary component evicts servers: if all

@@ -127,7 +127,7 @@ pub(super) fn reason_to_keep(view: &View, known: Option<Position>) -> Option<Wai
 fn donor_clients(view: &View, primaries: &[(&Peer, &PeerReport)], donors: &[u16]) -> Option<Waiting> {
     let serves =
         |but: Option<u16>| primaries.iter().any(|(peer, report)| Some(peer.ordinal) != but && report.serves);
-    let silent = view.peers.iter().any(|peer| peer.report.is_none() && !peer.refuses);
+    let silent = view.peers.iter().any(Peer::is_late);
     if silent && serves(None) && view.donor_asked_for < REPORTS_TIMEOUT {
         return Some(Waiting::DonorClients(None));
     }

@@ -106,6 +106,11 @@ impl Peer {
         self.report.as_ref().filter(|report| report.primary)
     }
 
+    /// It has not answered in time, which proves nothing.
+    pub(crate) fn is_late(&self) -> bool {
+        self.report.is_none() && !self.refuses
+    }
+
     /// Its server does not run.
     pub(super) fn is_down(&self) -> bool {
         self.refuses || self.report.as_ref().is_some_and(|report| !report.server_runs)

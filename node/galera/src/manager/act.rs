@@ -45,10 +45,9 @@ impl Manager {
             primary_group: running.and_then(RunningServer::primary_group),
             begun_from,
             stepped_over,
-            no_primary_for: running.and_then(|running| running.no_primary_for(now)),
+            no_primary_for: running.and_then(|running| running.no_primary_for(now, &peers)),
             unmerged_for: running.and_then(|running| running.unmerged_for(now)),
-            transfer_progresses: running
-                .is_some_and(|running| !running.poller.has_response() && running.transfer.progresses(now)),
+            transfer_progresses: self.transfer_progresses(),
             evictions_done_for: running.and_then(|running| running.evictions.done_for(now)),
             evictions_pending_for: running.and_then(|running| running.evictions.pending_for(now)),
         };

@@ -26,6 +26,7 @@ impl Manager {
         self.close_idle_clients(now);
         self.check_tables(now);
         self.guard_space(now);
+        self.watch_progress(now);
         let Some(running) = self.state.running_mut() else { return };
         running.update(now);
         if running.is_expelled()
@@ -76,9 +77,6 @@ impl Manager {
                     }
                 }
             });
-        } else if !running.poller.has_response() && running.transfer.measurement_due(now) {
-            let volume = Arc::clone(&self.volume);
-            self.spawn_blocking_step(move || Event::TransferMeasured(step::transferred(&volume)));
         }
     }
 

@@ -1,10 +1,13 @@
 //! The status message: why the member is in its state.
 
+use std::time::Instant;
+
 use quartet_client::galera::MemberState;
 
 use super::Manager;
 use super::state::State;
 use crate::decide::Waiting;
+use crate::server::provider;
 
 pub(super) const AHEAD: &str =
     "this member has transactions that the cluster does not have, so its data is kept";
@@ -15,7 +18,7 @@ const TORN: &str =
     "its server was killed during a DDL statement, so this member needs a copy of another member's data";
 
 impl Manager {
-    pub(super) fn message(&self, state: MemberState, silent: Option<String>) -> Option<String> {
+    pub(super) fn message(&self, now: Instant, state: MemberState, silent: Option<String>) -> Option<String> {
         let data = match &self.state {
             State::Unusable { why, .. } => Some(why.clone()),
             State::Stopped { torn: true, .. } => Some(TORN.to_owned()),
@@ -50,11 +53,15 @@ impl Manager {
             ),
             _ => None,
         };
+        // A member that a backup has paused counts as Synced.
+        let wait = self.wait_message(now).filter(|_| state != MemberState::Synced).map(str::to_owned);
         // Errors of an earlier start are over once the server serves clients, but `AHEAD` holds until it has joined.
         let serves = state.is_primary();
         let last_error =
             self.last_error.clone().filter(|last_error| !serves || last_error.starts_with(AHEAD));
-        let parts = [data, waiting, last_error, silent, self.upgrade_error.clone()];
+        // The operator looks for this at the beginning.
+        let plain = (serves && provider::is_missing(&self.options)).then(|| provider::MISSING.to_owned());
+        let parts = [plain, data, waiting, wait, last_error, silent, self.upgrade_error.clone()];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }
@@ -62,8 +69,6 @@ impl Manager {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use quartet_client::galera::BegunFrom;
     use uuid::Uuid;
 

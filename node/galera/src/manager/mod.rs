@@ -2,6 +2,7 @@
 //! state. Steps run in the background and report their result as an event.
 
 mod act;
+mod activity;
 mod drain;
 mod evictions;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod maintain;
 mod message;
 mod outcome;
 mod primary_group;
+mod progress;
 mod published;
 mod resync;
 mod rolling_restart;
@@ -25,7 +27,6 @@ mod state;
 mod status_poller;
 mod step;
 mod tables;
-mod transfer;
 mod votes;
 mod writer;
 
@@ -103,8 +104,8 @@ enum Event {
     TablesChecked(Result<Vec<String>, String>),
     ResyncFinished(Result<Identity, String>),
     ReadOnlySet(Result<bool, String>),
-    /// Received bytes of a state transfer.
-    TransferMeasured(u64),
+    /// What the processes of this run have done.
+    Sampled(Uuid, std::io::Result<progress::Sample>),
 }
 
 /// The meaning of Galera's inconsistency mark on the data, depending on how the last server ended.
@@ -158,6 +159,7 @@ pub struct Manager {
     /// Since when the donor has been asked to move its clients to other members.
     donor_asked: Option<Instant>,
     draining: Draining,
+    progress: progress::Progress,
     rounds: Rounds,
     resync: resync::Resync,
     rolling_restart: RollingRestart,
@@ -224,6 +226,7 @@ impl Manager {
             waiting: Waiting::Nothing,
             donor_asked: None,
             draining: Draining::default(),
+            progress: progress::Progress::default(),
             rounds: Rounds::default(),
             resync: resync::Resync::new(watch::Sender::default().subscribe()),
             rolling_restart: RollingRestart::default(),
@@ -295,11 +298,7 @@ impl Manager {
             Event::TablesChecked(found) => self.tables.checked(found),
             Event::ResyncFinished(result) => self.resync_finished(result),
             Event::ReadOnlySet(result) => self.read_only_set(result),
-            Event::TransferMeasured(bytes) => {
-                if let Some(running) = self.state.running_mut() {
-                    running.transfer.set_bytes(Instant::now(), bytes);
-                }
-            }
+            Event::Sampled(run, sample) => self.sampled(Instant::now(), run, sample),
         }
     }
 

@@ -16,7 +16,6 @@ use crate::compare::Findings;
 use crate::decide::Waiting;
 use crate::inputs::Inputs;
 use crate::options::Options;
-use crate::server::provider;
 use crate::server::status::Status;
 use crate::volume::Identity;
 
@@ -141,12 +140,11 @@ impl Manager {
         published.member = MemberReport {
             run: self.run,
             state,
-            message: self
-                .message(state, published.hung.clone().or(silent.then(|| not_responding(SILENT))))
-                .or_else(|| {
-                    (state.is_primary() && provider::is_missing(&self.options))
-                        .then(|| provider::MISSING.to_owned())
-                }),
+            message: self.message(
+                now,
+                state,
+                published.hung.clone().or(silent.then(|| not_responding(SILENT))),
+            ),
             position,
             torn: matches!(self.state, State::Stopped { torn: true, .. }),
             gone: matches!(self.state, State::Unusable { gone: true, .. }),
@@ -157,9 +155,7 @@ impl Manager {
                     .filter(|_| state == MemberState::NonPrimary),
             },
             server,
-            transferred_bytes: running
-                .and_then(|running| running.transfer.bytes())
-                .filter(|_| state == MemberState::Joining),
+            transferred_bytes: self.received_bytes().filter(|_| state == MemberState::Joining),
             draining,
             writes: writer.writes,
             granted: self.granted,

@@ -12,9 +12,9 @@ use super::flow_control::FlowControl;
 use super::primary_group::PrimaryGroup;
 use super::space::ReadOnly;
 use super::status_poller::StatusPoller;
-use super::transfer::Transfer;
 use crate::decide::Start;
-use crate::decide::view::ServerState;
+use crate::decide::view::{Peer, ServerState};
+use crate::decide::waits::Stage;
 use crate::server::Server;
 use crate::server::sql::Sql;
 use crate::server::status::Status;
@@ -71,7 +71,6 @@ pub(super) struct RunningServer {
     primary_group: Option<PrimaryGroup>,
     pub(super) cleanup: StartCleanup,
     pub(super) stop_requested: Option<Instant>,
-    pub(super) transfer: Transfer,
     pub(super) read_only: ReadOnly,
     /// When a backup last reported that it runs.
     pub(super) backup_seen: Option<Instant>,
@@ -108,7 +107,6 @@ impl RunningServer {
             primary_group: None,
             cleanup: StartCleanup::Pending,
             stop_requested: None,
-            transfer: Transfer::default(),
             read_only: ReadOnly::Is(false),
             backup_seen: None,
         }
@@ -184,6 +182,13 @@ impl RunningServer {
         server_state(status, self.is_start_complete(), self.was_primary, for_at_least)
     }
 
+    pub(super) fn stage(&self, now: Instant) -> Stage {
+        if self.poller.is_silent(now) {
+            return Stage::Silent;
+        }
+        self.status(stage).unwrap_or(Stage::Starting)
+    }
+
     /// The operator may need its position. A joining server may take longer, as it applies transactions.
     pub(super) fn hangs(&self, now: Instant) -> bool {
         self.synced_since.is_some() && self.stop_requested.is_none() && self.poller.hangs(now, HUNG_AFTER)
@@ -234,9 +239,14 @@ impl RunningServer {
         }
     }
 
-    /// For a joining server that has not been in a Primary component yet: how long no peer has reported one.
-    pub(super) fn no_primary_for(&self, now: Instant) -> Option<Duration> {
-        (self.started_to_join && !self.was_primary).then(|| now.saturating_duration_since(self.primary_seen))
+    /// For a joining server that has not been in a Primary component yet: how long no peer has reported one. While
+    /// a peer's answer is late, the server's own log decides: Galera notices by itself when its group falls apart.
+    pub(super) fn no_primary_for(&self, now: Instant, peers: &[Peer]) -> Option<Duration> {
+        let is_late = peers.iter().any(Peer::is_late);
+        if !self.started_to_join || self.was_primary || (is_late && self.server.is_accepted()) {
+            return None;
+        }
+        Some(now.saturating_duration_since(self.primary_seen))
     }
 
     pub(super) fn unmerged_for(&self, now: Instant) -> Option<Duration> {
@@ -301,6 +311,20 @@ impl RunningServer {
     }
 }
 
+fn stage(status: &Status) -> Stage {
+    if status.is_synced() {
+        Stage::Synced
+    } else if status.is_outside() || status.is_disconnected() {
+        Stage::Outside
+    } else if !status.is_donor() {
+        Stage::Joining
+    } else if status.is_ready() {
+        Stage::Desynced
+    } else {
+        Stage::DesyncedAndRefusing
+    }
+}
+
 fn server_state(
     status: Option<&Status>,
     start_complete: bool,
@@ -322,10 +346,32 @@ fn server_state(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decide::Join;
+    use crate::manager::fixture::Fixture;
     use crate::server::status::tests::status;
 
     const DURATION: Duration = Duration::from_secs(3);
     const NON_PRIMARY: (&str, &str) = ("wsrep_cluster_status", "non-Primary");
+
+    #[tokio::test]
+    async fn a_joiner_that_its_group_has_accepted_outlasts_late_answers() {
+        let mut it = Fixture::new();
+        let join = Join { addresses: vec![], donors: vec![], from: None, group: None };
+        let running = it.start_server(&Start::Join(join));
+        let (late, refusing) = (Peer::default(), Peer { refuses: true, ..Peer::default() });
+
+        for (line, is_accepted) in [
+            ("Shifting CLOSED -> OPEN (TO: 0)", false),
+            ("Shifting PRIMARY -> JOINER (TO: 2)", true),
+            ("Shifting JOINER -> OPEN (TO: 2)", false),
+            ("Restored state OPEN -> JOINER (3)", true),
+        ] {
+            running.server.writes(&format!("0 [Note] WSREP: {line}"));
+            let has_primary =
+                |peer: &Peer| running.no_primary_for(Instant::now(), std::slice::from_ref(peer)).is_none();
+            assert_eq!((has_primary(&late), has_primary(&refusing)), (is_accepted, false), "{line}");
+        }
+    }
 
     #[test]
     fn a_server_is_synced_only_after_its_start_is_complete() {

@@ -32,7 +32,7 @@ pub(super) struct StatusResponse {
     pub(super) at: Instant,
     pub(super) status: Status,
     pub(super) version: String,
-    /// Failed polls since then.
+    /// Failed polls since then. A late answer counts as one for each [`FRESH`] that it takes.
     pub(super) failed_polls: u32,
 }
 
@@ -128,7 +128,15 @@ async fn probe(mut probe: Probe, sender: watch::Sender<Option<StatusResponse>>) 
     loop {
         ticks.tick().await;
         let asked = Instant::now();
-        match probe.ask().await {
+        let mut asking = pin!(probe.ask());
+        let answer = loop {
+            match tokio::time::timeout(FRESH, &mut asking).await {
+                Ok(answer) => break answer,
+                Err(_) => count_failed_poll(&sender),
+            }
+        };
+
+        match answer {
             Ok((mut status, version)) => {
                 let at = Instant::now();
                 minority_since = status.lags_behind_its_group().then(|| minority_since.unwrap_or(at));
@@ -137,14 +145,18 @@ async fn probe(mut probe: Probe, sender: watch::Sender<Option<StatusResponse>>) 
             }
             Err(error) => {
                 tracing::debug!(%error, "the server did not report its status");
-                sender.send_modify(|response| {
-                    if let Some(response) = response {
-                        response.failed_polls = response.failed_polls.saturating_add(1);
-                    }
-                });
+                count_failed_poll(&sender);
             }
         }
     }
+}
+
+fn count_failed_poll(sender: &watch::Sender<Option<StatusResponse>>) {
+    sender.send_modify(|response| {
+        if let Some(response) = response {
+            response.failed_polls = response.failed_polls.saturating_add(1);
+        }
+    });
 }
 
 async fn ping(mut pulse: Pulse, server: Option<Pid>, pings_missed: watch::Sender<u32>) {

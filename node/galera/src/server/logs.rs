@@ -28,6 +28,11 @@ const SYNCED: &str = "Shifting JOINED -> SYNCED";
 /// A session takes a global read lock. The first message comes before [`DESYNCED`], the second one after it.
 const PAUSING: &str = "Desyncing and pausing the provider";
 const PAUSED: &str = "Provider paused at";
+const RESUMED: &str = "Provider resumed";
+/// The member's state in the group changes: `OLD -> NEW (…)` follows.
+const STATE_CHANGES: [&str; 2] = ["Shifting ", "Restored state "];
+/// The states outside of a Primary component.
+const OUTSIDE: [&str; 3] = ["OPEN", "CLOSED", "DESTROYED"];
 /// The server runs the script of a state transfer, in the words of MariaDB 10.11 and 11.8. With [`BYPASS`] it is the donor
 /// of an IST.
 const SST_SCRIPT: [&str; 2] = ["Running: 'wsrep_sst_", "Initiating SST/IST transfer on DONOR side"];
@@ -67,6 +72,10 @@ pub(super) struct Log {
     pub(super) donates_ist: bool,
     /// A global read lock has paused the server, and it has not been Synced since.
     pub(super) was_paused: bool,
+    /// The lock is still held.
+    pub(super) is_paused: bool,
+    /// It is a member of a Primary component, even if it has no data yet.
+    pub(super) is_accepted: bool,
     pub(super) votes: Votes,
     catch_up: CatchUp,
     /// Its node UUID in the group.
@@ -129,7 +138,12 @@ impl Tail {
             }
             log.synced_again |= text.starts_with(SYNCED);
             log.was_paused &= !text.starts_with(SYNCED);
-            log.was_paused |= text.starts_with(PAUSING) || text.starts_with(PAUSED);
+            let pauses = text.starts_with(PAUSING) || text.starts_with(PAUSED);
+            log.was_paused |= pauses;
+            log.is_paused = pauses || (log.is_paused && log.was_paused && !text.starts_with(RESUMED));
+            if let Some(state) = new_state(text) {
+                log.is_accepted = !OUTSIDE.contains(&state);
+            }
             log.votes.read(text);
             if SST_SCRIPT.iter().any(|start| text.starts_with(start)) {
                 log.donates = true;
@@ -260,6 +274,12 @@ fn galera_message(line: &str) -> Option<&str> {
 /// Parses `Server shop-0 connected to cluster at position UUID:SEQNO with ID UUID`.
 fn node(text: &str) -> Option<Uuid> {
     text.split_once(CONNECTED)?.1.rsplit_once(ID)?.1.trim().parse().ok()
+}
+
+/// The state in the group after a change.
+fn new_state(text: &str) -> Option<&str> {
+    let change = STATE_CHANGES.iter().find_map(|start| text.strip_prefix(start))?;
+    change.split_once(" -> ")?.1.split(' ').next()
 }
 
 /// Level and text of a line.

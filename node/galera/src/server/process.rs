@@ -108,6 +108,16 @@ impl Server {
         self.tail.read(|log| log.was_paused)
     }
 
+    /// A session holds a global read lock.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.tail.read(|log| log.is_paused)
+    }
+
+    /// A Primary component has accepted it. Its log shows this before it answers queries.
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.tail.read(|log| log.is_accepted)
+    }
+
     pub(crate) fn votes(&self) -> Votes {
         self.tail.read(|log| log.votes)
     }

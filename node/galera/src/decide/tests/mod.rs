@@ -4,6 +4,7 @@ mod evict;
 mod grant;
 mod run;
 mod start;
+mod waits;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -127,12 +127,18 @@ fn a_joining_server_stops_if_the_primary_component_is_gone() {
             let moves = View { no_primary_for: Some(alone), transfer_progresses: true, ..view.clone() };
             assert_ne!(decide(&moves), Action::Restart(Restart::PrimaryGone), "{view:?}");
         }
-        let moves = View {
-            no_primary_for: Some(JOIN_TIMEOUT_IN_TRANSFER),
-            transfer_progresses: true,
-            ..view.clone()
-        };
-        assert_eq!(decide(&moves) == Action::Restart(Restart::PrimaryGone), waits && !view.stopping);
+
+        // A late answer never ends it.
+        let moves = View { transfer_progresses: true, ..view.clone() };
+        let is_late = view.peers.iter().any(|peer| peer.report.is_none() && !peer.refuses);
+        let mut reports = view.peers.iter().filter_map(|peer| peer.report.as_ref());
+        let survivor_waits =
+            reports.any(|report| report.state == MemberState::NonPrimary && report.position.is_some());
+        let expected = waits && !view.stopping && (!is_late || survivor_waits);
+        for alone in [JOIN_TIMEOUT_IN_TRANSFER, LONG] {
+            let action = decide(&View { no_primary_for: Some(alone), ..moves.clone() });
+            assert_eq!(action == Action::Restart(Restart::PrimaryGone), expected, "{view:?}");
+        }
     });
     assert!(ended > 1000);
 }
