@@ -28,6 +28,10 @@ use crate::users::Login;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 const ACCESS: &str = "quartet.access";
+/// The parameters that are no settings. PostgreSQL knows them only in lower case, and takes the last value of each.
+const LOGIN_PARAMETERS: [&str; 4] = ["user", "database", "replication", "options"];
+/// PostgreSQL cuts off the rest of a name.
+const NAME_BYTES_MAX: usize = 63;
 const PROTOCOL: u32 = 3;
 const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
@@ -51,8 +55,7 @@ pub(super) async fn start_session(
             Err(error) => return client.refuse(error).await,
         };
     client.frames.trust();
-    // The last value of an option counts, also in PostgreSQL.
-    let database = credentials.options.iter().rfind(|(name, _)| name == "database").map(|(_, name)| name);
+    let database = credentials.options.iter().find(|(name, _)| name == "database").map(|(_, name)| name);
     let database = database.filter(|name| !name.is_empty()).unwrap_or(&credentials.user).clone();
     let names = credentials.options.extract_if(.., |(name, _)| name.eq_ignore_ascii_case(APPLICATION_NAME));
     let application_name = names.last().map(|(_, name)| name).filter(|name| !name.is_empty());
@@ -186,7 +189,7 @@ impl Client {
                         options.push((name, body.text()?));
                     }
                     self.negotiate(version & 0xffff, &mut options);
-                    return Ok(Some(options));
+                    return Ok(Some(as_postgres_reads(options)));
                 }
                 _ => {
                     let why = "unsupported frontend protocol: use version 3";
@@ -270,6 +273,23 @@ impl Client {
         self.close().await?;
         Ok(None)
     }
+}
+
+/// Leaves out what PostgreSQL would ignore, so that an instance logs in exactly what the router has checked.
+fn as_postgres_reads(parameters: Vec<(String, String)>) -> Vec<(String, String)> {
+    let mut kept: Vec<(String, String)> = Vec::new();
+    for (name, mut value) in parameters {
+        if LOGIN_PARAMETERS.contains(&name.as_str()) {
+            kept.retain(|(earlier, _)| *earlier != name);
+        }
+        if name == "user" || name == "database" {
+            let ends = value.char_indices().map(|(at, letter)| at + letter.len_utf8());
+            let end = ends.take_while(|end| *end <= NAME_BYTES_MAX).last().unwrap_or(0);
+            value.truncate(end);
+        }
+        kept.push((name, value));
+    }
+    kept
 }
 
 fn text(bytes: &[u8]) -> Result<String, SqlError> {

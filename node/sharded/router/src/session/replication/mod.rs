@@ -15,10 +15,8 @@ use crate::rights;
 
 /// The startup parameter `replication`, unless it is turned off.
 pub(super) fn mode(login: &Credentials) -> Option<&str> {
-    let values =
-        login.options.iter().filter(|(name, _)| name == "replication").map(|(_, value)| value.as_str());
-    // A request for physical replication counts wherever it stands.
-    values.filter(|it| !matches!(*it, "false" | "off" | "no" | "0")).min_by_key(|it| *it == "database")
+    let (_, value) = login.options.iter().find(|(name, _)| name == "replication")?;
+    Some(value.as_str()).filter(|value| !matches!(*value, "false" | "off" | "no" | "0"))
 }
 
 /// Serves an authenticated client until one side closes the connection.
