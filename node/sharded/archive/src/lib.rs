@@ -16,6 +16,7 @@
 pub mod moves;
 pub mod point;
 pub mod store;
+pub mod superuser;
 
 use jiff::Timestamp;
 use quartet_backup::Target;

@@ -229,8 +229,7 @@ impl Check {
 
     async fn connect(&self, database: &str) -> Result<Session, SqlError> {
         let session = self.local.connect(database).await?;
-        let settings = "SET search_path = pg_catalog, pg_temp; SET session_replication_role = replica";
-        session.batch_execute(settings).await?;
+        session.batch_execute("SET session_replication_role = replica").await?;
         Ok(session)
     }
 }

@@ -24,7 +24,7 @@ pub fn access(tls: Mode) -> String {
     let (host, check) =
         if tls >= Mode::Enabled { ("hostssl", " clientcert=verify-ca") } else { ("host", "") };
     format!(
-        "local all quartet trust\n\
+        "local all all trust\n\
          {host} all all all scram-sha-256{check}\n\
          {host} replication quartet all scram-sha-256{check}\n"
     )

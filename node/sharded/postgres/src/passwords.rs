@@ -1,29 +1,31 @@
 //! Keeps the passwords in PostgreSQL equal to those of the Secrets.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::password::scram_sha_256;
 use sha2::Sha256;
 use tokio::sync::watch;
+use tokio_postgres::binary_copy::BinaryCopyInWriter;
+use tokio_postgres::types::Type;
 
 use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates the user if necessary. Sends only the hash of the password, so that the password never appears in a log.
+/// Creates the user if necessary.
 pub(crate) async fn ensure_user(session: &Session, name: &str, password: &str) -> Result<(), SqlError> {
     if session.query_opt("SELECT FROM pg_roles WHERE rolname = $1", &[&name]).await?.is_none() {
-        let secret = escape_literal(&scram_sha_256(password.as_bytes()));
-        session
-            .batch_execute(&format!("CREATE ROLE {} LOGIN PASSWORD {secret}", escape_identifier(name)))
-            .await?;
+        session.batch_execute(&format!("BEGIN; CREATE ROLE {} LOGIN", escape_identifier(name))).await?;
+        set_password(session, name, Some(password)).await?;
+        session.batch_execute("COMMIT").await?;
     }
     Ok(())
 }
@@ -36,9 +38,7 @@ pub(crate) async fn replace_all(
     for row in session.query("SELECT rolname::text FROM pg_authid WHERE rolpassword IS NOT NULL", &[]).await?
     {
         let name: &str = row.try_get(0)?;
-        let secret = passwords.get(name).map(|password| escape_literal(&scram_sha_256(password.as_bytes())));
-        let secret = secret.as_deref().unwrap_or("NULL");
-        session.batch_execute(&format!("ALTER ROLE {} PASSWORD {secret}", escape_identifier(name))).await?;
+        set_password(session, name, passwords.get(name).map(String::as_str)).await?;
     }
     Ok(())
 }
@@ -61,16 +61,28 @@ pub(crate) async fn keep(local: Local, mut inputs: watch::Receiver<Inputs>) -> R
                 checked.insert(name, pair);
                 continue;
             }
-            let secret = escape_literal(&scram_sha_256(password.as_bytes()));
-            session
-                .batch_execute(&format!("ALTER ROLE {} PASSWORD {secret}", escape_identifier(&name)))
-                .await?;
+            set_password(&session, &name, Some(password)).await?;
             tracing::info!(user = name, "set the password from the Secret");
         }
         if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, inputs.changed()).await {
             return Ok(());
         }
     }
+}
+
+/// Sends only the hash, and as data of COPY: logs and statistics may keep the text and the parameters of any statement.
+async fn set_password(session: &Session, user: &str, password: Option<&str>) -> Result<(), SqlError> {
+    let verifier = password.map(|password| scram_sha_256(password.as_bytes()));
+    session.batch_execute("CREATE TEMPORARY TABLE secret (name text, verifier text)").await?;
+
+    let sink = session.copy_in("COPY pg_temp.secret FROM STDIN (FORMAT binary)").await?;
+    let mut writer = pin!(BinaryCopyInWriter::new(sink, &[Type::TEXT, Type::TEXT]));
+    writer.as_mut().write(&[&user, &verifier]).await?;
+    writer.finish().await?;
+
+    let store = "UPDATE pg_authid SET rolpassword = verifier FROM pg_temp.secret WHERE rolname = name; \
+        DROP TABLE pg_temp.secret";
+    Ok(session.batch_execute(store).await?)
 }
 
 /// Plays the server of a SCRAM exchange (RFC 5802, section 3). The client accepts only the key of its password.

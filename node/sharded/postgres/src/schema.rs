@@ -37,6 +37,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
     }
     rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
     rights::remove_levels_of_owners(&session, inputs).await.map_err(failed("owners"))?;
+    rights::apply_predefined_roles(&session, inputs).await.map_err(failed("internal users"))?;
     for database in &inputs.settings.databases {
         let (readers, members): (Vec<_>, Vec<_>) = users
             .iter()
@@ -75,10 +76,8 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             let (owner, reader) = (escape_identifier(owner), escape_identifier(&reader.name));
             let name = escape_identifier(&database.name);
             // The user may have had write access before.
-            let read = format!(
-                "REVOKE {owner} FROM {reader}; ALTER ROLE {reader} IN DATABASE {name} RESET role; \
-                 GRANT pg_read_all_data, pg_read_all_stats TO {reader}"
-            );
+            let read =
+                format!("REVOKE {owner} FROM {reader}; ALTER ROLE {reader} IN DATABASE {name} RESET role");
             session.batch_execute(&read).await.map_err(failed(&what))?;
         }
         rights::grant(local, inputs, &database.name).await.map_err(failed(&what))?;
@@ -87,7 +86,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
             ensure_extension(local, &database.name, extension, owner).await.map_err(failed(&what))?;
         }
         let what = format!("initSql of database {}", database.name);
-        initialise(local, database, owner).await.map_err(failed(&what))?;
+        initialise(local, &session, database, owner).await.map_err(failed(&what))?;
         hand_over(&session, &database.name).await.map_err(failed(&what))?;
     }
     Ok(())
@@ -187,20 +186,51 @@ async fn settings(session: &Session, name: &str) -> Result<Vec<(String, String)>
     rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
 }
 
-async fn initialise(local: &Local, database: &Database, owner: &str) -> Result<(), SqlError> {
+/// Runs initSql, unless it has run before.
+async fn initialise(
+    local: &Local,
+    server: &Session,
+    database: &Database,
+    owner: &str,
+) -> Result<(), SqlError> {
     let Some(statements) = &database.init_sql else { return Ok(()) };
-    let session = local.connect(&database.name).await?;
-    // The owner chooses the search path.
-    let done = format!("SELECT pg_catalog.current_setting('{INITIALISED}', true)");
-    let done: Option<String> = session.query_one(&done, &[]).await?.try_get(0)?;
-    if done.is_some_and(|done| !done.is_empty()) {
+    let has = async |setting| {
+        Ok::<_, SqlError>(settings(server, setting).await?.iter().any(|(name, _)| *name == database.name))
+    };
+    if has(INITIALISED).await? {
         return Ok(());
     }
+    if has(NEW_DATABASE).await? || owner == INTERNAL_USER {
+        return run_script(local, INTERNAL_USER, owner, &database.name, statements).await;
+    }
+
+    // The database may have users' code by now, which could undo SET ROLE. So the owner itself logs in.
+    let role = escape_identifier(owner);
+    server
+        .batch_execute(&format!("ALTER ROLE {role} LOGIN; GRANT SET ON PARAMETER {INITIALISED} TO {role}"))
+        .await?;
+    let result = run_script(local, owner, owner, &database.name, statements).await;
+    let login = if owner == Level::Owner.role(&database.name) { "NOLOGIN" } else { "LOGIN" };
+    server
+        .batch_execute(&format!(
+            "ALTER ROLE {role} {login}; REVOKE SET ON PARAMETER {INITIALISED} FROM {role}"
+        ))
+        .await?;
+    result
+}
+
+async fn run_script(
+    local: &Local,
+    user: &str,
+    owner: &str,
+    database: &str,
+    statements: &str,
+) -> Result<(), SqlError> {
+    let session = local.connect_for_script(user, database).await?;
     session.batch_execute(&format!("BEGIN; SET ROLE {}", escape_identifier(owner))).await?;
     session.batch_execute(statements).await?;
-    let name = escape_identifier(&database.name);
-    session
-        .batch_execute(&format!("RESET ROLE; ALTER DATABASE {name} SET {INITIALISED} = 'true'; COMMIT"))
-        .await?;
-    Ok(())
+
+    let name = escape_identifier(database);
+    let finish = format!("RESET ROLE; ALTER DATABASE {name} SET {INITIALISED} = 'true'; COMMIT");
+    Ok(session.batch_execute(&finish).await?)
 }

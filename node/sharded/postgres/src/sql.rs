@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quartet_archive::superuser::UNDO_USERS_SETTINGS;
 use quartet_client::database::INTERNAL_USER;
 use quartet_security::Security;
 use quartet_topology::message::{Id, Role};
@@ -75,6 +76,10 @@ pub(crate) const OPTIONS: &str = "-c synchronous_commit=local -c statement_timeo
     -c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed \
     -c idle_session_timeout=0 -c default_transaction_read_only=off -c role=none";
 
+/// More options for the manager's own sessions. They override what a database's owner has set, from the login on.
+const OWN_OPTIONS: &str =
+    "-c search_path=pg_catalog,pg_temp -c local_preload_libraries= -c plpgsql.extra_errors=none";
+
 /// [`OPTIONS`] for a server whose version is known.
 pub(crate) fn options(version: &str) -> String {
     let newer = if has_transaction_timeout(version) { " -c transaction_timeout=0" } else { "" };
@@ -89,8 +94,18 @@ fn has_transaction_timeout(version: &str) -> bool {
 
 impl Local {
     pub(crate) async fn connect(&self, database: &str) -> Result<Session, SqlError> {
-        connect(Config::new(), database, LOCAL_TIMEOUT, UnixStream::connect(socket(&self.run_dir, self.port)))
-            .await
+        connect(Config::new(), database, LOCAL_TIMEOUT, self.stream()).await
+    }
+
+    /// A session for initSql, which has the search path of an application.
+    pub(crate) async fn connect_for_script(&self, user: &str, database: &str) -> Result<Session, SqlError> {
+        let mut config = Config::new();
+        config.user(user).dbname(database).options(OPTIONS);
+        log_in(config, LOCAL_TIMEOUT, self.stream()).await
+    }
+
+    async fn stream(&self) -> io::Result<UnixStream> {
+        UnixStream::connect(socket(&self.run_dir, self.port)).await
     }
 
     /// Connects unless the session is still open.
@@ -116,13 +131,27 @@ pub(crate) async fn connect_to(
     connect(config, "postgres", CONNECT_TIMEOUT, stream).await
 }
 
+/// All of the manager's own sessions begin here.
 async fn connect<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut config: Config,
     database: &str,
     within: Duration,
     stream: impl Future<Output = io::Result<S>>,
 ) -> Result<Session, SqlError> {
-    config.user(INTERNAL_USER).dbname(database).application_name("quartet").options(OPTIONS);
+    config.user(INTERNAL_USER).dbname(database).options(format!("{OPTIONS} {OWN_OPTIONS}"));
+    let session = log_in(config, within, stream).await?;
+
+    let undo = tokio::time::timeout(within, session.batch_execute(UNDO_USERS_SETTINGS));
+    undo.await.map_err(|_| SqlError::Timeout)??;
+    Ok(session)
+}
+
+async fn log_in<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    mut config: Config,
+    within: Duration,
+    stream: impl Future<Output = io::Result<S>>,
+) -> Result<Session, SqlError> {
+    config.application_name("quartet");
     let connecting = async { Ok::<_, SqlError>(config.connect_raw(stream.await?, NoTls).await?) };
     let connecting = tokio::time::timeout(within, connecting);
     let (client, connection) = connecting.await.map_err(|_| SqlError::Timeout)??;

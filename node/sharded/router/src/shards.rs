@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use quartet_archive::superuser::UNDO_USERS_SETTINGS;
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::sharding::Settings;
 use quartet_pgwire::{SqlError, SqlState};
@@ -28,12 +29,13 @@ pub(crate) const ADMINS_MAX: usize = 10;
 /// Readers of one router that hold the gate at the same time. Each needs a connection to each of its shards.
 const GATE_READERS: usize = 4;
 
-/// They override what a database's owner has set.
+/// They override what a database's owner has set, from the start of the session on.
 pub(crate) const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c role=none -c application_name=quartet-router -c jit=off \
     -c client_encoding=UTF8 -c standard_conforming_strings=on -c client_min_messages=warning -c DateStyle=ISO \
     -c IntervalStyle=postgres -c extra_float_digits=3 -c check_function_bodies=off -c synchronous_commit=on \
     -c default_transaction_isolation=read\\ committed -c default_transaction_read_only=off -c statement_timeout=0 \
-    -c lock_timeout=10s -c idle_in_transaction_session_timeout=1min -c idle_session_timeout=0";
+    -c lock_timeout=10s -c idle_in_transaction_session_timeout=1min -c idle_session_timeout=0 \
+    -c local_preload_libraries= -c plpgsql.extra_errors=none";
 
 /// Idle connections by database and shard, the most recently used last.
 type Idle = HashMap<(String, u16), Vec<(Instant, Instance)>>;
@@ -141,7 +143,7 @@ impl Shards {
         self.log_in(INTERNAL_USER, database, target).await.map(admin)
     }
 
-    /// As the superuser, or as a role that has its password.
+    /// As the superuser, or as a role that has its password. All of the router's own sessions begin here.
     pub(crate) async fn log_in(
         &self,
         user: &str,
@@ -157,7 +159,10 @@ impl Shards {
         let password = self.users.password(INTERNAL_USER).ok_or_else(missing)?;
         let options = vec![("database".into(), database.to_owned()), ("options".into(), OPTIONS.into())];
         let credentials = Credentials { user: user.into(), password, options };
-        Instance::connect(target, &self.topology, &credentials).await
+
+        let mut instance = Instance::connect(target, &self.topology, &credentials).await?;
+        instance.query(UNDO_USERS_SETTINGS).await?;
+        Ok(instance)
     }
 
     /// Closes the shard's oldest unused connection if it has more than `room` of them.

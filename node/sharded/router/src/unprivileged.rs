@@ -1,9 +1,10 @@
 //! Roles that work on users' tables in place of the superuser.
 //!
 //! PostgreSQL runs an owner's code even to plan a query or to parse a definition. That code could undo `SET ROLE`, so an unprivileged role
-//! logs in by itself. It has the superuser's password, and the rights of those who own something in its database.
+//! logs in by itself. It has the superuser's password, and the rights of the one owner whose objects it works on.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
+use sha2::{Digest, Sha256};
 
 use crate::instance::{Instance, QueryError};
 use crate::shards::Shards;
@@ -27,6 +28,17 @@ pub(crate) async fn owners(admin: &mut Instance) -> Result<Vec<String>, QueryErr
     Ok(admin.query(OWNERS).await?.concat())
 }
 
+/// The quoted name of a table's owner. `None` for a superuser, and if the table no longer exists.
+pub(crate) async fn owner(admin: &mut Instance, table: u32) -> Result<Option<String>, QueryError> {
+    // The predefined roles have rights that no owner may get.
+    let sql = format!(
+        "SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper AND oid = ( \
+         SELECT CASE WHEN pg_get_userbyid(relowner) ~ '^(pg_|quartet )' THEN datdba ELSE relowner END \
+         FROM pg_class, pg_database WHERE pg_class.oid = {table} AND datname = current_database())"
+    );
+    Ok(admin.query(&sql).await?.concat().pop())
+}
+
 /// Creates or renews the unprivileged role for a job in the connection's database. Returns its name, which needs quotes.
 pub(crate) async fn create_role(
     admin: &mut Instance,
@@ -40,13 +52,19 @@ pub(crate) async fn create_role(
         "DECLARE earlier regrole; BEGIN \
          IF to_regrole('{role}') IS NULL THEN CREATE ROLE {role}; END IF; \
          FOR earlier IN SELECT roleid FROM pg_auth_members WHERE member = to_regrole('{role}') LOOP \
-         EXECUTE format('REVOKE %s FROM {role}', earlier); END LOOP; \
-         EXECUTE (SELECT format('ALTER ROLE {role} PASSWORD %L', rolpassword) FROM pg_authid WHERE rolname = current_user); END"
+         EXECUTE format('REVOKE %s FROM {role}', earlier); END LOOP; END"
     ));
+    // ALTER ROLE would need the hash in its text, which may be logged.
+    let copy_password = format!(
+        "UPDATE pg_authid SET rolpassword = (SELECT rolpassword FROM pg_authid WHERE rolname = current_user) \
+         WHERE rolname = {}",
+        escape_literal(&name)
+    );
     let grants: Vec<_> = member_of.iter().map(|other| format!("GRANT {other} TO {role}")).collect();
     admin
         .query(&format!(
-            "SET LOCAL synchronous_commit = local; DO {renew}; ALTER ROLE {role} LOGIN {attributes}; {}",
+            "SET LOCAL synchronous_commit = local; DO {renew}; {copy_password}; ALTER ROLE {role} RESET ALL; \
+             ALTER ROLE {role} LOGIN {attributes}; {}",
             grants.join(";")
         ))
         .await?;
@@ -71,13 +89,24 @@ pub(crate) async fn connect(
     unprivileged
 }
 
-/// Statements for one transaction of an unprivileged role, with the privileges that owners have revoked from themselves.
-pub(crate) fn with_privileges(statements: &str) -> String {
-    format!(
-        "DO $$ DECLARE what text; BEGIN FOR what IN SELECT 'TRIGGER ON ' || oid::regclass FROM pg_class \
-         WHERE relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege(oid, 'TRIGGER') \
-         UNION ALL SELECT 'CREATE ON SCHEMA ' || oid::regnamespace FROM pg_namespace \
-         WHERE pg_has_role(nspowner, 'USAGE') AND NOT has_schema_privilege(oid, 'CREATE') \
-         LOOP EXECUTE format('GRANT %s TO SESSION_USER', what); END LOOP; END $$;\n{statements};\nDROP OWNED BY SESSION_USER"
-    )
+/// A connection to the shard's primary with the rights of one owner, whose name is quoted.
+pub(crate) async fn connect_for(
+    shards: &Shards,
+    owner: &str,
+    database: &str,
+    shard: u16,
+) -> Result<Instance, QueryError> {
+    // The lock ends with this connection.
+    let admin = &mut shards.admin(database, shard).await?.detach();
+    admin.query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK})")).await?;
+
+    // The owner's name may be too long to be a part of another.
+    let digest = format!("{:x}", Sha256::digest(owner));
+    let job = format!("guard {digest:.16}");
+    let name = create_role(admin, &job, "", &[owner.to_owned()]).await?;
+    let unprivileged = shards.log_in(&name, database, &admin.target).await;
+
+    // Code that runs as the unprivileged role can change its password.
+    admin.query(&format!("ALTER ROLE {} NOLOGIN", escape_identifier(&name))).await?;
+    unprivileged
 }

@@ -35,6 +35,7 @@ pub(super) struct Jobs {
     pub(super) synced: u64,
     passwords: JoinSet<()>,
     privileges: JoinSet<()>,
+    blockers: JoinSet<()>,
     problems: JoinSet<()>,
     /// The result of `problems`.
     pub(super) problem: watch::Sender<Option<String>>,
@@ -70,6 +71,9 @@ impl Manager {
                 rights::keep(local.clone(), applied.clone())
             });
         }
+        keep_running(&mut self.jobs.blockers, "cannot check the locks of readOnly users", || {
+            rights::end_blockers(local.clone(), inputs.clone())
+        });
         if self.space.pressure() == Pressure::None {
             (self.jobs.measure, self.jobs.reusable) = Default::default();
         } else {

@@ -20,6 +20,8 @@ UNION ALL SELECT format('GRANT %s ON %s TO %s', string_agg(privilege, ', '), oid
 FROM wanted, pg_class WHERE relnamespace IN (TABLE schemas)
     AND NOT CASE WHEN kind = 'S' AND relkind = 'S' THEN has_sequence_privilege(role, oid, privilege)
         WHEN kind = 'r' AND relkind IN ('r', 'p', 'v', 'm', 'f') THEN has_table_privilege(role, oid, privilege) END
-    -- The superuser's tables and views, such as those of extensions, may be closed even to the owner.
-    AND relowner <> current_user::regrole
+    -- The superuser's tables and views, such as those of extensions, may be closed even to the owner. In a database
+    -- without users, initSql has made its tables as the superuser, and only the console reads them.
+    AND (relowner <> current_user::regrole
+        OR relkind IN ('r', 'p') AND relowner = (SELECT datdba FROM pg_database WHERE datname = current_database()))
 GROUP BY oid, role

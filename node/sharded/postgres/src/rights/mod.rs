@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::rights::Level;
+use tokio::sync::watch;
 
 use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// About this long, a readOnly user can hold up the commits of others.
+const BLOCKERS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The users `$1` who are not members of exactly their roles `$2`, or who own the database.
 const LOWERED: &str = "SELECT ARRAY(SELECT name FROM unnest($1::text[], $2::text[]) AS users (name, role) \
@@ -24,6 +27,9 @@ const AFFECTED: &str = "SELECT $1::text[] || ARRAY(SELECT pg_get_userbyid(member
 /// A session keeps a role that it has set, also after its user has lost the membership.
 const END_SESSIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY ($1::text[])";
+/// Those of the databases `$1` in which a session has waited for a lock for a while.
+const WITH_WAITS: &str = "SELECT DISTINCT datname::text FROM pg_locks JOIN pg_stat_activity USING (pid) \
+    WHERE waitstart < now() - interval '100 ms' AND datname = ANY ($1::text[])";
 
 /// The restricted users of a database that have been created.
 pub(crate) fn restricted<'a>(inputs: &'a Inputs, database: &str) -> Vec<(&'a str, Level)> {
@@ -31,6 +37,16 @@ pub(crate) fn restricted<'a>(inputs: &'a Inputs, database: &str) -> Vec<(&'a str
         rights.database == database && rights.access != Level::Owner && inputs.passwords.contains_key(*name)
     });
     users.map(|(name, rights)| (name.as_str(), rights.access)).collect()
+}
+
+/// The members of a level's role. Besides restricted users, these are the readers in the settings, such as the console.
+fn members<'a>(inputs: &'a Inputs, database: &str, level: Level) -> Vec<&'a str> {
+    let users = restricted(inputs, database).into_iter().filter(|(_, own)| *own == level);
+    let readers = inputs.settings.users.iter().filter(|user| {
+        let is_reader = user.reads_only && user.database.as_deref() == Some(database);
+        level == Level::ReadOnly && is_reader && inputs.passwords.contains_key(&user.name)
+    });
+    users.map(|(name, _)| name).chain(readers.map(|user| user.name.as_str())).collect()
 }
 
 /// Creates a role that cannot log in, unless it exists.
@@ -60,7 +76,8 @@ pub(crate) async fn apply_replication(session: &Session, inputs: &Inputs) -> Res
 /// Takes their earlier level from users who become owners. Their sessions end, because routers would otherwise keep
 /// connections that they have checked for that level.
 pub(crate) async fn remove_levels_of_owners(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
-    let owners: Vec<_> = inputs.settings.users.iter().map(|user| &user.name).collect();
+    let owners: Vec<_> =
+        inputs.settings.users.iter().filter(|user| !user.reads_only).map(|user| &user.name).collect();
     let levels = "SELECT pg_get_userbyid(member)::text, format('REVOKE %s FROM %s', roleid::regrole, member::regrole) \
         FROM pg_auth_members \
         WHERE pg_get_userbyid(member) = ANY ($1::text[]) AND pg_get_userbyid(roleid) ~ '^read(Only|Write):'";
@@ -68,6 +85,22 @@ pub(crate) async fn remove_levels_of_owners(session: &Session, inputs: &Inputs) 
         let (name, revoke): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
         session.batch_execute(revoke).await?;
         session.execute(END_SESSIONS, &[&vec![name]]).await?;
+    }
+    Ok(())
+}
+
+/// Lets a reader without a database see the queries of all users. Takes such rights from the internal roles in whose sessions
+/// users' code runs. Earlier versions have granted them.
+pub(crate) async fn apply_predefined_roles(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
+    let observers = inputs.settings.users.iter().filter(|user| user.reads_only && user.database.is_none());
+    let observers: Vec<_> = observers.map(|user| &user.name).collect();
+    let changes = "SELECT format('REVOKE %s FROM %s', roleid::regrole, member::regrole) FROM pg_auth_members \
+        WHERE pg_get_userbyid(roleid) IN ('pg_read_all_data', 'pg_read_all_stats') \
+        AND pg_get_userbyid(member) ~ '^quartet( guard |-console$)' AND pg_get_userbyid(member) <> ALL ($1::text[]) \
+        UNION ALL SELECT format('GRANT pg_read_all_stats TO %I', rolname) FROM pg_roles \
+        WHERE rolname = ANY ($1::text[]) AND NOT pg_has_role(oid, 'pg_read_all_stats', 'MEMBER')";
+    for row in session.query(changes, &[&observers]).await? {
+        session.batch_execute(row.try_get(0)?).await?;
     }
     Ok(())
 }
@@ -95,9 +128,8 @@ pub(crate) async fn transfer(
 
 /// Gives the restricted users of a database their privileges. [`transfer`] must have succeeded.
 pub(crate) async fn grant(local: &Local, inputs: &Inputs, database: &str) -> Result<(), SqlError> {
-    let users = restricted(inputs, database);
     for level in [Level::ReadOnly, Level::ReadWrite] {
-        let names: Vec<_> = users.iter().filter(|user| user.1 == level).map(|user| user.0).collect();
+        let names = members(inputs, database, level);
         if names.is_empty() {
             continue;
         }
@@ -125,11 +157,35 @@ pub(crate) async fn keep(local: Local, inputs: Inputs) -> Result<(), SqlError> {
     }
 }
 
+/// Ends the sessions of readOnly users that hold up others with a lock on one of Quartet's objects. Runs on a primary.
+pub(crate) async fn end_blockers(local: Local, inputs: watch::Receiver<Inputs>) -> Result<(), SqlError> {
+    let server = local.connect("postgres").await?;
+    loop {
+        tokio::time::sleep(BLOCKERS_INTERVAL).await;
+        let databases: Vec<String> = {
+            let inputs = inputs.borrow();
+            let readers = inputs.rights.values().filter(|rights| rights.access == Level::ReadOnly);
+            readers.map(|rights| rights.database.clone()).collect()
+        };
+        if databases.is_empty() {
+            continue;
+        }
+
+        for row in server.query(WITH_WAITS, &[&databases]).await? {
+            // Only the database itself knows which tables are ours.
+            let database: &str = row.try_get(0)?;
+            for ended in connect(&local, database).await?.query(include_str!("blockers.sql"), &[]).await? {
+                let user: &str = ended.try_get(0)?;
+                tracing::warn!(user, database, "ended a readOnly session that held a lock of Quartet");
+            }
+        }
+    }
+}
+
 async fn connect(local: &Local, database: &str) -> Result<Session, SqlError> {
     let session = local.connect(database).await?;
-    // The owner chooses the defaults. Clients queue behind a statement that waits for a lock.
-    let settings = "SET search_path = pg_catalog, pg_temp; SET standard_conforming_strings = on; SET jit = off; \
-        SET lock_timeout = '2s'";
+    // Clients queue behind a statement that waits for a lock.
+    let settings = "SET standard_conforming_strings = on; SET jit = off; SET lock_timeout = '2s'";
     session.batch_execute(settings).await?;
     Ok(session)
 }

@@ -15,13 +15,16 @@ use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Placement, Sharding};
 
 use super::statements::{CONSTRAINT, Wanted};
-use super::workers::{BEGIN, Workers};
+use super::workers::{BEGIN, Owner, Workers};
 use super::{has_equal_copies, new_database, pending, snapshots};
 use crate::commit::Committer;
 use crate::instance::{Instance, QueryError, on_each, value_on_each};
 use crate::shards::Shards;
+use crate::unprivileged;
 
 const PROBLEM_CHARS_MAX: usize = 2000;
+/// For a transaction that waits while another shard reads a whole table.
+const LONG_TRANSACTION: &str = "SET LOCAL idle_in_transaction_session_timeout = '1h'";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effort {
@@ -59,6 +62,13 @@ impl Decision {
             }
         }
         by_table
+    }
+
+    /// The table, if it becomes a reference table. All shards must then have the same rows.
+    fn new_copies<'a>(&self, table: &'a Relation) -> Option<&'a Relation> {
+        let is_copied =
+            self.placements.get(&table.oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);
+        (is_copied && table.guard.is_none()).then_some(table)
     }
 }
 
@@ -119,7 +129,7 @@ pub(crate) async fn align(
     let mut lock = shards.admin(database, 0).await?;
     let wait = if effort == Effort::Thorough { " NOWAIT" } else { "" };
     let lock_sql = format!("LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE{wait}");
-    lock.query(&format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '1h'; {lock_sql}")).await?;
+    lock.query(&format!("BEGIN; {LONG_TRANSACTION}; {lock_sql}")).await?;
     alignment.run(effort, &misplaced).await?;
     lock.query("ROLLBACK").await.map(drop)
 }
@@ -133,8 +143,8 @@ impl Alignment<'_, '_> {
             all = snapshots(self.workers.admins).await?;
         }
         let closed: Vec<bool> = all.iter().map(|it| it.settings.contains_key(NEW_DATABASE)).collect();
-        self.workers.is_closed = closed.contains(&true);
-        if effort == Effort::Open && !self.workers.is_closed {
+        self.workers.closed.clone_from(&closed);
+        if effort == Effort::Open && !closed.contains(&true) {
             return Ok(());
         }
         let first = &all[0];
@@ -150,7 +160,11 @@ impl Alignment<'_, '_> {
             statements.push(format!("ALTER DATABASE {} CONNECTION LIMIT -1", self.database));
             statements.push(format!("ALTER DATABASE {} RESET {NEW_DATABASE}", self.database));
         }
-        self.workers.apply(true, &last, None).await
+        if last.iter().all(Vec::is_empty) {
+            return Ok(());
+        }
+        self.workers.begin(&Owner::Superuser, None).await?;
+        self.workers.finish(&Owner::Superuser, &last, None).await
     }
 
     /// A database that may have rows keeps the hash of format version 1.
@@ -171,7 +185,7 @@ impl Alignment<'_, '_> {
             self.drop_faulty(&first, &mut decision, optional);
             new_database::distribute(self.workers.admins, &first, &decision.placements).await?;
         }
-        self.workers.commit(true).await
+        self.workers.commit(&Owner::Superuser).await
     }
 
     /// For each table whose old rows were never checked, or were wrong: whether some are wrong now.
@@ -193,18 +207,27 @@ impl Alignment<'_, '_> {
             }
             let mut wrong = false;
             for shard in (0..all.len()).filter(|shard| unchecked[*shard].contains(&table.path)) {
-                let is_ours = self.workers.tables_of_superusers().await?.contains(&table.path);
-                match self.workers.of(is_ours).await?[shard]
-                    .query(&format!("ALTER TABLE {} VALIDATE CONSTRAINT {CONSTRAINT}", table.path))
-                    .await
-                {
-                    Err(error) if error.code() == SqlState::CHECK_VIOLATION => wrong = true,
-                    validated => drop(validated?),
-                }
+                wrong |= !self.validate_rows(table, shard).await?;
             }
             misplaced.insert(table.oid, wrong);
         }
         Ok(misplaced)
+    }
+
+    /// Whether all rows of one shard fulfill the table's constraint. If so, the constraint is marked as valid.
+    async fn validate_rows(&mut self, table: &Relation, shard: usize) -> Result<bool, QueryError> {
+        let owner = self.workers.owner(table).await?;
+        let mut instances = self.workers.begin(&owner, Some(table)).await?;
+        on_each(&mut instances, LONG_TRANSACTION).await?;
+
+        let validate = format!("ALTER TABLE {} VALIDATE CONSTRAINT {CONSTRAINT}", table.path);
+        match instances[shard].query(&validate).await {
+            Ok(_) => self.workers.finish(&owner, &[], None).await.map(|()| true),
+            Err(error) if error.code() == SqlState::CHECK_VIOLATION => {
+                on_each(&mut instances, "ROLLBACK").await.map(|()| false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn decide(
@@ -227,12 +250,7 @@ impl Alignment<'_, '_> {
                     continue;
                 }
             };
-            let any_row = format!("SELECT EXISTS (SELECT FROM {})", table.path);
-            if table.guard.is_none()
-                && value_on_each(&mut self.workers.of(false).await?[1..], &any_row)
-                    .await?
-                    .contains(&"t".into())
-            {
+            if table.guard.is_none() && self.has_rows_elsewhere(table).await? {
                 // Routers have distributed it before there were guards.
                 listed.misplaced = listed.sharding.is_none() && !self.fits(table, &listed).await?;
                 decision.unchecked.push(table.oid);
@@ -283,56 +301,91 @@ impl Alignment<'_, '_> {
         }
     }
 
-    /// Whether the table's rows are where the placement wants them.
-    async fn fits(&mut self, table: &Relation, placement: &Placement) -> Result<bool, QueryError> {
-        if let Some(sharding) = &placement.sharding {
-            return self.has_own_rows(table, sharding).await;
-        }
-        // A lock runs no code, and needs more than the right to read.
-        for instance in self.workers.admins.iter_mut() {
-            instance.query(&format!("{BEGIN}; LOCK {} IN SHARE MODE", table.path)).await?;
-        }
-        let mut readers = self.workers.of(false).await?;
-        on_each(&mut readers, BEGIN).await?;
-        let equal = has_equal_copies(&mut readers, table).await?;
+    /// Whether another shard than 0 has rows of the table.
+    async fn has_rows_elsewhere(&mut self, table: &Relation) -> Result<bool, QueryError> {
+        let mut readers = self.workers.begin_reading(table).await?;
+        let any_row = format!("SELECT EXISTS (SELECT FROM {})", table.path);
+        let answers = value_on_each(&mut readers[1..], &any_row).await?;
         on_each(&mut readers, "ROLLBACK").await?;
-        on_each(self.workers.admins, "ROLLBACK").await?;
-        Ok(equal)
+        Ok(answers.contains(&"t".into()))
     }
 
-    async fn has_own_rows(&mut self, table: &Relation, sharding: &Sharding) -> Result<bool, QueryError> {
-        for instance in self.workers.of(false).await? {
-            let condition = sharding.condition(instance.target.shard);
-            if instance
-                .value(&format!("SELECT EXISTS (SELECT FROM {} WHERE NOT {condition})", table.path))
-                .await?
-                == "t"
-            {
-                return Ok(false);
+    /// Whether the table's rows are where the placement wants them.
+    async fn fits(&mut self, table: &Relation, placement: &Placement) -> Result<bool, QueryError> {
+        let mut readers = self.workers.begin_reading(table).await?;
+        on_each(&mut readers, LONG_TRANSACTION).await?;
+
+        let fits = if let Some(sharding) = &placement.sharding {
+            has_own_rows(&mut readers, table, sharding).await?
+        } else {
+            for reader in &mut readers {
+                reader.query(&format!("LOCK {} IN SHARE MODE", table.path)).await?;
             }
-        }
-        Ok(true)
+            has_equal_copies(&mut readers, table).await?
+        };
+        on_each(&mut readers, "ROLLBACK").await?;
+        Ok(fits)
     }
 
     /// One transaction for each table, so that a busy table does not hold up the others.
     async fn guard(&mut self, all: &[Arc<Snapshot>], decision: &Decision) -> Result<(), QueryError> {
-        let (mut by_admins, mut by_unprivileged) = (decision.statements(all), BTreeMap::new());
-        if !by_admins.is_empty() && !self.workers.is_closed {
-            let ours = self.workers.tables_of_superusers().await?;
-            by_admins.retain(|oid, _| all[0].relation(*oid).is_some_and(|it| ours.contains(&it.path)));
-            // Their snapshots say what they own.
-            by_unprivileged = decision.statements(&snapshots(&mut self.workers.of(false).await?).await?);
+        let missing = decision.statements(all);
+        if missing.is_empty() {
+            return Ok(());
         }
+        if !self.workers.closed.contains(&false) {
+            return self.apply_all(&Owner::Superuser, &all[0], missing, decision).await;
+        }
+
         let mut result = Ok(());
-        for (is_ours, by_table) in [(true, by_admins), (false, by_unprivileged)] {
-            for (oid, statements) in by_table {
-                let is_copied =
-                    decision.placements.get(&oid).is_some_and(|it| it.sharding.is_none() && !it.misplaced);
-                let new_copies = all[0].relation(oid).filter(|table| is_copied && table.guard.is_none());
-                if let Err(error) = self.workers.apply(is_ours, &statements, new_copies).await {
-                    on_each(&mut self.workers.of(is_ours).await?, "ROLLBACK").await?;
-                    result = Err(error);
-                }
+        for table in missing.keys().filter_map(|oid| all[0].relation(*oid)) {
+            if self.workers.owner(table).await? == Owner::Superuser
+                && let Err(error) = self.guard_superusers_table(table, decision).await
+            {
+                on_each(self.workers.admins, "ROLLBACK").await?;
+                result = Err(error);
+            }
+        }
+
+        for user in unprivileged::owners(self.workers.admins[0]).await? {
+            let owner = Owner::User(user);
+            // Their snapshots say what they own.
+            let own = snapshots(&mut self.workers.of(&owner).await?).await?;
+            result = result.and(self.apply_all(&owner, &own[0], decision.statements(&own), decision).await);
+        }
+        result
+    }
+
+    /// The statements are made while the table cannot be replaced, because they contain its defaults and policies.
+    async fn guard_superusers_table(
+        &mut self,
+        table: &Relation,
+        decision: &Decision,
+    ) -> Result<(), QueryError> {
+        let all = snapshots(&mut self.workers.begin(&Owner::Superuser, Some(table)).await?).await?;
+        let is_same = all[0].relation(table.oid).is_some_and(|current| current.path == table.path);
+        let statements = decision.statements(&all).remove(&table.oid).filter(|_| is_same).unwrap_or_default();
+        self.workers.finish(&Owner::Superuser, &statements, decision.new_copies(table)).await
+    }
+
+    async fn apply_all(
+        &mut self,
+        owner: &Owner,
+        first: &Snapshot,
+        by_table: BTreeMap<u32, Vec<Vec<String>>>,
+        decision: &Decision,
+    ) -> Result<(), QueryError> {
+        let mut result = Ok(());
+        for (oid, statements) in by_table {
+            let table = first.relation(oid);
+            let copies = table.and_then(|table| decision.new_copies(table));
+            let applied = async {
+                self.workers.begin(owner, table).await?;
+                self.workers.finish(owner, &statements, copies).await
+            };
+            if let Err(error) = applied.await {
+                on_each(&mut self.workers.of(owner).await?, "ROLLBACK").await?;
+                result = Err(error);
             }
         }
         result
@@ -352,4 +405,19 @@ impl Alignment<'_, '_> {
         tracing::error!(database = self.database, "{text}");
         Some(format!("ALTER DATABASE {} SET {PROBLEM} = {}", self.database, escape_literal(&text)))
     }
+}
+
+async fn has_own_rows(
+    readers: &mut [&mut Instance],
+    table: &Relation,
+    sharding: &Sharding,
+) -> Result<bool, QueryError> {
+    for reader in readers {
+        let condition = sharding.condition(reader.target.shard);
+        let has_others = format!("SELECT EXISTS (SELECT FROM {} WHERE NOT {condition})", table.path);
+        if reader.value(&has_others).await? == "t" {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

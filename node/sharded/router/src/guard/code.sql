@@ -51,7 +51,8 @@ BEGIN
     HINT = 'Send its statements to the router one by one. If it needs the rows of one key only, use SET LOCAL quartet.key.';
 END $$;
 
-CREATE OR REPLACE FUNCTION quartet.check_repeated(name regclass) RETURNS boolean LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$
+CREATE OR REPLACE FUNCTION quartet.check_repeated(name regclass) RETURNS boolean LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF current_setting('quartet.repeated', true) = 'on' THEN
     RETURN true;
@@ -62,7 +63,7 @@ BEGIN
 END $$;
 
 -- The trigger of an unsharded table on the other shards. An INSERT reads no statistics, and policies do not always apply.
-CREATE OR REPLACE FUNCTION quartet.on_first_shard() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.on_first_shard() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF current_setting('quartet.session', true) IS DISTINCT FROM 'routed' THEN
     RETURN NEW;
@@ -78,6 +79,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_class WHERE oid = name AND pg_has_role(session_user, relowner, 'MEMBER')) THEN
     RAISE insufficient_privilege USING MESSAGE = format('must be owner of table %s', name);
+  ELSIF EXISTS (SELECT FROM pg_class WHERE oid = name AND relpersistence = 't') THEN
+    -- Every user can own one, and it lacks no rows.
+    RETURN;
   ELSIF wanted THEN
     EXECUTE format('CREATE STATISTICS IF NOT EXISTS quartet.table_%1$s ON (quartet.planned(%2$L)) FROM %2$s; '
                    'ALTER STATISTICS quartet.table_%1$s SET STATISTICS 0', name::oid, name);

@@ -12,8 +12,12 @@ use crate::instance::{Instance, QueryError};
 /// How many relations are remembered, for all instances and databases together.
 const RELATIONS_MAX: usize = 20_000;
 /// No row if the schema `quartet` has version 1.
-const DATABASE: &str = "SELECT pg_catalog.current_database() \
+const DATABASE: &str = "SELECT pg_catalog.current_database(), \
+    pg_catalog.obj_description(pg_catalog.to_regnamespace('quartet')::pg_catalog.oid, 'pg_namespace') \
     WHERE pg_catalog.to_regproc('quartet.describe_changes') IS NOT NULL";
+
+/// The entry of a snapshot's settings with the version of the schema `quartet`.
+pub(super) const SCHEMA_VERSION: &str = "quartet.version";
 
 /// Relations with the hashes of their descriptions, by their stamps.
 type Relations = HashMap<String, Arc<(Relation, u64)>>;
@@ -34,10 +38,9 @@ pub(super) async fn snapshots(instances: &mut [&mut Instance]) -> Result<Vec<Arc
 }
 
 async fn read(instance: &mut Instance, rewriting: bool) -> Result<Snapshot, QueryError> {
-    let database = instance.value(DATABASE).await?;
-    if database.is_empty() {
+    let Ok([database, version]) = <[String; 2]>::try_from(instance.query(DATABASE).await?.concat()) else {
         return Ok(Snapshot::parse(&instance.value(DESCRIBE).await?)?);
-    }
+    };
     let source = [instance.target.address.clone(), database];
     let known = recall(&source);
     let stamps = known.keys().map(String::as_str).collect::<Vec<_>>().join(",");
@@ -48,6 +51,7 @@ async fn read(instance: &mut Instance, rewriting: bool) -> Result<Snapshot, Quer
     );
     let mut rows = instance.query(&sql).await?.into_iter();
     let mut snapshot = Snapshot::parse(&rows.next().and_then(|mut row| row.pop()).unwrap_or_default())?;
+    snapshot.settings.insert(SCHEMA_VERSION.to_owned(), version);
     let mut current = Relations::with_capacity(rows.len());
     for row in rows {
         let [stamp, owned, text] = <[String; 3]>::try_from(row).unwrap_or_default();

@@ -6,6 +6,9 @@
 -- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows. It is `inserts` for TRUNCATE.
 --
 -- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
+--
+-- A function in PL/pgSQL fixes its search path, or names the schema of everything. A session compiles it once, so the types
+-- that one caller's path has chosen would be used with the rights of the next caller.
 
 -- Waits up to a second until a connected replica has all WAL written so far. Logical subscribers do not count.
 CREATE OR REPLACE FUNCTION quartet.await_replica() RETURNS void
@@ -31,7 +34,6 @@ BEGIN
   END IF;
   RETURN true;
 END $$;
-ALTER TABLE quartet.decisions ALTER committed SET DEFAULT quartet.may_decide();
 
 -- The time of a transaction is that of its first shard. The router sets `quartet.now` on the others.
 CREATE OR REPLACE FUNCTION quartet.now() RETURNS timestamptz STABLE PARALLEL SAFE
@@ -50,7 +52,7 @@ CREATE OR REPLACE FUNCTION quartet."localtime"(digits int DEFAULT 6) RETURNS tim
 CREATE OR REPLACE FUNCTION quartet."current_date"() RETURNS date STABLE PARALLEL SAFE RETURN quartet.now()::date;
 
 -- Called by the constraint of a sharded table for a row of another shard.
-CREATE OR REPLACE FUNCTION quartet.misplaced() RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.misplaced() RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF current_setting('quartet.session', true) = 'routed' THEN
     RAISE assert_failure USING SCHEMA = 'quartet', CONSTRAINT = 'quartet_shard',
@@ -62,7 +64,8 @@ END $$;
 
 -- The policy of an unsharded table on the other shards. It is declared immutable so that the planner calls it, and the
 -- statement fails although the table is empty.
-CREATE OR REPLACE FUNCTION quartet.is_direct(name regclass) RETURNS boolean LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
+CREATE OR REPLACE FUNCTION quartet.is_direct(name regclass) RETURNS boolean LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF current_setting('quartet.session', true) = 'routed'
      AND current_setting('quartet.scope', true) IS DISTINCT FROM 'definition' THEN
@@ -72,7 +75,7 @@ BEGIN
 END $$;
 
 -- The trigger of changes that must happen on all shards. It adds each row to a digest that the router compares.
-CREATE OR REPLACE FUNCTION quartet.on_all_shards() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.on_all_shards() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   session text := coalesce(current_setting('quartet.session', true), '');
   scope text := coalesce(current_setting('quartet.scope', true), '');
@@ -95,22 +98,21 @@ RETURN (SELECT jsonb_object_agg(name, current_setting(name)) FROM unnest(
     '{search_path,timezone,datestyle,intervalstyle,check_function_bodies,row_security}'::text[]) AS name)
   || jsonb_build_object('role', CASE WHEN current_user = session_user THEN 'none' ELSE current_user END);
 
-CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.check_command(event text, tag text, callers text, settings jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  callers text;
   session text := coalesce(current_setting('quartet.session', true), '');
   -- A JSON array while the router will repeat the DDL of stored code on the other shards. A rollback shortens it.
   journal text := coalesce(current_setting('quartet.journal', true), '');
   command text;
 BEGIN
-  GET DIAGNOSTICS callers = PG_CONTEXT;
-  IF TG_EVENT = 'ddl_command_end' AND session <> 'whole' THEN
-    PERFORM quartet.check_new_objects(current_setting('search_path'));
+  IF event = 'ddl_command_end' AND session <> 'whole' THEN
+    PERFORM quartet.check_new_objects(settings ->> 'search_path');
   END IF;
   IF session <> 'whole'
      AND (strpos(callers, E'\n') = 0 OR session <> 'routed' OR current_setting('quartet.scope', true) = 'definition') THEN
     RETURN;
-  ELSIF TG_EVENT = 'sql_drop' THEN
+  ELSIF event = 'sql_drop' THEN
     PERFORM FROM pg_event_trigger_dropped_objects() WHERE original AND NOT is_temporary;
   ELSE
     PERFORM FROM pg_event_trigger_ddl_commands() WHERE schema_name IS DISTINCT FROM 'pg_temp';
@@ -118,21 +120,30 @@ BEGIN
   IF FOUND AND session = 'whole' THEN
     -- Tells the router to read the catalog again. No setting holds back INFO.
     RAISE INFO 'defined' USING SCHEMA = 'quartet';
-  ELSIF session = 'whole' OR journal <> '' AND TG_TAG = 'REFRESH MATERIALIZED VIEW' THEN
+  ELSIF session = 'whole' OR journal <> '' AND tag = 'REFRESH MATERIALIZED VIEW' THEN
     RETURN;
   ELSIF journal <> '' AND length(journal) < 1048576 AND callers ~ '^[^\n]*\nSQL statement "' THEN
     command := split_part(substr(callers, strpos(callers, E'\n') + 16), E'"\nPL/pgSQL function ', 1);
     -- Of a text with several commands, the router must count all.
-    IF FOUND OR TG_EVENT <> 'sql_drop' AND (command ~ ';\s*\S' OR journal::jsonb #> '{-1,ends}' = 'false') THEN
+    IF FOUND OR event <> 'sql_drop' AND (command ~ ';\s*\S' OR journal::jsonb #> '{-1,ends}' = 'false') THEN
       PERFORM set_config('quartet.journal', (journal::jsonb || jsonb_build_object(
-        'text', command, 'lasts', FOUND, 'ends', TG_EVENT <> 'sql_drop', 'settings', quartet.definition_settings()))::text, true);
+        'text', command, 'lasts', FOUND, 'ends', event <> 'sql_drop', 'settings', settings))::text, true);
       RAISE INFO 'defined' USING SCHEMA = 'quartet';
     END IF;
   ELSIF FOUND THEN
     RAISE assert_failure USING SCHEMA = 'quartet',
-      MESSAGE = format('%s in a function would run on only one shard', TG_TAG),
+      MESSAGE = format('%s in a function would run on only one shard', tag),
       HINT = 'Send it to the router as a statement of its own.';
   END IF;
+END $$;
+
+-- It keeps the search path of the command, to pass it on. In an upgrade it already runs, so it is replaced last.
+CREATE OR REPLACE FUNCTION quartet.check_definition() RETURNS event_trigger LANGUAGE plpgsql AS $$
+DECLARE
+  callers pg_catalog.text;
+BEGIN
+  GET DIAGNOSTICS callers = PG_CONTEXT;
+  PERFORM quartet.check_command(TG_EVENT, TG_TAG, callers, quartet.definition_settings());
 END $$;
 DROP EVENT TRIGGER IF EXISTS quartet_definitions, quartet_drops;
 CREATE EVENT TRIGGER quartet_definitions ON ddl_command_end EXECUTE FUNCTION quartet.check_definition();

@@ -11,7 +11,8 @@ use pg_query::protobuf::{ScanToken, Token};
 use quartet_plan::{Statement, tokens};
 
 const SCHEMA: &str = "'quartet'::pg_catalog.regnamespace";
-const TRIGGERS: &str = "('quartet_copies', 'quartet_truncate', 'quartet_move')";
+const TRIGGERS: &str =
+    "('quartet_copies', 'quartet_truncate', 'quartet_move', '~quartet_move', 'quartet_rights')";
 
 /// For each catalog or view, the condition for the rows that clients see.
 fn condition(schema: &str, name: &str) -> Option<String> {

@@ -1,4 +1,5 @@
--- The tables that routers need in every database of every shard. A superuser creates them once.
+-- The tables that routers need in every database of every shard. A superuser creates them once. `rights.sql` has
+-- the other rights of users.
 
 CREATE SCHEMA quartet;
 
@@ -22,5 +23,4 @@ INSERT INTO quartet.serializable VALUES (0);
 
 GRANT USAGE ON SCHEMA quartet TO PUBLIC;
 GRANT SELECT ON ALL TABLES IN SCHEMA quartet TO PUBLIC;
-GRANT UPDATE ON quartet.gate, quartet.definitions, quartet.serializable TO PUBLIC;
 GRANT INSERT (id) ON quartet.decisions TO PUBLIC;

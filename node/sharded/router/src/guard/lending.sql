@@ -9,13 +9,15 @@ BEGIN
     MESSAGE = 'with quartet.key, this code cannot get a value of a sequence';
 END $$;
 
--- NULL if there is none.
+-- NULL if there is none. Any user can declare a cursor of this name, and FETCH would run its query with the rights of the
+-- function that needs the value. So the cursor must be exactly as the router declares it.
 CREATE OR REPLACE FUNCTION quartet.lent(sequence regclass, step int) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   loan refcursor := 'quartet_lent_' || sequence::oid;
   value bigint;
 BEGIN
-  IF EXISTS (SELECT FROM pg_cursors WHERE name = loan::text) THEN
+  IF EXISTS (SELECT FROM pg_cursors WHERE name = loan::text AND statement ~
+      '^DECLARE "quartet_lent_[0-9]+" SCROLL CURSOR FOR SELECT [*] FROM pg_catalog[.]unnest[(]''[{][-0-9,]*[}]''::bigint[[][]][)]$') THEN
     FETCH RELATIVE step FROM loan INTO value;
   END IF;
   RETURN value;
@@ -37,8 +39,9 @@ BEGIN
 END $$;
 
 -- An identity column has no default that could be changed. The shard's own sequence, which does not count, is kept just
--- above `mark`, so that its values can be told from given ones. Returns the value for the row.
-CREATE OR REPLACE FUNCTION quartet.lent_identity(sequence regclass, value bigint) RETURNS bigint LANGUAGE plpgsql
+-- above `mark`, so that its values can be told from given ones. Returns NULL for a given value, and otherwise whether it
+-- had the mark.
+CREATE OR REPLACE FUNCTION quartet.rewind_identity(sequence regclass, value bigint) RETURNS boolean LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   mark CONSTANT bigint := 2147400000;
@@ -54,12 +57,24 @@ BEGIN
   EXCEPTION WHEN object_not_in_prerequisite_state THEN NULL;
   END;
   IF (is_drawn OR is_marked) IS NOT TRUE THEN
-    RETURN value;
+    RETURN NULL;
   ELSIF NOT FOUND OR NOT is_drawn THEN
     RAISE assert_failure USING SCHEMA = 'quartet', HINT = 'Insert the row with a statement of its own.',
       MESSAGE = format('with quartet.key, this code cannot get a value of %s', sequence);
   END IF;
   PERFORM setval(sequence, mark);
+  RETURN is_marked;
+END $$;
+
+-- The value for the row. It reads the cursor with its caller's rights.
+CREATE OR REPLACE FUNCTION quartet.lent_identity(sequence regclass, value bigint) RETURNS bigint LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  is_marked boolean := quartet.rewind_identity(sequence, value);
+BEGIN
+  IF is_marked IS NULL THEN
+    RETURN value;
+  END IF;
   RETURN coalesce(CASE WHEN is_marked THEN quartet.lent(sequence, 1) END, quartet.ask_for(sequence));
 END $$;
 

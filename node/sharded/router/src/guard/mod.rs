@@ -64,10 +64,12 @@ pub(crate) fn has_pending(snapshot: &Snapshot, settings: &Settings) -> bool {
     pending(snapshot, settings).next().is_some()
 }
 
-/// Whether a sharded table has the guards of an earlier version.
+/// Whether our functions, or the guards of a sharded table, are those of an earlier version.
 pub(crate) fn is_outdated(snapshot: &Snapshot) -> bool {
+    let version = snapshot.settings.get(describe::SCHEMA_VERSION).and_then(|text| text.parse().ok());
     let unwatched = snapshot.relations.iter().filter(|table| !table.watched);
-    unwatched.filter_map(Relation::placement).any(|placement| placement.sharding.is_some())
+    version < Some(new_database::VERSION)
+        || unwatched.filter_map(Relation::placement).any(|placement| placement.sharding.is_some())
 }
 
 /// Tables that are not distributed as the spec says, with what it says.

@@ -14,16 +14,21 @@ use crate::instance::{Instance, QueryError};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.
-const FUNCTIONS: [&str; 6] = [
+const FUNCTIONS: [&str; 7] = [
     include_str!("lending.sql"),
     include_str!("code.sql"),
     include_str!("functions.sql"),
     include_str!("statistics.sql"),
     DESCRIBE_SQL,
     quartet_plan::MOVED_SQL,
+    include_str!("rights.sql"),
 ];
 /// The comment of the schema. Version 1 has none.
-const VERSION: u32 = 4;
+pub(super) const VERSION: u32 = 5;
+/// One router at a time, between the DDL of clients, and also while a move has frozen the schema. Commits queue behind a wait
+/// for our other tables, so that is short.
+const BEGIN_UPGRADE: &str = "LOCK quartet.definitions IN SHARE ROW EXCLUSIVE MODE; LOCK quartet.state IN EXCLUSIVE MODE; \
+    SET LOCAL quartet.moving = on; SET LOCAL lock_timeout = '2s';";
 
 pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
     let state = format!(
@@ -34,8 +39,7 @@ pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
     loop {
         let first = match &instance.value(&state).await?[..] {
             "current" => return Ok(()),
-            // One router at a time, and also while a move has frozen the schema.
-            "old" => "LOCK quartet.state IN EXCLUSIVE MODE; SET LOCAL quartet.moving = on;".to_owned(),
+            "old" => BEGIN_UPGRADE.to_owned(),
             "foreign" => {
                 let why = "the database has a schema \"quartet\", but ShardedDatabase needs that name";
                 return Err(SqlError::new(SqlState::DUPLICATE_SCHEMA, why)

@@ -1,0 +1,7 @@
+//! What routers and managers both do when they open a session with more rights than a user has.
+
+/// The first statement of such a session. It undoes all that users have set with `ALTER DATABASE` and `ALTER ROLE`, except
+/// for how times and money are written. The options of the login must have fixed `search_path` and `role` before.
+pub const UNDO_USERS_SETTINGS: &str = "SELECT set_config(name, boot_val, false) FROM pg_settings \
+    WHERE context = 'user' AND source IN ('database', 'user', 'database user') \
+    AND name NOT IN ('TimeZone', 'timezone_abbreviations', 'lc_monetary')";
