@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `QUARTET_SQL_SEED` | 0 | another number gives other sessions |
 //! | `QUARTET_SQL_SECONDS` | | runs each topic this long, instead of a fixed number of sessions |
-//! | `QUARTET_SQL_TOPICS` | all | some of `grammar,examples,code,types,names,clients`. All but the first are in `crossed` |
+//! | `QUARTET_SQL_TOPICS` | all | some of `grammar,migrations,examples,code,types,names,clients`. `migrations` is `grammar` beside DDL, the others are in `crossed` |
 //! | `QUARTET_SQL_CROSS` | | if set, runs the whole cross products instead of samples. `code` takes hours |
 //! | `QUARTET_SQL_CHOICES` | | narrows the cross products, such as `way=cast;way=operator;t=range1` |
 //! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `--features long` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
@@ -24,6 +24,7 @@ mod client;
 mod compare;
 mod crossed;
 mod grammar;
+mod migrations;
 mod pool;
 mod request;
 mod servers;
@@ -45,8 +46,10 @@ use servers::{Oracle, Product};
 use session::{Bench, Difference, Run};
 
 const GRAMMAR: &str = "grammar";
+const MIGRATIONS: &str = "migrations";
 /// The number of sessions for each number of shards.
 const SESSIONS: usize = 25;
+const SESSIONS_WITH_MIGRATIONS: usize = 6;
 /// A router that refuses everything never gives a wrong answer.
 const REFUSED_PERCENT_MAX: usize = 3;
 /// Neither does one that gets only invalid statements.
@@ -63,11 +66,31 @@ fn generated_sessions_get_the_answers_of_one_postgresql() {
     let totals: Totals = totals.into_inner().unwrap();
     totals.print();
     assert!(totals.kinds.is_empty(), "{} kinds of difference with seed {}", totals.kinds.len(), options.seed);
-    for ((_, shards), count) in totals.counts.iter().filter(|((topic, _), _)| *topic == GRAMMAR) {
+    for ((_, shards), count) in
+        totals.counts.iter().filter(|((topic, _), _)| [GRAMMAR, MIGRATIONS].contains(topic))
+    {
         let is_below = |part: usize, percent: usize| part * 100 <= count.statements * percent;
         assert!(is_below(count.refused, REFUSED_PERCENT_MAX), "too many refusals with {shards} shards");
         assert!(is_below(count.failed, FAILED_PERCENT_MAX), "too many errors with {shards} shards");
     }
+}
+
+#[test]
+fn generated_statements_are_printed_as_they_were_parsed() {
+    let rng_seed = RngSeed::Fixed(Options::read().seed);
+    let mut runner = TestRunner::new(Config { rng_seed, failure_persistence: None, ..Config::default() });
+
+    let mut count = 0;
+    for _ in 0..sized(20, 1000) {
+        let session = case::cases().new_tree(&mut runner).unwrap().current().session();
+        let texts = session.requests.iter().flat_map(|(_, request)| request.statements()).map(|it| &it.text);
+        let parsed = texts.flat_map(|text| quartet_plan::read(text).unwrap_or_default());
+        for statement in parsed.filter(|it| it.action == quartet_plan::Action::Query) {
+            assert!(statement.printed().is_ok(), "{}", statement.text);
+            count += 1;
+        }
+    }
+    assert!(count > 1000, "only {count} statements");
 }
 
 struct Options {
@@ -91,7 +114,7 @@ impl Options {
         };
         let shards = sized("2", "1,2,3");
         let shards = text("SHARDS").unwrap_or(shards.into());
-        let topics = [&[GRAMMAR][..], &crossed::TOPICS].concat();
+        let topics = [&[GRAMMAR, MIGRATIONS][..], &crossed::TOPICS].concat();
         let topic = |name: &str| {
             let found = topics.iter().find(|topic| **topic == name);
             *found.unwrap_or_else(|| panic!("QUARTET_SQL_TOPICS must have some of {topics:?}"))
@@ -126,36 +149,52 @@ fn explore(shards: usize, options: &Options, totals: &Mutex<Totals>) {
     let (mut bench, mut source) =
         (Bench::new(product.as_ref(), &oracle), oracle.database("source").0.connect());
     for topic in &options.topics {
-        if *topic == GRAMMAR {
-            explore_grammar(shards, options, &mut bench, totals);
-        } else {
-            crossed::explore(topic, shards, options, &mut bench, &mut source, totals);
+        match (*topic, &product) {
+            (GRAMMAR, _) => explore_grammar(GRAMMAR, shards, options, &mut bench, totals),
+            (MIGRATIONS, None) => {}
+            (MIGRATIONS, Some(product)) => {
+                bench.start_migrations(product, options.seed_for(shards));
+                explore_grammar(MIGRATIONS, shards, options, &mut bench, totals);
+
+                let waits = bench.migrations.take().unwrap().waits;
+                println!("With {shards} shards, {waits} requests have waited for a migration.");
+                assert!(waits > 0 || !totals.lock().unwrap().kinds.is_empty());
+            }
+            _ => crossed::explore(topic, shards, options, &mut bench, &mut source, totals),
         }
     }
 }
 
-fn explore_grammar(shards: usize, options: &Options, bench: &mut Bench, totals: &Mutex<Totals>) {
+fn explore_grammar(
+    topic: &'static str,
+    shards: usize,
+    options: &Options,
+    bench: &mut Bench,
+    totals: &Mutex<Totals>,
+) {
+    let sessions = if topic == MIGRATIONS { sized(SESSIONS_WITH_MIGRATIONS, SESSIONS) } else { SESSIONS };
     let rng_seed = RngSeed::Fixed(options.seed_for(shards));
     let mut runner = TestRunner::new(Config { rng_seed, failure_persistence: None, ..Config::default() });
     let (cases, mut spent) = (case::cases(), Duration::ZERO);
     for number in 0.. {
         let has_failed = !totals.lock().unwrap().kinds.is_empty();
-        let is_over = options.duration.map_or(number >= SESSIONS, |duration| spent >= duration);
+        let is_over = options.duration.map_or(number >= sessions, |duration| spent >= duration);
         if is_over || (has_failed && !options.keep_going) {
             return;
         }
         let (case, began) = (cases.new_tree(&mut runner).unwrap().current(), Instant::now());
         let run = bench.run(&case.session(), true);
         spent += began.elapsed();
-        totals.lock().unwrap().count(GRAMMAR, shards, &run);
+        totals.lock().unwrap().count(topic, shards, &run);
         for found in run.differences {
             if found.kind == compare::NOT_FLUSHED {
                 // It is proven now. Waiting as long again would only cost time.
                 bench.flush_timeout = Duration::from_millis(300);
             }
             if found.kind.contains(&options.only) && totals.lock().unwrap().is_new(&found.kind, shards) {
-                shrink(bench, &case, found, options.shrink_time)
-                    .print(&format!("Seed {}, session {number}.", options.seed));
+                // A shorter session would meet other migrations.
+                let time = if topic == MIGRATIONS { Duration::ZERO } else { options.shrink_time };
+                shrink(bench, &case, found, time).print(&format!("Seed {}, session {number}.", options.seed));
                 if !options.keep_going {
                     return;
                 }

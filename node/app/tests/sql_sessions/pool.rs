@@ -1,5 +1,6 @@
 //! The table names in the spec, and their rules. Each session creates its own tables with some of these names.
 
+use quartet_client::sharding::Settings;
 use serde_json::{Value, json};
 
 /// Where the rows of a table belong.
@@ -73,18 +74,28 @@ impl Place {
     }
 }
 
-pub(crate) fn manifest(shards: usize) -> String {
+fn sharding(shards: usize) -> Vec<Value> {
     let tables = RULES.iter().flat_map(|(place, _)| {
         let (field, rule) = place.rule(shards);
         (1..=NAMES_PER_RULE)
             .map(move |number| json!({"table": place.name(number), "column": "k", field: rule}))
     });
+    tables.collect()
+}
+
+/// What a router gets for the [`manifest`].
+pub(crate) fn settings(shards: usize) -> Settings {
+    let settings = json!({"shards": shards, "users": ["app"], "tables": sharding(shards), "referenceTables": REFERENCES});
+    serde_json::from_value(settings).unwrap()
+}
+
+pub(crate) fn manifest(shards: usize) -> String {
     let spec = json!({
         "shards": shards,
         "replicasPerShard": 0,
         "databases": [{"name": "app"}],
         "users": [{"name": "app", "database": "app"}],
-        "sharding": tables.collect::<Vec<_>>(),
+        "sharding": sharding(shards),
         "referenceTables": REFERENCES,
         "parameters": {"max_connections": MAX_CONNECTIONS},
     });

@@ -1,6 +1,14 @@
 //! Starts the product, and the plain PostgreSQL that is the oracle.
 
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quartet_router::{Options, Router};
 use quartet_test_support::Server;
+use quartet_topology::view::{Primary, Shard, View};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
 
 use crate::client::Login;
 use crate::pool;
@@ -10,7 +18,7 @@ pub(crate) struct Product {
     pub(crate) router: Login,
     /// The superuser on each shard's own port. Policies hide no row from it.
     pub(crate) shards: Vec<Login>,
-    _server: Server,
+    server: Server,
 }
 
 impl Product {
@@ -33,7 +41,42 @@ impl Product {
                 .rows(&format!("SELECT lo_unlink(lo_create(0)) FROM generate_series(1, {number} * 101)"));
         }
         let router = Login { port, user: "app", password: "app".into(), database: "app".into() };
-        Self { router, shards, _server: server }
+        Self { router, shards, server }
+    }
+}
+
+/// Another router for the shards of a [`Product`]. It runs in this process until it is dropped.
+pub(crate) struct SecondRouter {
+    pub(crate) login: Login,
+    _runtime: Runtime,
+}
+
+impl SecondRouter {
+    pub(crate) fn start(product: &Product) -> Self {
+        let shard = |login: &Login| {
+            let address = format!("127.0.0.1:{}", login.port);
+            let lease_until = Instant::now() + Duration::from_hours(24);
+            let primary = Some(Primary { address, lease_until, full: false });
+            Shard { term: 1, primary, sync: false, replicas: Vec::new() }
+        };
+        let view = watch::Sender::new(View { shards: product.shards.iter().map(shard).collect() });
+        let settings = watch::Sender::new(Arc::new(pool::settings(product.shards.len())));
+        let options = Options {
+            security: quartet_security::Security::default(),
+            passwords: product.server.folder.path().join("dev/database/passwords"),
+            max_connections: 5,
+            primary_within: Duration::from_secs(10),
+        };
+
+        let runtime = Runtime::new().unwrap();
+        let listener = runtime.block_on(tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).unwrap();
+        let login = Login { port: listener.local_addr().unwrap().port(), ..product.router.clone() };
+        runtime.spawn(async move {
+            let stop = watch::Sender::new(0);
+            let router = Router::new(options, settings.subscribe(), view.subscribe());
+            router.serve(listener, stop.subscribe(), Duration::ZERO).await
+        });
+        Self { login, _runtime: runtime }
     }
 }
 

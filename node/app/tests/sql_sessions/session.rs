@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::client::{Client, Login, Reply, Report, Type};
 use crate::compare::{self, Outcome};
+use crate::migrations::Migrations;
 use crate::request::{Effect, Request, Statement};
 use crate::servers::{Oracle, Product};
 use crate::tables;
@@ -66,6 +67,8 @@ pub(crate) struct Bench {
     /// The startup options, and the connections to the router and the oracle.
     idle: Option<(&'static str, Client, Client)>,
     pub(crate) flush_timeout: Duration,
+    /// If set, some requests wait behind a migration.
+    pub(crate) migrations: Option<Migrations>,
 }
 
 impl Bench {
@@ -89,7 +92,12 @@ impl Bench {
             oracle: Side::new(user, &[superuser]),
             idle: None,
             flush_timeout: crate::client::WAIT_TIMEOUT,
+            migrations: None,
         }
+    }
+
+    pub(crate) fn start_migrations(&mut self, product: &Product, seed: u64) {
+        self.migrations = Some(Migrations::new(product, &self.oracle.login, seed));
     }
 
     /// Goes on after a difference while both servers are in the same state.
@@ -152,15 +160,30 @@ impl Bench {
         router: &mut Client,
         oracle: &mut Client,
     ) -> bool {
+        let migration = self.migrations.as_mut().and_then(|it| it.begin(request));
+        if let Some(sql) = &migration {
+            let _ = writeln!(run.script, "-- in another session, until the next request waits: {sql}");
+        }
+        let mut migrations = self.migrations.as_mut().filter(|_| migration.is_some());
+
         let _ = write!(run.script, "{request}");
         let statements = request.statements();
-        let replies = self.router.named(router.send(request));
+        let replies = match &mut migrations {
+            Some(open) => open.send_to_router(router, request, &mut self.router.servers),
+            None => router.send(request),
+        };
+        let replies = self.router.named(replies);
         let ours = compare::outcomes(request, &replies);
         let (last, last_statement) = (ours.len() - 1, statements[ours.len() - 1]);
         let refusal =
             ours[last].error().filter(|error| is_refusal(error) || rejects_null_key(last_statement, error));
         let substitute = refusal.map(|_| compare::failing_at_refusal(request, &replies));
-        let expected = self.oracle.named(oracle.send(substitute.as_ref().unwrap_or(request)));
+        let for_oracle = substitute.as_ref().unwrap_or(request);
+        let expected = match migrations {
+            Some(open) => open.send_to_oracle(oracle, for_oracle, &mut self.oracle.servers),
+            None => oracle.send(for_oracle),
+        };
+        let expected = self.oracle.named(expected);
         let theirs = compare::outcomes(request, &expected);
         if theirs.iter().filter_map(Outcome::error).any(is_stale_plan) {
             return false;
@@ -259,7 +282,10 @@ pub(crate) fn answers(router: &Outcome, oracle: &Outcome) -> String {
 }
 
 fn is_refusal(error: &Report) -> bool {
-    error.code == "0A000" && !error.hint.is_empty()
+    // A transaction with one snapshot and DDL of its own cannot read the definitions of a later migration.
+    let is_behind_migration =
+        error.code == "40001" && error.message.ends_with("concurrent change of the schema");
+    (error.code == "0A000" && !error.hint.is_empty()) || is_behind_migration
 }
 
 /// PostgreSQL fails if this connection has run a trigger before a column got another type. The router does not.

@@ -1,6 +1,8 @@
 //! Keeps the catalog of each database, and keeps the shards' guards in line with the spec.
 //!
-//! A router that changes definitions tells the others. A check every few seconds finds all other changes.
+//! A transaction that changes definitions gives the catalog a new version on all shards, and statements compare it with
+//! that of their plan: see `session/execute/replan.rs`. Its router also tells the others, which spares them that detour.
+//! A check every few seconds finds changes that have not come through a router.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,15 +15,25 @@ use quartet_plan::catalog::snapshot::Snapshot;
 use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::broadcast::Message;
+use crate::commit::Committer;
 use crate::guard::{self, Effort};
-use crate::instance::QueryError;
-use crate::shards::Shards;
+use crate::instance::{Instance, QueryError, on_each};
+use crate::shards::{RETRY_INTERVAL, Shards};
 
 /// How often routers look for new databases, and for changes of known ones.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a session waits for another one that reads a catalog.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
+/// How often a shard is described again that has not finished the commit of the catalog's definitions.
+const COMMIT_WAITS: usize = 20;
+
+/// Deferred triggers may wait for locks, so they run before the version is locked. A transaction can be made read-only
+/// after its DDL, which older servers let us undo. A router that hangs must not block the commits of all DDL.
+const BEFORE_RENEWAL: &str = "SET CONSTRAINTS ALL IMMEDIATE; \
+    SELECT WHERE CASE WHEN pg_catalog.current_setting('server_version_num')::int < 160000 \
+    THEN pg_catalog.set_config('transaction_read_only', NULL, true) IS NULL END; \
+    SET LOCAL idle_in_transaction_session_timeout = '30s'";
 
 pub(crate) const DATABASES: &str =
     "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
@@ -71,16 +83,68 @@ impl Catalogs {
     }
 
     pub(crate) async fn get(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
-        let known = || self.cached(database);
+        self.at_least(database, None).await
+    }
+
+    /// The catalog with this version or a later one, as far as shard 0 has it.
+    pub(crate) async fn at_least(
+        &self,
+        database: &str,
+        version: Option<u64>,
+    ) -> Result<Arc<Catalog>, QueryError> {
+        let known =
+            || self.cached(database).filter(|it| version.is_none() || it.snapshot.version() >= version);
         if let Some(catalog) = known() {
             return Ok(catalog);
         }
+
         // After DDL, all sessions need it at once.
         let _turn = tokio::time::timeout(RELOAD_WAIT, self.reloading.lock()).await;
         match known() {
             Some(catalog) => Ok(catalog),
             None => Box::pin(self.reload(database)).await,
         }
+    }
+
+    /// The catalog with all DDL that has been confirmed through any router. It does not wait for a primary.
+    pub(crate) async fn current(&self, database: &str) -> Result<Arc<Catalog>, QueryError> {
+        let known = self.get(database).await?;
+        if known.snapshot.version().is_none() || self.shards.topology.primary(0).is_none() {
+            return Ok(known);
+        }
+        let version = self.version(database, 0).await?;
+        self.at_least(database, version).await
+    }
+
+    async fn version(&self, database: &str, shard: u16) -> Result<Option<u64>, QueryError> {
+        let mut admin = self.shards.admin(database, shard).await?;
+        Ok(admin.value("SELECT quartet.catalog_version()").await?.parse().ok())
+    }
+
+    /// Gives the catalog a new version in a transaction of its own.
+    async fn renew(&self, database: &str) -> Result<(), QueryError> {
+        let mut admins = Vec::new();
+        for shard in 0..self.shards.count() {
+            admins.push(self.shards.admin(database, shard).await?);
+        }
+
+        let mut instances: Vec<&mut Instance> = admins.iter_mut().map(|admin| &mut **admin).collect();
+        on_each(&mut instances, "BEGIN").await?;
+        renew_version(&mut instances).await?;
+        Committer { shards: &self.shards, database }.commit(&mut instances, false).await
+    }
+
+    /// After a failover that has lost a commit, the shards may have different versions.
+    async fn equalize_versions(&self, database: &str) -> Result<(), QueryError> {
+        let first = self.version(database, 0).await?;
+        for shard in 1..self.shards.count() {
+            if self.version(database, shard).await? != first {
+                self.renew(database).await?;
+                self.announce_change(database).await;
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Reads the catalog again. Sets up a database that no router has used yet.
@@ -133,9 +197,30 @@ impl Catalogs {
         }
         let oids = match shard {
             0 => Oids::default(),
-            _ => Oids::new(&catalog.snapshot, &Box::pin(self.snapshot(database, shard)).await?),
+            _ => {
+                Oids::new(&catalog.snapshot, &Box::pin(self.snapshot_beside(catalog, database, shard)).await?)
+            }
         };
         Ok(place.get_or_init(|| Arc::new(oids)).clone())
+    }
+
+    /// Shard 0 commits first, so another shard may lack the catalog's newest objects for a moment.
+    async fn snapshot_beside(
+        &self,
+        catalog: &Catalog,
+        database: &str,
+        shard: u16,
+    ) -> Result<Snapshot, QueryError> {
+        for _ in 0..COMMIT_WAITS {
+            let snapshot = self.snapshot(database, shard).await?;
+            if snapshot.version() >= catalog.snapshot.version()
+                || self.shards.topology.primary(shard).is_none()
+            {
+                return Ok(snapshot);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        self.snapshot(database, shard).await
     }
 
     async fn snapshot(&self, database: &str, shard: u16) -> Result<Snapshot, QueryError> {
@@ -150,11 +235,28 @@ impl Catalogs {
     ) -> Result<(), QueryError> {
         let mut changed = false;
         let aligned = guard::align(&self.shards, database, settings, effort, &mut changed).await;
-        if changed {
-            self.announce_change(database).await;
+        if !changed {
+            return aligned;
         }
-        aligned
+
+        let renewed = if settings.shards > 1 { self.renew(database).await } else { Ok(()) };
+        self.announce_change(database).await;
+        aligned.and(renewed)
     }
+}
+
+/// The last step before the commit of a transaction that has changed definitions. `instances` are those of all shards.
+///
+/// Such commits take turns from here on. They wait for nothing else but the gate, so this causes no deadlock.
+pub(crate) async fn renew_version(instances: &mut [&mut Instance]) -> Result<(), QueryError> {
+    on_each(instances, BEFORE_RENEWAL).await?;
+
+    let mut version: Option<u64> = None;
+    for instance in instances {
+        let given = version.map_or("NULL".into(), |it| it.to_string());
+        version = instance.value(&format!("SELECT quartet.renew_catalog({given})")).await?.parse().ok();
+    }
+    Ok(())
 }
 
 /// The last check of a database.
@@ -203,6 +305,7 @@ async fn check(
     let state = Some((catalog.snapshot.fingerprint, catalogs.shards.terms()));
     if state != aligned {
         catalogs.align(database, settings, Effort::Thorough).await?;
+        catalogs.equalize_versions(database).await?;
     }
     // A problem may be solved without a change of definitions, by deleting rows.
     Ok(state.filter(|_| !catalog.snapshot.settings.contains_key(PROBLEM)))

@@ -1,6 +1,6 @@
 //! CREATE TABLE AS and SELECT INTO: all shards get the empty table, and then its rows are inserted.
 
-use pg_query::protobuf::{CreateTableAsStmt, InsertStmt, IntoClause, ObjectType, OverridingKind};
+use pg_query::protobuf::{CreateTableAsStmt, InsertStmt, IntoClause, ObjectType, OverridingKind, RangeVar};
 use pg_query::{Node, NodeEnum};
 use quartet_pgwire::SqlError;
 
@@ -31,7 +31,8 @@ impl Creation {
             };
             let Some(into) = into.filter(|into| !into.skip_data) else { return Ok(None) };
             let insert = InsertStmt {
-                relation: into.rel.clone(),
+                // Only CREATE says that a table is unlogged.
+                relation: into.rel.clone().map(|table| RangeVar { relpersistence: "p".into(), ..table }),
                 select_stmt: query.clone(),
                 r#override: OverridingKind::OverridingNotSet.into(),
                 ..Default::default()

@@ -17,7 +17,7 @@ use crate::build::aggregate::{counts_distinct, final_call, partial_calls};
 use crate::build::transfer::{Column, Stored};
 use crate::parse::expression::{is_aggregate, multi_shard_error};
 use crate::parse::node::{function_name, parts, parts_mut, value};
-use crate::parse::print::{is_printable, parse, sql, statement_sql};
+use crate::parse::print::{parse, sql, statement_sql, structure};
 use crate::parse::scan::Scan;
 use crate::route::local::Rest;
 
@@ -55,7 +55,7 @@ impl Merge {
         if select.limit_option() == protobuf::LimitOption::WithTies {
             return Err(multi_shard_error("FETCH FIRST … WITH TIES"));
         }
-        if select.target_list.is_empty() || !is_printable(select) {
+        if select.target_list.is_empty() {
             return Err(multi_shard_error("this form of a query"));
         }
         if select.group_distinct {
@@ -69,6 +69,11 @@ impl Merge {
             sorted: sorted_outputs(bound, query),
             aggregated,
         })
+    }
+
+    /// Whether a shard may evaluate an expression for rows that LIMIT or HAVING then leaves out.
+    pub fn computes_unused_rows(&self) -> bool {
+        self.select.limit_count.is_some() || self.select.having_clause.is_some()
     }
 
     /// The same query with another WHERE.
@@ -236,7 +241,7 @@ impl Aggregated {
         let mut read = Self { references: bound.references.clone(), ..Self::default() };
         for term in &query.groups {
             let node = term.value.ok_or_else(|| multi_shard_error("this GROUP BY"))?;
-            let text = comparable(node, &read.references)?;
+            let text = comparable(node, &read.references);
             if read.groups.iter().all(|(known, _)| *known != text) {
                 read.groups.push((text, sql(node)?));
             }
@@ -254,7 +259,7 @@ impl Aggregated {
         if let Some(NodeEnum::FuncCall(call)) = &node.node
             && is_aggregate(&function_name(call))
         {
-            let text = comparable(node, &self.references)?;
+            let text = comparable(node, &self.references);
             if !self.calls.iter().any(|(known, _)| *known == text) {
                 partial_calls(call)?;
                 self.calls.push((text, (**call).clone()));
@@ -266,7 +271,7 @@ impl Aggregated {
 
     /// Rewrites an expression to use the columns of the partial results.
     fn rewrite(&self, node: &Node, partial: &[Column]) -> Result<Node, SqlError> {
-        let text = comparable(node, &self.references)?;
+        let text = comparable(node, &self.references);
         if let Some(at) = self.groups.iter().position(|(group, _)| *group == text) {
             return parse(&merged_column(at));
         }
@@ -294,13 +299,14 @@ fn merged_column(at: usize) -> String {
 }
 
 /// A text that is equal for equal expressions, however they name their columns.
-fn comparable(node: &Node, references: &References) -> Result<String, SqlError> {
-    sql(&references.renamed(node, |column| [column.relation, column.at].map(|it| it.to_string())))
+fn comparable(node: &Node, references: &References) -> String {
+    let renamed = references.renamed(node, |column| [column.relation, column.at].map(|it| it.to_string()));
+    renamed.node.as_ref().map(structure).unwrap_or_default()
 }
 
 /// For each item of ORDER BY: the output that it sorts by, if there is one.
 fn sorted_outputs(bound: &Bound<'_>, query: &Query<'_>) -> Vec<Option<usize>> {
-    let text = |value: Option<&Node>| comparable(value?, &bound.references).ok();
+    let text = |value: Option<&Node>| Some(comparable(value?, &bound.references));
     let output = |term: &Term<'_>| match term {
         Term { output: Some(at), .. } => Some(*at),
         Term { column: Some(_), .. } => query.outputs.iter().position(|it| it.field.column == term.column),

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use pg_query::NodeEnum;
 use pg_query::protobuf::AStar;
 
-use super::snapshot::{Part, Snapshot, Use};
+use super::snapshot::{Part, Relation, Snapshot, Use};
 use crate::code::body::Body;
 use crate::parse::effects::Effects;
 use crate::parse::expression::{is_random, is_standard};
@@ -26,6 +26,51 @@ pub(super) struct Code {
     pub(super) relations: HashMap<String, RelationEffects>,
     /// Settings that functions may change.
     pub(super) settings: BTreeSet<String>,
+}
+
+/// Finds the code that uses an unsharded table, also through views and other code.
+pub(super) fn add_unsharded(functions: &mut Functions, snapshot: &Snapshot, tables: &Schema) {
+    let is_unsharded = |it: &&Relation| !it.view && !it.sequence && tables.table(&it.name).is_none();
+    let mut relations: BTreeSet<&String> =
+        snapshot.relations.iter().filter(is_unsharded).map(|it| &it.name).collect();
+    let bodies: Vec<_> = snapshot.functions.iter().map(|it| (&it.name, Reading::of(&it.body))).collect();
+
+    // Repeated, because functions and views use each other.
+    loop {
+        let before = relations.len() + functions.with_unsharded.len() + functions.implied_unsharded.len();
+
+        for (name, body) in &bodies {
+            let is_called = |word: &String| {
+                functions.with_unsharded.contains(word) || functions.implied_unsharded.contains(word)
+            };
+            if body.relations.iter().any(|it| relations.contains(it))
+                || body.words.iter().chain(&body.calls).any(is_called)
+            {
+                functions.with_unsharded.insert((*name).clone());
+            }
+        }
+        for (name, function) in &snapshot.implied {
+            if functions.with_unsharded.contains(function) {
+                functions.implied_unsharded.insert(name.clone());
+            }
+        }
+        for view in snapshot.relations.iter().filter(|it| it.view) {
+            let needs_one = |used: &Use| {
+                if used.function {
+                    functions.with_unsharded.contains(&used.name)
+                } else {
+                    relations.contains(&used.name)
+                }
+            };
+            if view.uses.iter().filter(|used| used.part == Part::Read).any(needs_one) {
+                relations.insert(&view.name);
+            }
+        }
+
+        if before == relations.len() + functions.with_unsharded.len() + functions.implied_unsharded.len() {
+            return;
+        }
+    }
 }
 
 /// What the text of a function says, whatever else the database has.
@@ -127,25 +172,30 @@ impl Code {
 
     /// The catalog says what a function declares. It counts only if the body uses no table, and calls only such functions.
     pub(super) fn reading_functions(&self, snapshot: &Snapshot) -> Functions {
-        let mut known =
-            Functions::parse(snapshot.settings.get("quartet.functions").map_or("", String::as_str));
+        let listed = |name: &str| snapshot.settings.get(name).map_or("", String::as_str);
+        let mut known = Functions::parse(listed("quartet.functions"), listed("quartet.overloaded"));
         for name in self.functions.keys().filter(|name| self.of_function(name) != Effects::default()) {
-            known.0.remove(name);
+            known.distrust(name);
         }
-        let declared = snapshot.functions.iter().filter(|it| known.0.contains_key(&it.name));
-        let bodies: Vec<_> = declared.map(|it| (&it.name, Reading::of(&it.body))).collect();
+
+        let declared =
+            snapshot.functions.iter().filter(|it| known.only_reads(&it.name) || is_standard(&it.name));
+        let mut trusted: Vec<_> = declared.map(|it| (&it.name, Reading::of(&it.body))).collect();
         loop {
-            let before = known.0.len();
-            for (name, body) in &bodies {
+            let only_reads = |name: &String| {
+                known.classes.contains_key(name)
+                    || (is_standard(name) && !is_random(name) && known.is_as_named(name))
+            };
+            let does_more = |body: &Reading| {
                 let own = body.words.iter().filter(|word| self.functions.contains_key(*word));
-                let only_reads =
-                    |it: &String| known.0.contains_key(it) || (is_standard(it) && !is_random(it));
-                if !body.relations.is_empty() || !body.calls.iter().chain(own).all(only_reads) {
-                    known.0.remove(*name);
-                }
-            }
-            if known.0.len() == before {
+                !body.relations.is_empty() || !body.calls.iter().chain(own).all(only_reads)
+            };
+            let failed: Vec<_> = trusted.extract_if(.., |(_, body)| does_more(body)).collect();
+            if failed.is_empty() {
                 return known;
+            }
+            for (name, _) in failed {
+                known.distrust(name);
             }
         }
     }

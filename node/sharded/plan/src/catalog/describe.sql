@@ -65,7 +65,11 @@ SELECT 0::oid, 0::int8, false, json_build_object(
     FROM (SELECT unnest(setconfig) FROM pg_db_role_setting
     WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
     UNION ALL SELECT concat('quartet.functions=', quartet.builtin_functions(), ' ', quartet.reading_functions(
-      ARRAY(SELECT proname FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (TABLE schemas))))) AS settings (setting)),
+      ARRAY(SELECT proname FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (TABLE schemas))))
+    UNION ALL SELECT concat('quartet.overloaded=', quartet.overloaded_functions())
+    -- Read with the snapshot of all the rest.
+    UNION ALL SELECT 'quartet.catalog=' || split_part(prosrc, ' ', 2) FROM pg_proc WHERE oid = 'quartet.catalog_version'::regproc
+    ) AS settings (setting)),
   'functions', (SELECT coalesce(json_agg(json_build_object('name', proname, 'result', prorettype::int8,
       'arguments', ARRAY(SELECT coalesce(proargnames[at], '') FROM generate_series(1, coalesce(cardinality(proargmodes), pronargs)) AS at
         WHERE prokind = 'p' OR coalesce(proargmodes[at], 'i') IN ('i', 'b', 'v')),
@@ -97,7 +101,7 @@ SELECT 0::oid, 0::int8, false, json_build_object(
     WHERE oid >= 16384 AND EXISTS (SELECT FROM (SELECT atttypid FROM pg_attribute WHERE attnum > 0 AND attrelid >= 16384
         UNION ALL SELECT typbasetype FROM types) AS used
       WHERE atttypid IN (SELECT oid FROM pg_type WHERE oid < 16384 AND ltrim(typname, '_') ^@ 'reg'))),
-  'timed', (SELECT coalesce(json_agg(timed ORDER BY sql), '[]') FROM (
+  'timed', (SELECT coalesce(json_agg(timed ORDER BY sql, path), '[]') FROM (
     SELECT r.oid::regclass::text AS path, '' AS body,
            format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', r.oid::regclass,
              (SELECT attname FROM pg_attribute WHERE attrelid = adrelid AND attnum = adnum), pg_get_expr(adbin, 0)) AS sql
@@ -111,6 +115,7 @@ SELECT 0::oid, 0::int8, false, json_build_object(
         AND quartet.reads_clock(concat(polqual, polwithcheck)) AND pg_has_role(relowner, 'USAGE')
     UNION ALL SELECT '', '', format('ALTER DOMAIN %s SET DEFAULT %s', oid::regtype, pg_get_expr(typdefaultbin, 0))
       FROM types WHERE quartet.reads_clock(typdefaultbin::text) AND pg_has_role(typowner, 'USAGE')
+    UNION ALL SELECT path, '', sql FROM quartet.timed_definitions(rewriting)
     UNION ALL SELECT '', prosrc, CASE WHEN rewriting OR prosqlbody IS NULL THEN pg_get_functiondef(p.oid) ELSE '' END
       FROM functions AS p
       WHERE (quartet.reads_clock(concat(prosqlbody, proargdefaults))

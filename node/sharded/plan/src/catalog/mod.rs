@@ -8,7 +8,7 @@ pub mod snapshot;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
-use code::Code;
+use code::{Code, add_unsharded};
 pub use faults::Fault;
 use faults::Survey;
 pub use oids::Oids;
@@ -17,6 +17,7 @@ use snapshot::{Part, Relation, Snapshot};
 
 use crate::code::routines::Source;
 use crate::parse::effects::Effects;
+use crate::parse::expression::is_shared_clock;
 use crate::parse::words::words;
 use crate::plan::template::Templates;
 use crate::schema::database::{Schema, Table};
@@ -24,12 +25,14 @@ use crate::schema::placement::Placement;
 use crate::schema::routines::Routines;
 use crate::schema::shape::{Column, Shape};
 
-/// Creates the functions that describe a database, and one that the defaults in their result call.
+/// Creates the functions that describe a database, those that the statements in their result call, and its version.
 pub const DESCRIBE_SQL: &str = concat!(
+    include_str!("version.sql"),
     include_str!("trees.sql"),
     include_str!("stamps.sql"),
     include_str!("relations.sql"),
     include_str!("functions.sql"),
+    include_str!("clock.sql"),
     include_str!("describe.sql"),
     include_str!("identity.sql")
 );
@@ -103,7 +106,8 @@ impl Catalog {
                 faults.push(fault);
             }
         }
-        let portable = Arc::new(code.reading_functions(&snapshot));
+        let mut portable = code.reading_functions(&snapshot);
+        add_unsharded(&mut portable, &snapshot, &tables);
         let Code { functions, implied, relations, settings } = code;
         let timed = reads_time(&snapshot);
         let with_rows = snapshot.functions.iter().filter(|it| functions[&it.name].has_any(Effects::SHARDED));
@@ -113,7 +117,7 @@ impl Catalog {
             defaults: it.defaults,
             body: &it.body,
         });
-        let routines = Arc::new(Routines(Routines::new(&tables, routines).0, portable));
+        let routines = Arc::new(Routines(Routines::new(&tables, routines).0, Arc::new(portable)));
         let oids = (0..shards).map(|_| OnceLock::new()).collect();
         Self {
             snapshot,
@@ -235,4 +239,5 @@ fn reads_time(snapshot: &Snapshot) -> bool {
     !snapshot.timed.is_empty()
         || used.any(|used| used.function && is_clock(&used.name))
         || snapshot.functions.iter().any(|function| is_clock(&function.body))
+        || snapshot.implied.iter().any(|(_, function)| is_shared_clock(&format!("quartet.{function}")))
 }

@@ -21,7 +21,7 @@ pub struct Snapshot {
     pub hash: Option<Hash>,
     /// Every distributed table has its constraint. Until then, the spec says which tables are distributed.
     pub guarded: bool,
-    /// Set with ALTER DATABASE. The entry `quartet.functions` is computed by `functions.sql`.
+    /// Set with ALTER DATABASE. `describe.sql` adds `quartet.functions`, `quartet.overloaded` and `quartet.catalog`.
     pub settings: HashMap<String, String>,
     #[serde(default)]
     pub relations: Vec<Relation>,
@@ -166,7 +166,7 @@ pub struct Opaque {
     pub interpreted: bool,
 }
 
-/// A default, policy or function that may read the shard's own clock.
+/// A definition that may read the shard's own clock.
 #[derive(Debug, Deserialize)]
 pub struct Timed {
     /// The path of its table. Empty if it has none.
@@ -195,6 +195,11 @@ impl Snapshot {
         };
         let snapshot = serde_json::from_str(text).map_err(unreadable)?;
         Ok(Self { fingerprint: xxhash_rust::xxh3::xxh3_64(text.as_bytes()), ..snapshot })
+    }
+
+    /// See `version.sql`. `None` until a router has replaced the functions of an earlier version.
+    pub fn version(&self) -> Option<u64> {
+        self.settings.get("quartet.catalog")?.parse().ok()
     }
 
     pub fn relation(&self, oid: u32) -> Option<&Relation> {

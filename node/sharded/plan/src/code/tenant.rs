@@ -6,7 +6,7 @@ use quartet_pgwire::{SqlError, SqlState};
 use crate::parse::effects::Effects;
 use crate::parse::scan::Scan;
 use crate::parse::statement::Statement;
-use crate::plan::strategy::{Plan, Route, check_guards};
+use crate::plan::strategy::{Plan, Route, check_guards, computes_on_first_shard};
 use crate::route::keys::Keys;
 use crate::schema::database::{Location, Schema};
 use crate::schema::key::Parameters;
@@ -70,6 +70,7 @@ pub fn plan_for_key(
     if needs_first
         || !scan.relations.iter().all(is_near)
         || (!uses_rows && (code.needs_first_shard() || scan.relations.is_empty()))
+        || (!uses_rows && shard > 0 && computes_on_first_shard(schema, statement))
     {
         return Ok(None);
     }

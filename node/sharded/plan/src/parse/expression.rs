@@ -3,7 +3,7 @@
 use quartet_pgwire::SqlError;
 
 /// Functions without side effects whose result depends only on their arguments and the session's settings. They count
-/// where there is no catalog, and also if a user has overloaded their name.
+/// unless the catalog says that a user has overloaded their name.
 const FUNCTIONS: &str = "current_setting abs acos age array_append array_cat array_length array_position array_prepend array_remove \
     array_replace array_to_string array_upper array_lower ascii asin atan atan2 bit_length btrim cardinality cbrt ceil \
     ceiling char_length character_length chr concat concat_ws convert_from convert_to cos cot date_bin date_part date_trunc decode \
@@ -69,7 +69,7 @@ pub fn only_reads(function: &str) -> bool {
         || is_one_of(OTHER_READS, function)
 }
 
-/// Whether a shard can run the function, whatever the catalog says.
+/// Whether a shard can run PostgreSQL's own functions of this name.
 pub(crate) fn is_standard(function: &str) -> bool {
     is_aggregate(function) || is_now(function) || is_random(function) || is_one_of(FUNCTIONS, function)
 }

@@ -11,6 +11,7 @@ use crate::parse::block::conditions_and_commands;
 use crate::parse::depth::Depth;
 use crate::parse::expression::{is_one_of, is_random, only_reads};
 use crate::parse::node::{items, names};
+use crate::parse::print::statement_sql;
 use crate::parse::scan::Scan;
 use crate::parse::statistics::{STATISTICS, is_statistics, with_calls};
 use crate::parse::tokens::with_quoted_setting;
@@ -120,6 +121,11 @@ impl Statement {
     /// Whether it reads `quartet.activity` or `quartet.tables`.
     pub fn reads_statistics(&self) -> bool {
         STATISTICS.iter().any(|name| self.scan.functions.contains(*name)) && self.scan.has_queries
+    }
+
+    /// The SQL for its syntax tree. Fails if that would parse to another tree.
+    pub fn printed(&self) -> Result<String, SqlError> {
+        self.depth.with_stack(|| statement_sql(self.node.clone()))
     }
 
     /// Whether it has AND CHAIN.

@@ -99,7 +99,8 @@ fn route(schema: &Schema, statement: &Statement, locations: &[Location]) -> Resu
         return Ok(Route::FirstShard);
     }
     let has_local = locations.iter().any(|it| matches!(it, Location::FirstShard | Location::Catalog));
-    let needs_first = has_local || uses_first_shard(schema, statement);
+    let needs_first =
+        has_local || uses_first_shard(schema, statement) || computes_on_first_shard(schema, statement);
     if copied > 0 {
         return plan_copies(schema, statement, needs_first || sharded > 0).map(Route::AllShards);
     }
@@ -148,6 +149,7 @@ pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Res
         (_, None) => Ok(Strategy::Fetched),
         (NodeEnum::InsertStmt(insert), Some(table)) if needs_first => {
             let is_plain = !uses_first_shard(schema, statement)
+                && !computes_on_first_shard(schema, statement)
                 && !statement.scan.locks
                 && table.check_triggers().is_ok();
             Ok(is_plain
@@ -156,7 +158,11 @@ pub fn several(schema: &Schema, statement: &Statement, needs_first: bool) -> Res
                 .map_or(Strategy::Evaluated, Strategy::Local))
         }
         (NodeEnum::InsertStmt(insert), Some(table)) => {
-            table.check_triggers().map(|()| Strategy::Split(Box::new(Insert::new(insert))))
+            table.check_triggers()?;
+            // A row may read the setting that an earlier one has changed.
+            let is_independent = !schema.changes_settings(&statement.scan);
+            let split = Insert::new(&statement.text, insert).filter(|_| is_independent);
+            Ok(split.map_or(Strategy::Evaluated, |it| Strategy::Split(Box::new(it))))
         }
         (_, Some(table)) => {
             table.check_triggers()?;
@@ -181,6 +187,18 @@ fn changed(statement: &NodeEnum) -> Option<&RangeVar> {
 /// Whether it may use a sequence or an advisory lock, or a default that only shard 0 may compute.
 fn uses_first_shard(schema: &Schema, statement: &Statement) -> bool {
     schema.called(&statement.scan).needs_first_shard() || schema.uses_central_default(&statement.scan)
+}
+
+/// Whether it runs code that uses an unsharded table, and shard 0 can do that for it with fetched rows. In all other
+/// statements, the code runs where the rows are, and a shard rejects it if it gets to such a table.
+pub(crate) fn computes_on_first_shard(schema: &Schema, statement: &Statement) -> bool {
+    let scan = &statement.scan;
+    let changes_in_place = match &statement.node {
+        NodeEnum::InsertStmt(_) => scan.changes > 1,
+        other if changed(other).is_some_and(|it| schema.table(&it.relname).is_none()) => scan.changes > 1,
+        _ => schema.changes_distributed(scan),
+    };
+    !changes_in_place && !scan.locks && !scan.is_physical && schema.portable().uses_unsharded(scan)
 }
 
 /// A table's constraint rejects keys of other shards that the planner does not see. Without it, there must be none.

@@ -172,6 +172,11 @@ impl Schema {
             | scan.functions.iter().map(of).chain(scan.is_block.then_some(Effects::DYNAMIC)).collect()
     }
 
+    /// Whether a statement calls `set_config`, or code that changes a setting.
+    pub fn changes_settings(&self, scan: &Scan) -> bool {
+        self.called(scan).has_any(Effects::SETTING)
+    }
+
     /// The effects of the functions that a statement may run without calling them by name.
     pub(crate) fn implied(&self, scan: &Scan) -> Effects {
         let is_used = |name: &String| scan.words.contains(name) || scan.functions.contains(name);

@@ -105,6 +105,8 @@ impl Instance {
             has_written: false,
             broken: false,
             has_defined: false,
+            checked_version: 0,
+            newer_version: None,
         };
         let mut hello = BytesMut::new();
         let options = credentials.options.iter().map(|(name, value)| (&name[..], &value[..]));

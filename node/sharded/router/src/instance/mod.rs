@@ -3,6 +3,7 @@
 //! No wait is without end: it ends when the instance loses its role, and passes on a client's request to cancel.
 
 mod begin;
+mod catalog_check;
 mod copy;
 mod error;
 mod incoming;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use begin::Begin;
 use bytes::{Bytes, BytesMut};
+pub(crate) use catalog_check::CatalogCheck;
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
 pub(crate) use incoming::Incoming;
 pub(crate) use login::{Credentials, keep_alive};
@@ -73,6 +75,10 @@ pub(crate) struct Instance {
     broken: bool,
     /// The shard has reported DDL of stored code, or any DDL if it is the only one, since this was last cleared.
     pub(crate) has_defined: bool,
+    /// The version in the last [`CatalogCheck`].
+    checked_version: u64,
+    /// What a check has found since this was last cleared.
+    pub(crate) newer_version: Option<u64>,
 }
 
 impl Instance {
@@ -229,6 +235,12 @@ impl Instance {
         }
         loop {
             let frame = self.next().await?;
+            if matches!(frame.tag, Backend::ErrorResponse | Backend::NoticeResponse)
+                && self.note_report(&frame)
+            {
+                continue;
+            }
+
             match frame.tag {
                 Backend::ParameterStatus => self.set_parameter(frame.body)?,
                 Backend::ErrorResponse if self.failure.is_none() => {

@@ -1,11 +1,13 @@
 //! Starts PostgreSQL servers on this machine, and routers for two of them.
 
+use std::process::Command;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::sharding::Settings;
 use quartet_router::{Options, Router};
+use quartet_test_support::installed::run;
 use quartet_test_support::{Postgres, until, until_true};
 use quartet_topology::view::{Primary, Replica, Shard, View};
 use tempfile::TempDir;
@@ -39,6 +41,29 @@ impl Server {
             "log_min_messages=log",
         ];
         Self { running: template.start(&settings), _template: template }
+    }
+
+    /// Another server with the same data and OIDs, like a replica that gets no more changes.
+    pub(crate) fn copy(&self) -> Self {
+        let mut copy = Self::start();
+        copy.running.process.kill();
+        let data = copy.running.folder.path().join("data");
+        std::fs::remove_dir_all(&data).unwrap();
+
+        let source = format!("postgresql://{INTERNAL_USER}@{}", self.address());
+        let mut backup = Command::new("pg_basebackup");
+        run(backup
+            .env("PGPASSWORD", PASSWORD)
+            .args(["--no-sync", "--checkpoint=fast", "-d", &source, "-D"])
+            .arg(&data));
+        run(Command::new("chown")
+            .arg("-R")
+            .arg("--reference")
+            .arg(self.running.folder.path().join("data"))
+            .arg(&data));
+
+        copy.running.process.start();
+        copy
     }
 
     pub(crate) fn port(&self) -> u16 {

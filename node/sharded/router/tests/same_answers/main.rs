@@ -20,6 +20,8 @@ mod literals;
 #[cfg(test)]
 mod lookups;
 #[cfg(test)]
+mod migrations;
+#[cfg(test)]
 mod nested;
 #[cfg(test)]
 mod parts;
@@ -189,6 +191,11 @@ fn two_shards_return_the_same_results_as_one_server_in_the_extended_protocol() {
 #[test]
 fn names_mean_what_they_mean_on_one_server() {
     shared().block_on(check("names.sql", false));
+}
+
+#[test]
+fn expressions_are_evaluated_as_on_one_server() {
+    shared().block_on(async { tokio::join!(check("evaluation.sql", false), check("evaluation.sql", true)) });
 }
 
 #[test]

@@ -69,6 +69,20 @@ fn parameters_of_all_types_find_the_shard() {
 }
 
 #[test]
+fn a_parameter_without_a_length_is_stored_whole() {
+    test(async |cluster| {
+        let client = cluster.client().await;
+        for rows in
+            ["VALUES (1, $1::pg_catalog.bpchar), (9, $1)", "SELECT id + 1, $1::pg_catalog.bpchar FROM data"]
+        {
+            let stored =
+                client.query(&format!("INSERT INTO data {rows} RETURNING value"), &[&"abc"]).await.unwrap();
+            assert_eq!(stored.iter().map(|row| row.get(0)).collect::<Vec<&str>>(), ["abc"; 2]);
+        }
+    });
+}
+
+#[test]
 fn a_transaction_on_multiple_shards_is_committed_or_rolled_back() {
     test(async |cluster| {
         let (mut client, other) = (cluster.client().await, cluster.client().await);

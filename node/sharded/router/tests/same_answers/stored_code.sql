@@ -7,7 +7,7 @@
 = CREATE TABLE home (name text)
 = INSERT INTO home VALUES ('data')
 = ALTER TABLE home ADD note text DEFAULT label(1)
-! SELECT label(id) FROM data WHERE id = 9
+= SELECT label(id) FROM data WHERE id = 9
 ! ALTER TABLE data ALTER value TYPE text USING label(id)
 ! ALTER TABLE data ALTER value TYPE text USING noted(id)
 ! ALTER TABLE data ADD note text DEFAULT label(1)

@@ -10,7 +10,7 @@ use postgres_protocol::escape::escape_identifier;
 use crate::bind::bound::{Bound, RelationId};
 use crate::parse::expression::{is_aggregate, is_random};
 use crate::parse::node::{conjuncts, function_name, is_bare_star, names, parts, parts_mut, sides, value};
-use crate::parse::print::{is_printable, parse, sql, statement_sql};
+use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::scan::Scan;
 use crate::parse::statement::read_one;
 use crate::schema::database::Location;
@@ -37,7 +37,6 @@ pub(super) fn as_join(bound: &Bound<'_>, scan: &Scan, select: &SelectStmt) -> Op
             && let Some(NodeEnum::SelectStmt(inner)) = &mut link.subselect.as_mut()?.node
             && items.iter_mut().any(|item| join(bound, scan, inner, item).is_some())
         {
-            is_printable(&select).then_some(())?;
             return statement_sql(NodeEnum::SelectStmt(Box::new(select))).ok();
         }
         open.extend(parts_mut(node).into_iter().flatten());

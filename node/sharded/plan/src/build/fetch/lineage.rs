@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use pg_query::NodeEnum;
 use quartet_pgwire::Type;
 
+use super::phantoms::{can_fail, is_padded};
 use crate::bind::bound::{Bound, ColumnId, Origin, QueryId, RelationId};
 use crate::schema::shape::Column;
 
@@ -41,7 +42,11 @@ pub(super) struct Trace {
 impl Lineage {
     /// Each of the values is NULL, or is in the returned column.
     pub(super) fn trace(&self, bound: &Bound<'_>, mut value: Value) -> Option<Trace> {
-        let (mut path, mut can_filter) = (Vec::new(), true);
+        let mut path = Vec::new();
+        let mut can_filter = true;
+        // Whether one of the subqueries on the way could fail for a phantom.
+        let mut fears_phantoms = false;
+
         loop {
             value = match value {
                 Value::Output(query, at) => {
@@ -53,6 +58,9 @@ impl Lineage {
                             column.and_then(|it| bound.stored(it)).map(|(_, it)| it.deterministic);
                         return Some(Trace { source, at, path, name, is_deterministic });
                     }
+
+                    fears_phantoms |= can_fail(bound, query);
+                    can_filter &= !(fears_phantoms && is_padded(bound, column?));
                     Value::Column(column?)
                 }
                 Value::Column(column @ ColumnId { relation, at }) => {

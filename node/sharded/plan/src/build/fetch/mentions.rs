@@ -11,7 +11,7 @@ use quartet_pgwire::SqlError;
 
 use crate::bind::bound::{Bound, BoundTable, ColumnId, QueryId, RelationId, Uses};
 use crate::parse::expression::multi_shard_error;
-use crate::parse::print::statement_sql;
+use crate::parse::print::structure;
 use crate::parse::statement::{Statement, read_one};
 use crate::parse::tokens::tokens;
 use crate::parse::tree::{Part, descend, walk};
@@ -79,7 +79,7 @@ impl<'a> Mentions<'a> {
                     .is_ok()
             })
         });
-        statement_sql(read_one(&copy.edited()).ok()?.node).ok()
+        Some(structure(&read_one(&copy.edited()).ok()?.node))
     }
 
     /// Puts another item of FROM in the place of a table. It gets the table's alias.
@@ -151,8 +151,8 @@ impl<'a> Mentions<'a> {
             return None;
         }
         // The grammar confirms the guess.
-        let found = statement_sql(read_one(self.text.get(span.clone())?).ok()?.node).ok()?;
-        (found == statement_sql(NodeEnum::SelectStmt(Box::new(select.clone()))).ok()?).then_some(span)
+        let found = structure(&read_one(self.text.get(span.clone())?).ok()?.node);
+        (found == structure(&NodeEnum::SelectStmt(Box::new(select.clone())))).then_some(span)
     }
 
     pub(super) fn replace_query(&mut self, span: Range<usize>, sql: String) {

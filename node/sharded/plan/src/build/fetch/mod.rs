@@ -5,6 +5,9 @@
 //! PostgreSQL's binary format, so their values, types and collations do not depend on any setting.
 //!
 //! Small sources can be read before that, and restrict the others: see `restrictions` and `schedule`.
+//!
+//! What the shards compute, they compute for all their rows, and before the statement runs. In a *cautious* plan, they
+//! compute only what cannot fail and reads no setting. PostgreSQL then decides for which rows all else is evaluated.
 
 mod constants;
 mod decorrelate;
@@ -13,6 +16,7 @@ mod index;
 mod lineage;
 mod mentions;
 mod partial_groups;
+mod phantoms;
 mod pushdown;
 mod restrictions;
 pub(crate) mod schedule;
@@ -22,6 +26,7 @@ mod subqueries;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use pg_query::NodeRef;
 use quartet_pgwire::SqlError;
@@ -77,6 +82,9 @@ struct Fetcher<'a> {
     statement: &'a Statement,
     bound: &'a Bound<'a>,
     site: Site<'a>,
+    is_cautious: bool,
+    /// False if shard 0's own tables must be fetched although the statement could read them: see `phantoms`.
+    reads_drivers_in_place: bool,
     mentions: Mentions<'a>,
     lineage: Lineage,
     fetch: Fetch,
@@ -85,24 +93,38 @@ struct Fetcher<'a> {
 impl Fetcher<'_> {
     fn add_restrictions(&mut self) {
         let (scan, sources) = (&self.statement.scan, &mut self.fetch.sources);
-        let is_needed = self.fetch.undescribed.is_empty() && self.site.stored.is_empty();
         // Sources and conditions may be evaluated more than once.
         let of_relations =
             scan.relations.iter().filter_map(|(_, name)| Some(self.schema.relations.get(name)?.read));
         let is_harmless = of_relations.collect::<Effects>() | Effects::SHARDED == Effects::SHARDED
             && self.schema.implied(scan) == Effects::default();
-        if is_needed && is_harmless && (1..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
-            constants::add_constants(self.bound, &mut self.lineage, sources.len());
-            for (source, mut restriction) in
-                restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
-            {
-                restriction.drivers.retain(|it| *it < sources.len());
-                if restriction.drivers.is_empty() {
-                    sources[source].guess = sources[source].guess.min(Guess::Filtered);
-                }
-                sources[source].restrictions.push(restriction);
-            }
+        let is_described = self.fetch.undescribed.is_empty();
+        if !is_described || !is_harmless || !(1..=RESTRICTED_SOURCES_MAX).contains(&sources.len()) {
+            return;
         }
+
+        constants::add_constants(self.bound, &mut self.lineage, sources.len());
+        for (source, mut restriction) in
+            restrictions::restrictions(self.bound, &self.lineage, &scan.unused_prefix())
+        {
+            restriction.drivers.retain(|it| *it < sources.len());
+            if restriction.drivers.is_empty() {
+                sources[source].guess = sources[source].guess.min(Guess::Filtered);
+            }
+            sources[source].restrictions.push(restriction);
+        }
+    }
+
+    fn finish(self) -> Result<Fetch, SqlError> {
+        let (next_parameter, _) = self.place_of(self.fetch.sources.len());
+        if next_parameter > usize::from(u16::MAX) {
+            return Err(multi_shard_error("this number of parameters"));
+        }
+
+        let bound = self.bound;
+        let queries = bound.queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::InsertStmt(_))));
+        let changed = queries.filter_map(|it| Some(written_path(bound.table(it.target?)?.range))).collect();
+        Ok(Fetch { changed, sql: self.mentions.edited(), ..self.fetch })
     }
 
     /// The number of a source's first parameter, and where its rows are.
@@ -113,35 +135,62 @@ impl Fetcher<'_> {
 }
 
 impl Fetch {
+    /// The plan is cautious only if the statement needs that.
     pub fn new(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
-        let (mut text, mut joins, mut undescribed) = (text.to_owned(), 0, Vec::new());
+        Self::plan(schema, text, site, false)
+    }
+
+    /// The plan for a statement that has failed in what the shards have computed.
+    pub fn cautious(schema: &Schema, text: &str, site: Site<'_>) -> Result<Self, SqlError> {
+        Self::plan(schema, text, site, true)
+    }
+
+    fn plan(schema: &Schema, text: &str, site: Site<'_>, has_failed: bool) -> Result<Self, SqlError> {
+        let mut text = text.to_owned();
+        let mut undescribed = Vec::new();
+        let mut joins = 0;
+        let mut reads_drivers_in_place = true;
+
         loop {
             let statement = &read_one(&text)?;
-            let bound = &statement.depth.with_stack(|| bind(schema, statement, Some(site.temporary)));
+            let (scan, depth) = (&statement.scan, statement.depth);
+            let is_cautious =
+                has_failed || schema.changes_settings(scan) || schema.portable().implies_unsharded(scan);
+
+            let mut bound = depth.with_stack(|| bind(schema, statement, Some(site.temporary)));
+            if is_cautious {
+                bound.functions = Arc::new(bound.functions.cautious());
+            }
             let mut fetcher = Fetcher {
                 schema,
                 statement,
-                bound,
+                bound: &bound,
                 site,
+                is_cautious,
+                reads_drivers_in_place,
                 mentions: Mentions::of(&text),
                 lineage: Lineage::default(),
                 fetch: Self { undescribed, ..Self::default() },
             };
-            if let Some(better) =
-                statement.depth.with_stack(|| fetcher.add_subqueries()).filter(|_| joins < JOINS_MAX)
-            {
-                (text, joins, undescribed) = (better, joins + 1, fetcher.fetch.undescribed);
+
+            let better = depth.with_stack(|| fetcher.add_subqueries());
+            if let Some(better) = better.filter(|_| joins < JOINS_MAX) {
+                undescribed = fetcher.fetch.undescribed;
+                text = better;
+                joins += 1;
                 continue;
             }
-            statement.depth.with_stack(|| fetcher.add_tables().and_then(|()| fetcher.add_statistics()))?;
-            statement.depth.with_stack(|| fetcher.add_restrictions());
-            if fetcher.place_of(fetcher.fetch.sources.len()).0 > usize::from(u16::MAX) {
-                return Err(multi_shard_error("this number of parameters"));
+
+            depth.with_stack(|| fetcher.add_tables().and_then(|()| fetcher.add_statistics()))?;
+            depth.with_stack(|| fetcher.add_restrictions());
+            if reads_drivers_in_place
+                && depth.with_stack(|| phantoms::come_from_drivers(&bound, &fetcher.fetch.sources))
+            {
+                undescribed = fetcher.fetch.undescribed;
+                reads_drivers_in_place = false;
+                continue;
             }
-            let queries = bound.queries.iter().filter(|it| !matches!(it.node, Some(NodeRef::InsertStmt(_))));
-            let changed =
-                queries.filter_map(|it| Some(written_path(bound.table(it.target?)?.range))).collect();
-            return Ok(Self { changed, sql: fetcher.mentions.edited(), ..fetcher.fetch });
+            return fetcher.finish();
         }
     }
 

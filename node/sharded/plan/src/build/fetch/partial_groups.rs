@@ -16,7 +16,7 @@ use super::source::Guess;
 use crate::bind::bound::{Bound, Query, QueryId};
 use crate::parse::expression::{is_aggregate, is_one_of, is_random};
 use crate::parse::node::{as_reference, conjuncts, function_name, integer, names, parts, parts_mut, sides};
-use crate::parse::print::{is_printable, parse, sql, statement_sql};
+use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::scan::Scan;
 use crate::parse::statement::read_one;
 use crate::schema::database::Location;
@@ -106,7 +106,6 @@ impl Grouping<'_> {
         let item =
             items.into_iter().find(|it| Table::of(bound, it).is_some_and(|it| it.relation == relation))?;
         *item = self.groups(&found.conditions)?;
-        is_printable(&select).then_some(())?;
         statement_sql(NodeEnum::SelectStmt(Box::new(select))).ok()
     }
 

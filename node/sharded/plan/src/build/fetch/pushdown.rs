@@ -200,7 +200,7 @@ impl Table<'_> {
             && select
                 .target_list
                 .iter()
-                .all(|it| self.bound.functions.is_portable(it) && !has_call(it, is_aggregate));
+                .all(|it| self.bound.functions.is_portable_at_all(it) && !has_call(it, is_aggregate));
         let limit = first_rows(select).ok()?.map(|count| format!(" LIMIT {count}"));
         let end: String = limit.into_iter().chain(select.locking_clause.iter().filter_map(locking)).collect();
         if !is_simple || end.is_empty() {

@@ -69,7 +69,7 @@ impl<'a> Fetcher<'a> {
         None
     }
 
-    /// The statement may have waited for an ALTER TABLE, so PostgreSQL must confirm the types that the catalog gives.
+    /// PostgreSQL confirms the types that the catalog gives: DDL through a router of 0.3.0 leaves its version as it is.
     fn with_partial_groups(&mut self, query: QueryId) -> Option<String> {
         let bound = self.bound;
         let (sql, table) = grouped_first(bound, &self.statement.scan, query)?;
@@ -178,7 +178,7 @@ impl<'a> Fetcher<'a> {
 /// A result that has moved has lost its locks, the domains and lengths of its types, and the strength of COLLATE.
 fn may_have_parts(schema: &Schema, statement: &Statement) -> bool {
     let (scan, mut sees_types) = (&statement.scan, false);
-    let is_plain = scan.functions.iter().all(|name| only_reads(name));
+    let is_plain = scan.functions.iter().all(|name| only_reads(name) && schema.only_reads(name));
     walk(&statement.node, |part| match part {
         Part::Node(NodeRef::IntoClause(_) | NodeRef::CollateClause(_)) => sees_types = true,
         Part::Listed(table) if !is_plain => {

@@ -17,56 +17,103 @@ use crate::parse::expression::multi_shard_error;
 use crate::schema::database::Location;
 use crate::schema::shape::Column;
 
-impl Fetcher<'_> {
+/// Where the statement gets the rows of a table from.
+enum Reading {
+    Fetched,
+    /// It reads the table itself, or a subquery that the shards compute does.
+    InPlace,
+    /// It reads the table itself. Its rows may also be fetched, to restrict other sources.
+    InPlaceAsDriver,
+}
+
+/// One mention of a table.
+type Mention<'a> = (RelationId, BoundTable<'a>);
+
+impl<'a> Fetcher<'a> {
     pub(super) fn add_tables(&mut self) -> Result<(), SqlError> {
-        let Self { schema, statement, bound, site, .. } = *self;
+        let Self { schema, statement, bound, .. } = *self;
         // A shard would run the code of an operator or a cast a second time.
         let findings = if schema.implied(&statement.scan) == Effects::default() {
             findings(bound, &bound.queries)
         } else {
             HashMap::new()
         };
-        let mut tables = listed_tables(statement, bound)?;
+
+        let tables = listed_tables(statement, bound)?;
         if statement.scan.locks
             && !matches!(tables[..], [(only, _)] if self.locks_while_fetching(only, findings.get(&only)))
         {
             return Err(multi_shard_error("FOR UPDATE or FOR SHARE in this kind of query"));
         }
-        tables.retain(|(_, table)| match table.location {
-            _ if self.mentions.is_replaced(table.range.location) => false,
-            Location::Sharded(_) => true,
-            Location::Catalog => false,
-            Location::Reference | Location::FirstShard => !site.temporary.contains(&table.range.relname),
-        });
-        // A second reading could find other first rows.
-        let is_cut = |relation| findings.get(&relation).is_some_and(|it| !it.first_rows.is_empty());
-        let (mut in_place, tables): (Vec<_>, Vec<_>) = tables.into_iter().partition(|(relation, table)| {
-            site.sees_first_shard
-                && !matches!(table.location, Location::Sharded(_))
-                && (!is_cut(*relation) || bound.relations[*relation].uses.physical.is_some())
-        });
-        in_place.retain(|(relation, table)| table.shape.is_some_and(|it| it.is_plain) && !is_cut(*relation));
-        let fetched: Vec<RelationId> = tables.iter().map(|(relation, _)| *relation).collect();
-        let packed = keep_dependencies(bound, &statement.scan, &fetched, &mut self.mentions)?;
-        let mut compared = HashMap::new();
+
+        let mut fetched = Vec::new();
+        let mut in_place = Vec::new();
         for (relation, table) in tables {
-            let Relation { query, uses, .. } = &bound.relations[relation];
-            let (source, next) = (source(table, uses, findings.get(&relation)), self.fetch.sources.len());
-            // Equal expressions stay equal only if they read the same parameters.
-            let at = if bound.queries[*query].is_compared {
-                *compared.entry(source.shown()).or_insert(next)
-            } else {
-                next
-            };
-            self.fetch.sources.extend((at == next).then_some(source));
-            let item = self.item(relation, table, at, packed.get(&relation));
-            self.mentions.replace(table.range, uses, &item)?;
-            self.note_lineage(relation, table, at);
+            match self.reading(relation, table, findings.get(&relation)) {
+                Reading::Fetched => fetched.push((relation, table)),
+                Reading::InPlaceAsDriver => in_place.push((relation, table)),
+                Reading::InPlace => {}
+            }
         }
+
+        self.add_fetched(&fetched, &findings)?;
         for (relation, table) in in_place {
             self.note_lineage(relation, table, self.fetch.sources.len());
             let source = source(table, &bound.relations[relation].uses, findings.get(&relation));
             self.fetch.sources.push(Source { is_in_place: true, ..source });
+        }
+        Ok(())
+    }
+
+    fn reading(&self, relation: RelationId, table: BoundTable<'_>, found: Option<&Findings>) -> Reading {
+        // A second reading could find other first rows.
+        let is_cut = found.is_some_and(|it| !it.first_rows.is_empty());
+        let can_drive = !is_cut && table.shape.is_some_and(|it| it.is_plain);
+        let needs_real_table = self.bound.relations[relation].uses.physical.is_some();
+
+        match table.location {
+            _ if self.mentions.is_replaced(table.range.location) => Reading::InPlace,
+            Location::Sharded(_) => Reading::Fetched,
+            Location::Catalog => Reading::InPlace,
+            _ if self.site.temporary.contains(&table.range.relname) => Reading::InPlace,
+            _ if !self.site.sees_first_shard => Reading::Fetched,
+            _ if can_drive && self.reads_drivers_in_place => Reading::InPlaceAsDriver,
+            _ if (can_drive || is_cut) && !needs_real_table => Reading::Fetched,
+            _ => Reading::InPlace,
+        }
+    }
+
+    fn add_fetched(
+        &mut self,
+        tables: &[Mention<'a>],
+        findings: &HashMap<RelationId, Findings>,
+    ) -> Result<(), SqlError> {
+        let Self { statement, bound, .. } = *self;
+        let relations: Vec<RelationId> = tables.iter().map(|(relation, _)| *relation).collect();
+        let packed = keep_dependencies(bound, &statement.scan, &relations, &mut self.mentions)?;
+
+        let mut compared = HashMap::new();
+        for &(relation, table) in tables {
+            let Relation { query, uses, .. } = &bound.relations[relation];
+            let found = findings.get(&relation);
+            let source = source(table, uses, found);
+
+            // Equal expressions stay equal only if they read the same parameters.
+            let next = self.fetch.sources.len();
+            let is_compared = bound.queries[*query].is_compared;
+            let at = if is_compared { *compared.entry(source.shown()).or_insert(next) } else { next };
+            if at == next {
+                self.fetch.sources.push(source);
+            }
+
+            let mut item = self.item(relation, table, at, packed.get(&relation));
+            let first_rows = found.map_or("", |it| &it.first_rows);
+            if self.is_cautious && !first_rows.is_empty() && !uses.is_whole && !statement.scan.locks {
+                // Each shard has sent its first rows. The select list must see only the first of them all.
+                item = format!("(SELECT * FROM {item} AS {}{first_rows})", escape_identifier(table.alias()));
+            }
+            self.mentions.replace(table.range, uses, &item)?;
+            self.note_lineage(relation, table, at);
         }
         Ok(())
     }

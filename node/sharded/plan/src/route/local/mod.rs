@@ -195,7 +195,9 @@ impl<'a> Proof<'a> {
         calls.is_ordered |= call.over.is_some() || !is_aggregate(&name);
         inner.into_iter().try_for_each(|part| self.expression(part, scope, calls))?;
         // With columns of an enclosing query, it may aggregate the rows of that one.
-        (calls.foreign == foreign && (is_any_aggregate(&name) || is_window_function(&name))).then_some(())
+        let is_own = calls.foreign == foreign;
+        let is_known = is_any_aggregate(&name) || is_window_function(&name);
+        (is_own && is_known && self.bound.functions.is_as_named(&name)).then_some(())
     }
 }
 

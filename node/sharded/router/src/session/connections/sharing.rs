@@ -119,7 +119,8 @@ impl Connections {
         }
         let (leftovers, scan) = (&mut self.leftovers, &statement.scan);
         let is_dynamic = plan.effects.has_any(Effects::DYNAMIC);
-        let is_known = !is_dynamic && scan.functions.iter().all(|name| only_reads(name));
+        let is_builtin = |name: &String| only_reads(name) && catalog.schema.only_reads(name);
+        let is_known = !is_dynamic && scan.functions.iter().all(is_builtin);
         leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
         if is_dynamic {
             leftovers.add_names(&statement.text);

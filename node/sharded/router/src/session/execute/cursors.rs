@@ -95,6 +95,8 @@ impl Executor<'_> {
         let request = Request { number: None, sql: &sql, ..query };
         let (router, requests) = (self.context.router.clone(), vec![request; connections.len()]);
         let (gate, oids) = self.parse_and_close_gate(&router, catalog, &requests, connections).await?;
+        // Only a cursor on one shard has its check here, and it needs no gate.
+        self.stop_if_outdated()?;
         let mut instances = self.transaction.connections.several(connections);
         let opens = instances.iter_mut().zip(&oids).map(async |(instance, oids)| {
             request.bind(instance, oids).await?;

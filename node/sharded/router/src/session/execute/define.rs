@@ -65,7 +65,8 @@ impl Executor<'_> {
 
     async fn command(&mut self, statement: &Statement, command: Command) -> Result<String, QueryError> {
         let settings = self.context.router.shards.settings.borrow().clone();
-        let mut before = self.catalog().await?;
+        let mut before =
+            if command == Command::Lock { self.catalog().await? } else { self.current_catalog().await? };
         let only = self.context.direct.or(statement.truncates_only_first_shard(&before.schema).then_some(0));
         let shards = only.map_or_else(|| (0..settings.shards).collect(), |shard| vec![shard]);
         if statement.adds_data() {

@@ -53,6 +53,10 @@ impl Executor<'_> {
             return Ok("EXPLAIN".into());
         }
         if !matches!(strategy, Some(Strategy::Fetched | Strategy::Broadcast | Strategy::Evaluated)) {
+            if strategy.is_some() {
+                // The shard only shows its plan.
+                self.trust_catalog();
+            }
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             return self.on_one_shard(Planned { execution, ..planned }, shards[0]).await;
         }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quartet_pgwire::{Bind, Field, SqlError, SqlState, Type, field_of};
 use quartet_plan::catalog::Oids;
-use quartet_plan::{Column, Fetch, Site, Stored};
+use quartet_plan::{Column, Fetch, Site, Stored, is_custom_setting};
 
+use super::replan::may_lock_targets;
 use super::response::{Describe, Request, relay};
+use super::sources::{Arrived, uses_of_definitions};
 use super::{Execution, Executor, Planned};
 use crate::instance::QueryError;
 use crate::session::connections::Connection;
@@ -23,6 +25,13 @@ pub(super) struct Filled {
     pub(super) cursors: Vec<Arc<str>>,
     /// The number of rows of each source.
     pub(super) rows: Vec<usize>,
+}
+
+/// The result of one fetch.
+pub(super) struct Fetched {
+    pub(super) filled: Filled,
+    /// A hash of the rows that does not depend on their order.
+    pub(super) hash: u64,
 }
 
 /// A statement whose rows are to be fetched.
@@ -81,6 +90,7 @@ impl Executor<'_> {
             self.open_cursor(planned.catalog, filled.request(), home).await
         } else if self.is_in_parts(planned) {
             self.transaction.keep(&filled.cursors);
+            self.trust_catalog();
             let execution = Execution { describe: Describe::Nothing, ..planned.execution };
             self.open_parts(Planned { execution, ..planned }, filled.request(), home).await
         } else {
@@ -140,9 +150,12 @@ impl Executor<'_> {
         types: &[u32],
         connections: &[Connection],
     ) -> Result<Filled, QueryError> {
-        let fetching = self.plan_fetch(planned, sql, types, connections, &connections[..1]).await?;
-        self.lock_targets(&fetching).await?;
-        Ok(self.fetch(&fetching).await?.0)
+        let mut fetching = self.plan_fetch(planned, sql, types, connections, &connections[..1]).await?;
+        if may_lock_targets(planned) {
+            self.lock_targets(&fetching).await?;
+            self.confirm_catalog(planned, connections).await?;
+        }
+        Ok(self.fetch(&mut fetching).await?.filled)
     }
 
     pub(super) async fn plan_fetch<'a>(
@@ -153,6 +166,8 @@ impl Executor<'_> {
         connections: &'a [Connection],
         readers: &'a [Connection],
     ) -> Result<Fetching<'a>, QueryError> {
+        check_settings(planned)?;
+
         let mut fetching = Fetching {
             planned,
             sql,
@@ -162,20 +177,24 @@ impl Executor<'_> {
             described: HashMap::new(),
             plan: Fetch::default(),
         };
+        self.make_plan(&mut fetching).await?;
+        Ok(fetching)
+    }
+
+    /// Plans until PostgreSQL has described all queries that the plan needs.
+    async fn make_plan(&mut self, fetching: &mut Fetching<'_>) -> Result<(), QueryError> {
+        let Fetching { planned, types, connections, .. } = *fetching;
         loop {
-            fetching.plan = self.plan_with(&fetching, &[])?;
+            fetching.plan = self.plan_with(fetching, &[])?;
             if fetching.plan.undescribed.is_empty() {
-                return Ok(fetching);
+                return Ok(());
             }
+
             for query in &fetching.plan.undescribed {
-                if fetching.described.contains_key(query) {
-                    continue;
+                if !fetching.described.contains_key(query) {
+                    let described = self.ask_at(connections[0], query, types, planned.catalog).await;
+                    fetching.described.insert(query.clone(), described.map_err(not_rewritable)?.columns);
                 }
-                let description = self
-                    .ask_at(connections[0], query, types, planned.catalog)
-                    .await
-                    .map_err(not_rewritable)?;
-                fetching.described.insert(query.clone(), description.columns);
             }
         }
     }
@@ -190,7 +209,8 @@ impl Executor<'_> {
             array_of: &|oid| catalog.array_of(oid),
             stored,
         };
-        Fetch::new(&catalog.schema, fetching.sql, site)
+        let plan = if self.is_cautious() { Fetch::cautious } else { Fetch::new };
+        plan(&catalog.schema, fetching.sql, site)
     }
 
     /// The statement gets a later snapshot. It must not judge new rows of its target by old rows of its sources.
@@ -207,19 +227,19 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Reads the rows in the current transaction. Also returns a hash of them that does not depend on their order.
-    pub(super) async fn fetch(&mut self, fetching: &Fetching<'_>) -> Result<(Filled, u64), QueryError> {
+    /// Reads the rows in the current transaction. The plan may be a cautious one afterwards.
+    pub(super) async fn fetch(&mut self, fetching: &mut Fetching<'_>) -> Result<Fetched, QueryError> {
         let Fetching { planned, types, connections, .. } = *fetching;
         self.set_reporting(planned, connections, true)?;
-        let arrived = Box::pin(self.read_sources(fetching)).await?;
+        let arrived = Box::pin(self.read_with_second_chance(fetching)).await?;
         self.set_reporting(planned, connections, false)?;
-        let hash = arrived.iter().map(|it| it.hash).fold(0, u64::wrapping_add);
+
         let stored: Vec<Stored> = arrived.iter().map(|it| it.spool.stored).collect();
-        let sql = if stored.iter().all(|it| it.batches == 0) {
-            fetching.plan.sql.clone()
-        } else {
-            self.plan_with(fetching, &stored)?.sql
-        };
+        let is_in_parameters = stored.iter().all(|it| it.batches == 0);
+        let sql =
+            if is_in_parameters { fetching.plan.sql.clone() } else { self.plan_with(fetching, &stored)?.sql };
+
+        let hash = arrived.iter().map(|it| it.hash).fold(0, u64::wrapping_add);
         let mut filled = Filled::new(sql, types, planned.execution.bind);
         for (arrived, source) in arrived.into_iter().zip(&fetching.plan.sources) {
             if source.is_in_place {
@@ -228,8 +248,49 @@ impl Executor<'_> {
                 arrived.spool.fill(&mut filled);
             }
         }
-        Ok((filled, hash))
+        Ok(Fetched { filled, hash })
     }
+
+    async fn read_with_second_chance(
+        &mut self,
+        fetching: &mut Fetching<'_>,
+    ) -> Result<Vec<Arrived>, QueryError> {
+        if self.begin_trial(fetching.planned, fetching.connections)? {
+            let arrived = Box::pin(self.read_sources(fetching)).await;
+            self.end_trial(fetching.connections, arrived.as_ref().err()).await?;
+            if !self.is_cautious() {
+                return arrived;
+            }
+            self.make_plan(fetching).await?;
+        }
+        Box::pin(self.read_sources(fetching)).await
+    }
+}
+
+/// The shards apply views and policies before the statement runs, so with the settings that it may be about to change.
+fn check_settings(planned: Planned<'_>) -> Result<(), SqlError> {
+    let (catalog, scan) = (planned.catalog, &planned.execution.statement.scan);
+    if !catalog.schema.changes_settings(scan) {
+        return Ok(());
+    }
+
+    let reads_settings = uses_of_definitions(planned).iter().any(|used| {
+        used.function && (used.name == "current_setting" || catalog.schema.functions.contains_key(&used.name))
+    });
+    // PostgreSQL's own settings, such as `role` and `TimeZone`, count without being asked for.
+    let changes_builtin =
+        !scan.setting_parameters.is_empty() || !scan.settings.iter().all(|it| is_custom_setting(it));
+    let mut used = catalog
+        .snapshot
+        .relations
+        .iter()
+        .filter(|it| scan.relations.iter().any(|(_, name)| *name == it.name));
+    if reads_settings || (changes_builtin && used.any(|it| it.view || it.secured)) {
+        let why =
+            "a statement on multiple shards cannot change a setting that its views or policies may read";
+        return Err(SqlError::unsupported(why, "Change the setting in a statement of its own."));
+    }
+    Ok(())
 }
 
 /// PostgreSQL has accepted the statement as the client wrote it. If it rejects the rewritten one, the statement uses

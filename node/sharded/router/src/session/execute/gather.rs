@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_pgwire::{Backend, Frame, SqlError, SqlState};
+use quartet_pgwire::{Backend, Frame, SqlError};
 use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{Column, Merge, Statement, Stored, Strategy, shared_time};
 
 use super::arrays::arrays;
 use super::prepared::Description;
+use super::replan::may_lock_targets;
 use super::response::{
-    BUFFER_LIMIT, Describe, Request, buffer, is_undefined, put_columns, relay, rows_of, without_position,
+    BUFFER_LIMIT, Describe, Request, buffer, is_refusal, is_undefined, put_columns, relay, rows_of,
+    without_position,
 };
 use super::sources::can_read_twice;
 use super::{Execution, Executor, Planned};
@@ -33,7 +35,7 @@ impl Executor<'_> {
     ) -> Result<String, QueryError> {
         let description = self.describe_to_client(planned.execution).await?;
         let (is_own, mark) = (!self.transaction.is_open(), self.client.mark());
-        let (mut access, mut tries) = (if planned.plan.reads { Access::Read } else { Access::Write }, 0);
+        let (mut access, mut tries) = (self.access(planned.plan.reads), 0);
         if self.opening.is_some()
             && matches!(strategy, Strategy::Rows)
             && planned.execution.statement.reads_statistics()
@@ -66,6 +68,10 @@ impl Executor<'_> {
                     self.has_locked = true;
                 }
                 let connections = self.transaction.enter(&shards, access, planned.needs()).await?;
+                if !may_lock_targets(planned) {
+                    self.confirm_catalog(planned, &connections).await?;
+                }
+                self.confirm_replicas(planned, strategy, &connections).await?;
                 self.transaction.before_code(
                     &connections,
                     planned.execution.statement,
@@ -75,7 +81,9 @@ impl Executor<'_> {
                 );
                 let settings = self.transaction.settings_before(&connections, planned.plan.effects).await?;
                 let tag = match strategy {
-                    Strategy::Merged(merge) => self.merge(planned, merge, &description, &connections).await?,
+                    Strategy::Merged(merge) => {
+                        self.try_merge(planned, merge, &description, &connections).await?
+                    }
                     Strategy::Fetched => {
                         self.run_fetched(planned, &description.parameters, &connections).await?
                     }
@@ -96,9 +104,9 @@ impl Executor<'_> {
                     continue;
                 }
                 // The results cannot be merged. None of them was sent.
-                Err(QueryError::Router(error))
-                    if error.code == SqlState::FEATURE_NOT_SUPPORTED
-                        && matches!(strategy, Strategy::Merged(_)) =>
+                Err(error)
+                    if matches!(strategy, Strategy::Merged(_))
+                        && (is_refusal(&error) || self.is_cautious()) =>
                 {
                     if is_own {
                         self.transaction.roll_back(self.client).await;
@@ -276,6 +284,22 @@ impl Executor<'_> {
         }
         self.set_reporting(planned, connections, false)?;
         Ok(format!("SELECT {count}"))
+    }
+
+    /// Like [`Self::merge`]. The statement becomes cautious after an error that may concern a row outside of its result.
+    async fn try_merge(
+        &mut self,
+        planned: Planned<'_>,
+        merge: &Merge,
+        description: &Description,
+        connections: &[Connection],
+    ) -> Result<String, QueryError> {
+        let is_trial = merge.computes_unused_rows() && self.begin_trial(planned, connections)?;
+        let merged = self.merge(planned, merge, description, connections).await;
+        if is_trial {
+            self.end_trial(connections, merged.as_ref().err()).await?;
+        }
+        merged
     }
 
     /// Lets one PostgreSQL instance combine the rows of all shards.

@@ -10,6 +10,7 @@ use quartet_plan::{self as plan, Effects, Evaluation, Parameters, Route, Stored}
 
 use super::fetch::{Filled, not_rewritable};
 use super::modify::Part;
+use super::replan::may_lock_targets;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
 use super::{Execution, Executor, Planned};
 use crate::guard;
@@ -112,7 +113,7 @@ impl Executor<'_> {
             spools.insert(shards_of(0), no_rows());
         }
         if effects.changes_session() {
-            self.transaction.share_settings(self.client, home).await?;
+            self.transaction.pass_on_settings(self.client, home).await?;
         }
         Ok((spools, homeless))
     }
@@ -147,6 +148,10 @@ impl Executor<'_> {
             catalog,
             plan.effects,
         );
+        if shards.len() == 1 && may_lock_targets(planned) {
+            self.confirm_catalog(planned, &connections).await?;
+        }
+
         let sql = self.with_shared_time(&query)(sql.to_owned());
         let mut filled = match shards[..] {
             [_] => Filled::new(sql, types, execution.bind),

@@ -3,6 +3,7 @@
 mod analysis;
 mod arguments;
 mod arrays;
+mod caution;
 mod copy;
 mod cursors;
 mod define;
@@ -20,6 +21,7 @@ mod modify;
 mod now;
 pub(super) mod parts;
 pub(super) mod prepared;
+mod replan;
 pub(super) mod response;
 mod sources;
 mod spool;
@@ -28,17 +30,19 @@ mod views;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use pg_query::NodeEnum;
-use quartet_pgwire::{Bind, Delivery, SqlState};
+use quartet_pgwire::{Bind, Delivery};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{
-    self as plan, Action, Effects, Parameters, Plan, Route, Schema, Statement, Strategy, shared_time,
+    self as plan, Action, Effects, Keys, Parameters, Plan, Route, Schema, Statement, Strategy, shared_time,
 };
 
 use self::parts::Source;
 use self::prepared::Prepared;
-use self::response::{Describe, Request, is_undefined, relay, without_position};
+use self::response::{Describe, Request, is_refusal, is_undefined, relay, without_position};
 use super::client::Client;
 use super::connections::{Access, Connection};
 use super::context::Context;
@@ -65,6 +69,10 @@ pub(super) struct Executor<'a> {
     analysis: Option<Box<analysis::Analysis>>,
     /// The statement has a snapshot of its own, and has locked its tables on all its shards.
     has_locked: bool,
+    /// While a statement runs whose catalog must be checked.
+    attempt: Option<replan::Attempt>,
+    /// The error after which the statement has become cautious.
+    first_error: Option<Bytes>,
 }
 
 /// One execution of a prepared statement.
@@ -114,6 +122,8 @@ impl<'a> Executor<'a> {
             opening: None,
             analysis: None,
             has_locked: false,
+            attempt: None,
+            first_error: None,
         }
     }
 
@@ -121,11 +131,11 @@ impl<'a> Executor<'a> {
     pub(super) async fn run_query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         match self.query(execution).await {
             // PostgreSQL's own objections come first.
-            Err(QueryError::Router(error))
-                if error.code == SqlState::FEATURE_NOT_SUPPORTED && !execution.prepared.is_described() =>
-            {
-                Box::pin(self.describe(execution.prepared)).await?;
-                Err(error.into())
+            Err(error) if is_refusal(&error) => {
+                if !execution.prepared.is_described() {
+                    Box::pin(self.describe(execution.prepared)).await?;
+                }
+                Err(self.first_error.take().map_or(error, QueryError::Postgres))
             }
             done => done,
         }
@@ -165,6 +175,11 @@ impl<'a> Executor<'a> {
         if self.reads_catalog(execution.statement).await? {
             return Box::pin(self.introspect(execution)).await;
         }
+        self.run_with_current_catalog(execution).await
+    }
+
+    /// Plans the statement with the catalog that the session knows, and runs it.
+    async fn run_once(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
         let replaced = self.without_now(execution).await?;
         let Some((prepared @ Prepared { statement: Some(statement), .. }, bind)) =
             replaced.as_ref().map(|(it, bind)| (&**it, bind))
@@ -177,15 +192,7 @@ impl<'a> Executor<'a> {
     }
 
     async fn route(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
-        if self.transaction.may_have_key() {
-            let catalog = self.catalog_for(execution.statement).await?;
-            if let Some(plan) = Box::pin(self.plan_for_key(execution, &catalog.schema)).await? {
-                self.transaction.connections.note_plan(execution.statement, &catalog, &plan, false);
-                return Box::pin(self.run_planned(Planned { execution, catalog: &catalog, plan: &plan }))
-                    .await;
-            }
-        }
-        let (catalog, plan) = self.plan(execution.prepared, execution.statement).await?;
+        let (catalog, plan) = self.choose_plan(execution).await?;
         let planned = Planned { execution, catalog: &catalog, plan: &plan };
         if self.may_use_temporary(execution.statement) {
             Box::pin(self.check_temporary(&catalog.schema, execution.statement)).await?;
@@ -194,12 +201,32 @@ impl<'a> Executor<'a> {
             let plan = Plan { reads: false, effects: plan.effects | unknown, route: plan.route.clone() };
             return Box::pin(self.run_planned(Planned { plan: &plan, ..planned })).await;
         }
+
         let tag = self.run_planned(planned).await?;
-        if plan.effects.has_any(Effects::DYNAMIC) || matches!(execution.statement.node, NodeEnum::CallStmt(_))
-        {
+        let may_create = plan.effects.has_any(Effects::DYNAMIC)
+            || matches!(execution.statement.node, NodeEnum::CallStmt(_));
+        // With `quartet.key`, code runs on the shard of the key, and must not bring shard 0 into the transaction.
+        let is_for_key = matches!(plan.route, Route::Sharded { keys: Keys::Shard(_), .. })
+            && self.transaction.may_have_key();
+        if may_create && !is_for_key {
             Box::pin(self.read_temporary()).await?;
         }
         Ok(tag)
+    }
+
+    /// The plan for the transaction's `quartet.key`, or else the statement's own.
+    async fn choose_plan(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<(Arc<Catalog>, Arc<Plan>), QueryError> {
+        if self.transaction.may_have_key() {
+            let catalog = self.catalog_for(execution.statement).await?;
+            if let Some(plan) = Box::pin(self.plan_for_key(execution, &catalog.schema)).await? {
+                self.transaction.connections.note_plan(execution.statement, &catalog, &plan, false);
+                return Ok((catalog, Arc::new(plan)));
+            }
+        }
+        self.plan(execution.prepared, execution.statement).await
     }
 
     async fn plan_for_key(
@@ -269,20 +296,20 @@ impl<'a> Executor<'a> {
         strategy: &Strategy,
         shards: &[u16],
     ) -> Result<String, QueryError> {
+        if planned.execution.statement.action == Action::Explain {
+            return Box::pin(self.explain(planned, Some(strategy), shards)).await;
+        }
+        if matches!(strategy, Strategy::Rows | Strategy::Merged(_) | Strategy::Fetched) {
+            return Box::pin(self.gather(planned, strategy, shards)).await;
+        }
+
+        Box::pin(self.confirm_for_change(planned, strategy, shards)).await?;
         match strategy {
-            _ if planned.execution.statement.action == Action::Explain => {
-                Box::pin(self.explain(planned, Some(strategy), shards)).await
-            }
-            Strategy::Rows | Strategy::Merged(_) | Strategy::Fetched => {
-                Box::pin(self.gather(planned, strategy, shards)).await
-            }
             Strategy::Local(sql) if !planned.plan.effects.changes_session() => {
                 Box::pin(self.insert_locally(planned, sql, shards)).await
             }
             Strategy::Evaluated | Strategy::Local(_) => Box::pin(self.insert_evaluated(planned)).await,
-            Strategy::Modify | Strategy::Identical | Strategy::Split(_) | Strategy::Broadcast => {
-                Box::pin(self.modify(planned, strategy, shards)).await
-            }
+            _ => Box::pin(self.modify(planned, strategy, shards)).await,
         }
     }
 
@@ -298,7 +325,7 @@ impl<'a> Executor<'a> {
                 return Box::pin(self.run_with_loans(planned, shard, code)).await;
             }
         }
-        let (mut access, mut tries) = (if plan.reads { Access::Read } else { Access::Write }, 0);
+        let (mut access, mut tries) = (self.access(plan.reads), 0);
         let mut needs = planned.needs();
         needs.snapshot = execution.statement.action != Action::FirstShard;
         // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
@@ -372,6 +399,7 @@ impl<'a> Executor<'a> {
         let request =
             Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
         if self.opening.is_some() {
+            Box::pin(self.queue_check(planned, connection)).await?;
             return Box::pin(self.open_cursor(catalog, request, &[connection])).await;
         }
         if self.is_in_parts(planned) {
@@ -380,13 +408,18 @@ impl<'a> Executor<'a> {
         let commits = !plan.reads && !self.transaction.is_open();
         let is_free =
             may_commit(statement) && self.transaction.is_single_statement() && !self.keeps_journal(planned);
+        let check = self.check_in_request(planned, connection);
         let instance = self.transaction.connections.get(connection)?;
         if is_free {
             instance.queue("COMMIT")?;
         }
-        request.send(instance, &oids, commits && is_sync(instance)).await?;
+        request.send_checked(instance, &oids, commits && is_sync(instance), check).await?;
         let mut tag = relay(self.client, instance, &oids, number, describe).await;
         response::note_tag(instance, catalog, tag.as_deref().unwrap_or_default());
+        if plan.effects.has_any(Effects::DYNAMIC) {
+            // The code may have run DEALLOCATE ALL.
+            instance.forget_checks();
+        }
         if commits || is_free {
             tag = confirmed(instance, tag).await;
         }

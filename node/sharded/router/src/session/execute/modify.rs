@@ -54,16 +54,29 @@ impl Executor<'_> {
             return self.change(planned, parts).await;
         }
         let sql = timed(statement.text.clone());
-        if !matches!(strategy, Strategy::Broadcast) || statement.scan.relations.len() == 1 {
+        if !is_broadcast_with_rows(planned, strategy) {
             return self.change_each(planned, &Filled::new(sql, types, bind), shards).await;
         }
+        self.broadcast(planned, &sql, types, shards).await
+    }
+
+    /// Each shard changes its own rows of the target, with the fetched rows of all other tables.
+    async fn broadcast(
+        &mut self,
+        planned: Planned<'_>,
+        sql: &str,
+        types: &[u32],
+        shards: &[u16],
+    ) -> Result<String, QueryError> {
+        let statement = planned.execution.statement;
         if statement.scan.relations.iter().any(|(_, name)| self.temporary.contains(name)) {
             let why = "a temporary table cannot be used in UPDATE or DELETE on multiple shards";
             return Err(SqlError::unsupported(why, "Use a regular table.").into());
         }
+
         // Shard 0 is among them if the statement reads a table there.
         let connections = self.transaction.enter(shards, Access::Write, planned.needs()).await?;
-        let fetching = self.plan_fetch(planned, &sql, types, &connections, &connections).await?;
+        let mut fetching = self.plan_fetch(planned, sql, types, &connections, &connections).await?;
         let reads_target =
             statement.scan.relations.iter().filter(|(_, name)| statement.scan.targets.contains(name)).count()
                 > 1;
@@ -71,13 +84,29 @@ impl Executor<'_> {
             && !self.transaction.has_snapshot()
             && !planned.plan.effects.changes_session()
             && !matches!(planned.plan.route, Route::AllShards(_));
+
         // The target needs no lock if the fetched rows are still the same after the change.
         for _ in (0..ATTEMPTS_WITHOUT_LOCK).filter(|_| can_repeat) {
             on_each(&mut self.transaction.connections.several(&connections), "SAVEPOINT quartet_attempt")
                 .await?;
-            let (mark, (filled, before)) = (self.client.mark(), self.fetch(&fetching).await?);
-            let (tag, end) = (self.change_each(planned, &filled, shards).await?, self.client.mark());
-            let is_same = self.fetch(&fetching).await?.1 == before;
+            if let Err(error) = self.confirm_catalog(planned, &connections).await {
+                // The next plan keeps the locks.
+                if matches!(error, QueryError::Router(_)) {
+                    on_each(
+                        &mut self.transaction.connections.several(&connections),
+                        "RELEASE quartet_attempt",
+                    )
+                    .await?;
+                }
+                return Err(error);
+            }
+
+            let mark = self.client.mark();
+            let before = self.fetch(&mut fetching).await?;
+            let tag = self.change_each(planned, &before.filled, shards).await?;
+            let end = self.client.mark();
+
+            let is_same = self.fetch(&mut fetching).await?.hash == before.hash;
             self.client.withdraw(if is_same { end } else { mark });
             let undo = if is_same { "" } else { "ROLLBACK TO quartet_attempt; " };
             on_each(
@@ -89,8 +118,10 @@ impl Executor<'_> {
                 return Ok(tag);
             }
         }
+
         self.lock_targets(&fetching).await?;
-        let (filled, _) = self.fetch(&fetching).await?;
+        self.confirm_catalog(planned, &connections).await?;
+        let filled = self.fetch(&mut fetching).await?.filled;
         self.change_each(planned, &filled, shards).await
     }
 
@@ -216,6 +247,11 @@ impl Executor<'_> {
         }
         tag
     }
+}
+
+/// Whether the shards need fetched rows for their change.
+pub(super) fn is_broadcast_with_rows(planned: Planned<'_>, strategy: &Strategy) -> bool {
+    matches!(strategy, Strategy::Broadcast) && planned.execution.statement.scan.relations.len() > 1
 }
 
 /// Returns when `quartet.started` has run. With the response, if the statement has ended without it.

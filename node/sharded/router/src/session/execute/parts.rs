@@ -49,8 +49,9 @@ impl Executor<'_> {
             sources.push(Source { connection: *connection, name: name.clone(), oids });
         }
         if let [Source { connection, oids, .. }] = &sources[..] {
+            let check = self.check_in_request(planned, *connection);
             let instance = self.transaction.connections.get(*connection)?;
-            request.send(instance, oids, false).await?;
+            request.send_checked(instance, oids, false, check).await?;
             relay(self.client, instance, oids, request.number, planned.execution.describe).await?;
         } else {
             self.bind_together(planned.catalog, &vec![request; connections.len()], connections).await?;

@@ -86,6 +86,22 @@ impl Prepared {
     pub(super) fn is_described(&self) -> bool {
         self.described().is_some()
     }
+
+    /// Makes PostgreSQL describe it again. If the client `has_seen` the columns, they must stay the same.
+    pub(super) fn doubt_description(&self, has_seen: bool) {
+        let mut described = self.description.lock().unwrap_or_else(PoisonError::into_inner);
+        *described =
+            described.take().filter(|_| has_seen).map(|it| Described { catalog: Arc::default(), ..it });
+    }
+
+    /// The same statement in a form that can be planned again. `None` if it has that form.
+    pub(super) fn with_syntax_tree(&self) -> Result<Option<Arc<Self>>, SqlError> {
+        let Some(Statement { text, .. }) = self.statement.as_ref().filter(|_| self.is_from_template) else {
+            return Ok(None);
+        };
+        let statement = Statement { text: text.clone(), ..plan::read_one(text)? };
+        Ok(Some(Self::new(Some(statement), Vec::new(), false)))
+    }
 }
 
 impl Executor<'_> {
@@ -159,7 +175,7 @@ impl Executor<'_> {
             static EMPTY: std::sync::LazyLock<Arc<Catalog>> = std::sync::LazyLock::new(Arc::default);
             return Ok(EMPTY.clone());
         }
-        match self.transaction.uncommitted_catalog() {
+        match self.transaction.uncommitted_catalog().or_else(|| self.catalog_of_attempt()) {
             Some(own) => Ok(own),
             None => self.context.router.catalogs.get(&self.context.database).await,
         }
@@ -243,7 +259,7 @@ impl Executor<'_> {
             let connections = self.transaction.enter(&[first.shard], Access::Write, needs).await?;
             return self.ask_at(connections[0], sql, types, catalog).await;
         }
-        let mut access = if self.transaction.is_open() { Access::Write } else { Access::Read };
+        let mut access = self.access(!self.transaction.is_open());
         let mut tries = 0;
         loop {
             let connection =

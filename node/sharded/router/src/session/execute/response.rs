@@ -7,7 +7,7 @@ use quartet_plan::Column;
 use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::commit::DURABLE;
-use crate::instance::{Instance, QueryError};
+use crate::instance::{CatalogCheck, Instance, QueryError};
 use crate::session::client::{Client, FLUSH_BYTES};
 
 /// Limit of buffered rows: results that are only sent after a commit, in parts, or are combined with others.
@@ -39,7 +39,18 @@ impl Request<'_> {
         oids: &Oids,
         durable: bool,
     ) -> Result<(), QueryError> {
-        if self.bind.delivery == Delivery::Simple && !durable {
+        self.send_checked(instance, oids, durable, None).await
+    }
+
+    /// Like [`Self::send`]. The check runs when the statement has its locks, and before it is executed.
+    pub(super) async fn send_checked(
+        &self,
+        instance: &mut Instance,
+        oids: &Oids,
+        durable: bool,
+        check: Option<CatalogCheck>,
+    ) -> Result<(), QueryError> {
+        if self.bind.delivery == Delivery::Simple && !durable && check.is_none() {
             return Ok(instance.begin_query(self.sql).await?);
         }
         let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
@@ -53,6 +64,9 @@ impl Request<'_> {
             self.put_parse(oids, &mut out)?;
         }
         oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
+        if let Some(check) = check {
+            instance.put_check(check, &mut out)?;
+        }
         match self.bind.server_portal() {
             "" => put_execute(&mut out)?,
             name => frontend::describe(Subject::Portal.into(), name, &mut out)?,
@@ -194,6 +208,11 @@ fn too_large() -> SqlError {
     let why =
         format!("the result is larger than {} MiB, the most that the router buffers", BUFFER_LIMIT >> 20);
     SqlError::unsupported(why, "Add a WHERE or LIMIT.")
+}
+
+/// Whether the router does not support the statement.
+pub(super) fn is_refusal(error: &QueryError) -> bool {
+    matches!(error, QueryError::Router(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED)
 }
 
 /// The class of syntax errors and undefined objects.

@@ -8,15 +8,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use quartet_pgwire::{Bind, Delivery, Reader, SqlState, Type};
+use quartet_pgwire::{Bind, Delivery, Reader, Type};
 use quartet_plan::Schedule;
-use quartet_plan::catalog::snapshot::Part;
+use quartet_plan::catalog::snapshot::{Part, Use};
 
+use super::caution::may_be_avoidable;
 use super::fetch::{Fetching, Filled, not_rewritable};
 use super::response::Request;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
 use super::{Executor, Planned};
-use crate::instance::{QueryError, on_each};
+use crate::instance::QueryError;
 use crate::session::connections::Connection;
 
 /// After that, the sources are read without restrictions.
@@ -130,14 +131,7 @@ impl Executor<'_> {
                 Ok(false) => {}
                 Err(error) if may_be_avoidable(&error) => {
                     self.note_line(format!("  Fetched again without restrictions: {}", error.describe()));
-                    let mut instances = self.transaction.connections.several(connections);
-                    for instance in &mut instances {
-                        instance
-                            .skip_responses()
-                            .await
-                            .or_else(|it| may_be_avoidable(&it).then_some(()).ok_or(it))?;
-                    }
-                    on_each(&mut instances, "ROLLBACK TO quartet_restricted").await?;
+                    self.roll_back_to("quartet_restricted", connections).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -205,6 +199,7 @@ impl Executor<'_> {
                         self.store(spool, planned.catalog, readers).await?;
                     }
                 }
+                self.check_cautious_size(reading.arrived.iter().map(|it| it.spool.stored.batches).sum())?;
             }
         }
         Ok(())
@@ -297,33 +292,28 @@ impl Executor<'_> {
 }
 
 /// False if a view or a policy of the statement may call a volatile function.
-pub(super) fn can_read_twice(Planned { execution, catalog, .. }: Planned<'_>) -> bool {
+pub(super) fn can_read_twice(planned: Planned<'_>) -> bool {
+    !uses_of_definitions(planned).iter().any(|used| used.volatile)
+}
+
+/// What the views and policies of the statement use, also through other views.
+pub(super) fn uses_of_definitions(Planned { execution, catalog, .. }: Planned<'_>) -> Vec<&Use> {
     let is_plain = |name: &str| catalog.schema.shapes.get(name).is_some_and(|it| it.is_plain);
     let mut open: Vec<&String> = execution.statement.scan.relations.iter().map(|(_, name)| name).collect();
     let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+
     while let Some(name) = open.pop() {
         if is_plain(name) || !seen.insert(name) {
             continue;
         }
         let named = catalog.snapshot.relations.iter().filter(|it| it.name == *name);
         for used in named.flat_map(|it| &it.uses).filter(|it| it.part == Part::Read) {
-            if used.volatile {
-                return false;
+            if !used.function {
+                open.push(&used.name);
             }
-            open.extend((!used.function).then_some(&used.name));
+            found.push(used);
         }
     }
-    true
-}
-
-/// A restriction can fail for rows that the statement would never look at, for example in a cast.
-fn may_be_avoidable(error: &QueryError) -> bool {
-    match error {
-        // All classes but those of connections, rollbacks, resources, locks, cancellations and the system.
-        QueryError::Postgres(_) => {
-            !["08", "40", "5"].iter().any(|class| error.code().code().starts_with(class))
-        }
-        QueryError::Router(error) => error.code == SqlState::FEATURE_NOT_SUPPORTED,
-        QueryError::ConnectionLost(_) | QueryError::Client(_) => false,
-    }
+    found
 }

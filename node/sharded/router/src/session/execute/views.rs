@@ -87,7 +87,8 @@ impl Executor<'_> {
         levels: usize,
     ) -> Result<View, QueryError> {
         let parts = [schema, name].into_iter().filter(|part| !part.is_empty()).map(escape_identifier);
-        let view = format!("{}::regclass", escape_literal(&parts.collect::<Vec<_>>().join(".")));
+        let path = parts.collect::<Vec<_>>().join(".");
+        let view = format!("{}::regclass", escape_literal(&path));
         // Printed with this connection's search path and settings, so it is read back with the same meaning.
         let sql = format!(
             "SELECT pg_catalog.pg_get_viewdef(oid), pg_catalog.has_table_privilege(oid, 'SELECT'), \
@@ -97,7 +98,10 @@ impl Executor<'_> {
              FROM pg_catalog.pg_class WHERE oid = {view}"
         );
         let first = self.transaction.enter_for_more(&[0], false).await?[0];
+        self.queue_check_of_view(catalog, &path, first)?;
         let row = self.transaction.connections.get(first)?.query(&sql).await?.concat();
+        self.stop_if_outdated()?;
+
         let [query, may_read, has_same_rights, is_plain] = &row[..] else {
             return Err(SqlError::new(
                 SqlState::UNDEFINED_TABLE,

@@ -22,6 +22,7 @@ use super::client::Client;
 use super::connections::settings::Changes;
 use super::connections::{Access, Connection, Connections};
 use super::context::Context;
+use crate::catalogs::renew_version;
 use crate::commit::Committer;
 use crate::instance::QueryError;
 use crate::metrics::Reach;
@@ -382,8 +383,15 @@ impl Transaction {
             }
             let committer =
                 Committer { shards: &self.context.router.shards, database: &self.context.database };
-            outcome =
-                committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
+            let has_version = transaction.catalog.as_ref().is_some_and(|it| it.snapshot.version().is_some());
+            if has_version && instances.len() > 1 {
+                outcome = Box::pin(renew_version(&mut instances)).await;
+            }
+            if outcome.is_ok() {
+                outcome =
+                    committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
+            }
+
             // The notices come from deferred triggers. Those of a reference table fire on every shard.
             for instance in &mut instances {
                 let is_repeated = |notice: &Frame| {

@@ -1,6 +1,9 @@
 //! Brings shards into a transaction, so that all have its savepoints, settings, snapshot and time.
 
+use std::collections::BTreeSet;
+
 use postgres_protocol::escape::escape_literal;
+use quartet_plan::Statement;
 
 use super::{Kind, Open, Repeated, Transaction};
 use crate::commit::gate::Gate;
@@ -15,6 +18,8 @@ pub(super) struct Participant {
     pub(super) is_used: bool,
     /// `quartet.now` is set there.
     pub(super) has_time: bool,
+    /// The names of the relations that its statements have used, and probably locked.
+    pub(super) relations: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +95,20 @@ impl Transaction {
         self.join(first.map_or(self.context.any_shard(), |participant| participant.connection.shard)).await
     }
 
+    pub(super) fn note_relations(&mut self, connections: &[Connection], statement: &Statement) {
+        let participants = self.open.iter_mut().flat_map(|it| &mut it.participants);
+        for participant in participants.filter(|it| connections.contains(&it.connection)) {
+            participant.relations.extend(statement.scan.relations.iter().map(|(_, name)| name.clone()));
+        }
+    }
+
+    /// The lowest shard on which the transaction has used one of these relations.
+    pub(in crate::session) fn first_shard_with(&self, relations: &[String]) -> Option<u16> {
+        let participants = self.open.iter().flat_map(|it| &it.participants);
+        let users = participants.filter(|it| relations.iter().any(|name| it.relations.contains(name)));
+        users.map(|it| it.connection.shard).min()
+    }
+
     /// Records a statement that fixes the options of its transaction, such as the isolation level.
     pub(in crate::session) fn note_query(&mut self) {
         self.open.iter_mut().for_each(|transaction| transaction.has_queried = true);
@@ -126,7 +145,8 @@ impl Transaction {
         let access = if let Kind::Read(access) = transaction.kind { access } else { Access::Write };
         let connection = self.connections.connection(shard, access).await?;
         let Some(transaction) = &mut self.open else { return Ok(connection) };
-        transaction.participants.push(Participant { connection, is_used: false, has_time: false });
+        let relations = BTreeSet::new();
+        transaction.participants.push(Participant { connection, is_used: false, has_time: false, relations });
         let (instance, settings) = self.connections.with_settings(connection)?;
         let (epoch, is_unchanged) =
             (settings.epoch(), transaction.steps.is_empty() && transaction.changes.is_empty());

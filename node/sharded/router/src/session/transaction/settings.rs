@@ -79,6 +79,7 @@ impl Transaction {
                 }
             }
         }
+        self.note_relations(connections, statement);
         self.note_effects(connections, statement, bind, catalog, effects);
     }
 
@@ -142,6 +143,23 @@ impl Transaction {
         connection: Connection,
     ) -> Result<(), QueryError> {
         self.share_changes(client, &[connection], &Values::new()).await
+    }
+
+    /// Like [`Self::share_settings`], for a statement that goes on to other shards afterwards.
+    pub(in crate::session) async fn pass_on_settings(
+        &mut self,
+        client: &mut Client,
+        connection: Connection,
+    ) -> Result<(), QueryError> {
+        self.share_settings(client, connection).await?;
+
+        // That does nothing for a transaction that ends with its statement.
+        let Some(transaction) = self.open.as_ref().filter(|it| it.is_single_statement()) else {
+            return Ok(());
+        };
+        let (instance, settings) = self.connections.with_settings(connection)?;
+        let values = settings.read(instance, &transaction.changes).await?;
+        self.repeat(&set_sql(&values, true), connection).await
     }
 
     /// Gives all shards of the transaction what has changed on any of these. The last change counts.

@@ -10,9 +10,9 @@ use crate::copy::{Format, KeyField, Lines, Options, Piece, Splitter};
 use crate::guard;
 use crate::instance::{QueryError, value_on_each};
 use crate::session::connections::{Access, Connection};
-use crate::session::execute::Executor;
 use crate::session::execute::modify::{BEGIN_COPIES, END_COPIES, copies_differ};
 use crate::session::execute::response::Describe;
+use crate::session::execute::{Execution, Executor};
 use crate::session::transaction::Kind;
 use crate::session::transaction::participants::Needs;
 
@@ -36,12 +36,7 @@ impl Executor<'_> {
             vec![self.context.home()]
         };
         self.context.check_space(&shards)?;
-        // In the extended protocol, more statements may follow the data before Sync.
-        self.transaction.begin(if execution.describe == Describe::RowsOnly {
-            Kind::Statement
-        } else {
-            Kind::Pipeline
-        });
+        self.begin_import(execution);
         let needs = Needs { snapshot: true, time: execution.statement.scan.timed || catalog.timed };
         let connections = self.transaction.enter(&shards, Access::Write, needs).await?;
         self.transaction.before_code(
@@ -60,6 +55,12 @@ impl Executor<'_> {
             self.transaction.share_changes(self.client, &connections, &settings).await?;
         }
         Ok(format!("COPY {}", rows.iter().sum::<u64>()))
+    }
+
+    /// In the extended protocol, more statements may follow the data before Sync.
+    pub(super) fn begin_import(&mut self, execution: Execution<'_>) {
+        let is_simple = execution.describe == Describe::RowsOnly;
+        self.transaction.begin(if is_simple { Kind::Statement } else { Kind::Pipeline });
     }
 
     async fn import_distributed(

@@ -5,17 +5,22 @@ mod export;
 mod import;
 mod streams;
 
+use std::sync::Arc;
+
 use bytes::BufMut;
 use pg_query::NodeEnum;
 use postgres_protocol::escape::escape_identifier;
+use quartet_client::sharding::Source;
 use quartet_pgwire::{Backend, SqlError, SqlState, put_list};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::catalog::snapshot::Relation;
 use quartet_plan::{Table, TableCopy};
 
+use super::response::without_position;
 use super::{Execution, Executor};
 use crate::copy::{Format, Options};
 use crate::instance::QueryError;
+use crate::session::transaction::Kind;
 
 /// COPY to or from a table.
 #[derive(Clone, Copy)]
@@ -34,10 +39,40 @@ impl Executor<'_> {
         if copy.relation.is_none() {
             return self.export_query(statement, &options).await;
         }
-        let catalog = self.catalog_for(statement).await?;
+        let mut catalog = self.catalog_for(statement).await?;
+        let first_plan = TableCopy::new(&catalog.schema, statement, copy)?;
+        if first_plan.table.is_some_and(|table| copy.is_from || table.placement.sharding.is_some()) {
+            let path = first_plan.path;
+            catalog = Box::pin(self.lock_for_copy(execution, &path, copy.is_from))
+                .await
+                .map_err(without_position)?;
+        }
+
         let target = TableCopy::new(&catalog.schema, statement, copy)?;
         let job = Job { execution, catalog: &catalog, target: &target, options: &options };
         if copy.is_from { self.import(job).await } else { self.export_table(job).await }
+    }
+
+    /// The router takes the columns of the data from its catalog, so the table must not change from here on.
+    async fn lock_for_copy(
+        &mut self,
+        execution: Execution<'_>,
+        path: &str,
+        is_import: bool,
+    ) -> Result<Arc<Catalog>, QueryError> {
+        if is_import {
+            self.begin_import(execution);
+            return self.lock_and_follow(&format!("INSERT INTO {path} DEFAULT VALUES")).await;
+        }
+
+        let reads_replicas = self.context.router.shards.settings.borrow().reads.from == Source::Replica;
+        let may_use_replicas = reads_replicas && !self.transaction.is_open();
+        self.transaction.begin(Kind::Statement);
+        let catalog = self.lock_and_follow(&format!("SELECT FROM ONLY {path}")).await?;
+        if may_use_replicas {
+            self.transaction.roll_back(self.client).await;
+        }
+        Ok(catalog)
     }
 
     /// Sends CopyInResponse or CopyOutResponse.

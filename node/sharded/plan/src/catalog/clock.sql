@@ -1,0 +1,73 @@
+
+-- The constraints, views, rules and triggers of the current role that read the shard's own clock, each with the statements
+-- that define it again. They are empty unless `printed`, because printing waits for locks. See `timed` in `describe.sql`.
+CREATE OR REPLACE FUNCTION quartet.timed_definitions(printed boolean) RETURNS TABLE (path text, sql text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_nestloop = on AS $$
+BEGIN RETURN QUERY
+WITH checks AS MATERIALIZED (
+  SELECT oid, conname, conrelid, contypid, convalidated FROM pg_constraint
+  WHERE oid >= 16384 AND contype = 'c' AND coninhcount = 0 AND quartet.reads_clock(conbin::text)
+    -- A child that has also declared the constraint itself would keep the old one.
+    AND conname NOT IN (SELECT conname FROM pg_constraint WHERE conislocal AND coninhcount > 0)
+), rules AS MATERIALIZED (
+  -- Operations 2, 4, 6 and 8 have a precision, as in CURRENT_TIMESTAMP(3).
+  SELECT oid, ev_class, ev_type = '1' AS is_view, ev_action::text ~ 'SQLVALUEFUNCTION :op [2468] ' AS has_precision
+  FROM pg_rewrite WHERE oid >= 16384 AND quartet.reads_clock(concat(ev_qual, ev_action))
+), triggers AS MATERIALIZED (
+  SELECT oid, tgrelid FROM pg_trigger
+  WHERE tgqual IS NOT NULL AND tgconstraint = 0 AND tgparentid = 0 AND tgenabled = 'O' AND quartet.reads_clock(tgqual::text)
+), owned AS NOT MATERIALIZED (
+  SELECT oid, relkind, reloptions, relnamespace FROM pg_class
+  WHERE relkind IN ('r', 'p', 'v') AND relpersistence <> 't' AND pg_has_role(relowner, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = pg_class.oid AND deptype = 'e')
+), constrained (oid, relation, kind, subject) AS (
+  SELECT checks.oid, conrelid::regclass::text, 'TABLE', conrelid::regclass::text FROM checks JOIN owned ON owned.oid = conrelid
+  UNION ALL SELECT checks.oid, '', 'DOMAIN', contypid::regtype::text FROM checks JOIN pg_type ON pg_type.oid = contypid
+    WHERE pg_has_role(typowner, 'USAGE') AND NOT pg_is_other_temp_schema(typnamespace)
+      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_type'::regclass AND objid = contypid AND deptype = 'e')
+)
+-- Existing rows are not checked again: they have met the condition at their own time.
+SELECT relation, CASE WHEN printed THEN concat(
+    format('ALTER %1$s %2$s DROP CONSTRAINT %3$I; ALTER %1$s %2$s ADD CONSTRAINT %3$I %4$s', kind, subject, conname, pg_get_constraintdef(oid)),
+    CASE WHEN convalidated THEN format(' NOT VALID; SELECT quartet.keep_validated(%s, %s, %L)', conrelid, contypid, conname) END,
+    format('; COMMENT ON CONSTRAINT %I ON %s %s IS %L', conname, nullif(kind, 'TABLE'), subject, obj_description(oid, 'pg_constraint'))
+  ) ELSE '' END
+  FROM checks JOIN constrained USING (oid)
+UNION ALL SELECT ev_class::regclass::text, CASE
+    WHEN NOT printed THEN ''
+    WHEN NOT is_view THEN regexp_replace(rtrim(pg_get_ruledef(rules.oid), ';'), '^CREATE', 'CREATE OR REPLACE')
+    ELSE format('CREATE OR REPLACE VIEW %s %s AS %s', ev_class::regclass, 'WITH (' || array_to_string(reloptions, ', ') || ')',
+      quartet.with_precision(rtrim(pg_get_viewdef(ev_class), ';'), has_precision)) END
+  FROM rules JOIN owned ON owned.oid = ev_class WHERE NOT is_view OR has_schema_privilege(relnamespace, 'CREATE')
+UNION ALL SELECT tgrelid::regclass::text,
+    CASE WHEN printed THEN regexp_replace(pg_get_triggerdef(triggers.oid), '^CREATE', 'CREATE OR REPLACE') ELSE '' END
+  FROM triggers JOIN owned ON owned.oid = tgrelid WHERE has_table_privilege(tgrelid, 'TRIGGER');
+END $$;
+
+-- The columns of a view must keep their types, and the result of a function has no precision. Strings and names are skipped.
+CREATE OR REPLACE FUNCTION quartet.with_precision(query text, is_needed boolean) RETURNS text LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE WHEN NOT is_needed THEN query ELSE (
+    SELECT string_agg(CASE WHEN part[2] IS NULL THEN part[1] ELSE format('CAST(%s AS %s%s)', part[1],
+      CASE part[2] WHEN 'CURRENT_TIMESTAMP' THEN 'timestamptz' WHEN 'CURRENT_TIME' THEN 'timetz' ELSE substr(part[2], 6) END, part[3]) END,
+      '' ORDER BY position)
+    FROM regexp_matches(query, $pattern$((CURRENT_TIMESTAMP|CURRENT_TIME|LOCALTIMESTAMP|LOCALTIME)(\(\d+\))|'[^']*'|"[^"]*"|\w+|.)$pattern$, 'g')
+      WITH ORDINALITY AS parts (part, position)) END
+$$;
+
+-- Marks a constraint as valid that was defined again with the clock of the schema `quartet`, also in the table's children.
+-- PostgreSQL's planner relies on no such constraint, because it is not immutable.
+CREATE OR REPLACE FUNCTION quartet.keep_validated(relation oid, domain oid, name name) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  WITH RECURSIVE family (member) AS (SELECT relation UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = member)
+  UPDATE pg_constraint SET convalidated = true
+  WHERE conrelid IN (TABLE family) AND contypid = domain AND conname = name AND contype = 'c' AND conname <> 'quartet_shard'
+    AND (conrelid = relation OR coninhcount > 0)
+    AND pg_has_role(session_user, coalesce((SELECT relowner FROM pg_class WHERE oid = relation),
+                                           (SELECT typowner FROM pg_type WHERE oid = domain)), 'MEMBER')
+    AND EXISTS (SELECT FROM pg_depend JOIN pg_proc ON refclassid = 'pg_proc'::regclass AND refobjid = pg_proc.oid
+      WHERE classid = 'pg_constraint'::regclass AND objid = pg_constraint.oid AND pronamespace = 'quartet'::regnamespace
+        AND provolatile = 's');
+END $$;
+

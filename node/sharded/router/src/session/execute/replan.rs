@@ -1,0 +1,511 @@
+//! Makes sure that a statement runs with the catalog that it was planned for, or is planned again.
+//!
+//! A router's catalog may be out of date: DDL can commit through another router, or while the statement waits for its locks.
+//! So every commit of DDL gives the catalog a higher version on all shards (`catalogs.rs`), and a shard compares it with the
+//! version of the plan *after* the statement has locked its tables there. DDL needs those locks on all shards, so one
+//! primary speaks for the others.
+//!
+//! | statement | the check | if the version is newer |
+//! |---|---|---|
+//! | for several shards, views and cursors | runs on the first shard, before anything is read | it is planned again |
+//! | for one shard, as its own transaction | is part of its request, and stops it | it is planned again |
+//! | for one shard, in the client's transaction | is part of its request, and only reports | it has run. That counts if the new plan is the same |
+//!
+//! The last case sends the client's own text, so only its shard can be wrong. A read is then repeated, and a write fails.
+//!
+//! Replicas may be an hour behind on purpose, so their version says little. One that gets the client's own text answers it as
+//! of its own time. For any other plan, it must have the statement's tables with the columns of the catalog.
+//!
+//! A statement never starves beside a stream of DDL: once it keeps its locks, it takes the catalog that it reads next.
+
+use std::sync::Arc;
+
+use pg_query::NodeEnum;
+use quartet_pgwire::{Reader, SqlError, SqlState};
+use quartet_plan::catalog::snapshot::{Relation, Snapshot};
+use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::{Effects, Parameters, Route, Strategy};
+
+use super::modify::is_broadcast_with_rows;
+use super::prepared::Description;
+use super::response::is_refusal;
+use super::{Execution, Executor, Planned, may_commit};
+use crate::guard;
+use crate::instance::{CatalogCheck, QueryError};
+use crate::session::client::Mark;
+use crate::session::connections::{Access, Connection};
+use crate::session::transaction::Kind;
+use crate::topology::Role;
+
+/// A statement that is its own transaction gives up its locks after each of these. Then it goes on as in a client's.
+const FREE_ATTEMPTS: usize = 2;
+/// Then its views are confirmed, and then its tables.
+const ATTEMPTS_MAX: usize = FREE_ATTEMPTS + 2;
+
+/// What is known about a statement's catalog while it runs.
+#[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(super) struct Attempt {
+    /// The statement is its own transaction, so the router can undo all of it.
+    is_own: bool,
+    /// The statement's tables are locked, and the catalog was current after that.
+    is_confirmed: bool,
+    has_confirmed_views: bool,
+    /// A shard has been given the statement.
+    has_started: bool,
+    /// The version of the catalog that it was then planned for.
+    version: Option<u64>,
+    avoids_replicas: bool,
+    /// A replica has just been found with other columns.
+    has_late_replica: bool,
+    /// The catalog that was read for this statement.
+    catalog: Option<Arc<Catalog>>,
+    /// The statement has run whatever its check has found.
+    run: Option<Run>,
+}
+
+/// One execution on one shard.
+struct Run {
+    /// What it was planned for.
+    snapshot: Arc<Snapshot>,
+    shard: u16,
+    effects: Effects,
+    only_reads: bool,
+}
+
+/// Why a plan must not be used.
+#[derive(Clone, Copy)]
+enum Mismatch {
+    /// A primary has this version.
+    Newer(u64),
+    LateReplica,
+}
+
+/// The state before the first attempt.
+#[derive(Clone, Copy)]
+struct Start {
+    output: Mark,
+    is_described: bool,
+}
+
+impl Executor<'_> {
+    pub(super) async fn run_with_current_catalog(
+        &mut self,
+        execution: Execution<'_>,
+    ) -> Result<String, QueryError> {
+        // With one shard, each plan has the same route.
+        if self.context.direct.is_some() || self.context.router.shards.count() == 1 {
+            return self.run_once(execution).await;
+        }
+
+        let start = Start { output: self.client.mark(), is_described: execution.prepared.is_described() };
+        self.attempt = Some(Attempt { is_own: !self.transaction.is_open(), ..Attempt::default() });
+        let mut done = self.run_once(execution).await;
+        if done.is_err() || self.has_mismatch() {
+            done = Box::pin(self.run_again(execution, start, done)).await;
+        }
+        self.attempt = None;
+        done
+    }
+
+    /// Returns `done`, the result of the first attempt, if the catalog has had no part in it.
+    async fn run_again(
+        &mut self,
+        execution: Execution<'_>,
+        start: Start,
+        mut done: Result<String, QueryError>,
+    ) -> Result<String, QueryError> {
+        let is_refused = !self.has_mismatch() && self.may_be_refused_in_vain(execution, &done).await;
+        if !is_refused && !self.has_mismatch() {
+            return done;
+        }
+
+        let parsed = execution.prepared.with_syntax_tree()?;
+        let prepared = parsed.as_deref().unwrap_or(execution.prepared);
+        let statement = parsed.as_ref().and_then(|it| it.statement.as_ref()).unwrap_or(execution.statement);
+        let execution = Execution { prepared, statement, ..execution };
+
+        if is_refused && self.undo_attempt(execution, start).await {
+            let catalog = self.current_catalog().await?;
+            self.attempt().catalog = Some(catalog);
+            done = self.run_once(execution).await;
+        }
+
+        for number in 1..=ATTEMPTS_MAX {
+            let Some(mismatch) = self.take_mismatch() else { break };
+            let run = self.attempt().run.take();
+            if run.is_some() && done.is_err() {
+                self.context.router.catalogs.forget(&self.context.database);
+                // A guard has rejected what the old plan has sent to its shard.
+                return done
+                    .map_err(|it| if it.code() == SqlState::ASSERT_FAILURE { outdated() } else { it });
+            }
+
+            if let Some(run) = run {
+                self.follow(mismatch).await?;
+                if self.would_run_alike(execution, &run).await {
+                    return done;
+                }
+                if !run.only_reads {
+                    return Err(outdated());
+                }
+            }
+            if !self.undo_attempt(execution, start).await {
+                return Err(outdated());
+            }
+
+            self.follow(mismatch).await?;
+            self.prepare_attempt(execution, number + 1);
+            done = self.run_once(execution).await;
+        }
+        done
+    }
+
+    /// Decides what attempt `number` must still check.
+    fn prepare_attempt(&mut self, execution: Execution<'_>, number: usize) {
+        let attempt = self.attempt.get_or_insert_default();
+        let had_started = std::mem::take(&mut attempt.has_started);
+
+        if !attempt.is_own {
+            // Before the start, only views are checked.
+            attempt.has_confirmed_views = true;
+            attempt.is_confirmed = had_started;
+        } else if number > FREE_ATTEMPTS {
+            attempt.is_own = false;
+            // Code that commits cannot fail afterwards. It runs on shard 0 with any catalog.
+            attempt.is_confirmed = may_commit(execution.statement);
+            self.transaction.begin(Kind::Statement);
+        }
+    }
+
+    /// Whether the statement was refused before its check, without effect, and maybe for a reason that is gone.
+    async fn may_be_refused_in_vain(
+        &mut self,
+        execution: Execution<'_>,
+        done: &Result<String, QueryError>,
+    ) -> bool {
+        let Attempt { is_own, has_started, version, .. } = *self.attempt();
+        match done {
+            Err(error) if is_refusal(error) => !has_started,
+            // A guard can object while its shard plans the statement.
+            Err(error)
+                if error.code() == SqlState::ASSERT_FAILURE && is_own && !may_commit(execution.statement) =>
+            {
+                self.current_catalog().await.is_ok_and(|it| it.snapshot.version() > version)
+            }
+            _ => false,
+        }
+    }
+
+    /// False if the client has got a part of the result.
+    async fn undo_attempt(&mut self, execution: Execution<'_>, start: Start) -> bool {
+        if !self.client.withdraw(start.output) {
+            return false;
+        }
+        if self.attempt().is_own {
+            self.transaction.roll_back(self.client).await;
+        }
+        execution.prepared.doubt_description(start.is_described);
+        self.opened.clear();
+        true
+    }
+
+    /// Makes the next attempt fit the instance that has reported the mismatch.
+    async fn follow(&mut self, mismatch: Mismatch) -> Result<(), QueryError> {
+        match mismatch {
+            Mismatch::LateReplica => self.attempt().avoids_replicas = true,
+            Mismatch::Newer(version) => self.attempt().catalog = Some(self.catalog_with(version).await?),
+        }
+        Ok(())
+    }
+
+    async fn would_run_alike(&mut self, execution: Execution<'_>, run: &Run) -> bool {
+        let Ok((catalog, plan)) = self.choose_plan(execution).await else { return false };
+        let Ok(types) = self.parameter_types(execution).await else { return false };
+
+        let shards = match &plan.route {
+            Route::FirstShard => vec![0],
+            Route::Sharded { keys, .. } => {
+                keys.shards(&catalog.schema, Parameters { bind: execution.bind, types: &types })
+            }
+            Route::AllShards(_) => return false,
+            // Its views were locked and checked before, so only a table beside them can have been replaced.
+            Route::Views => {
+                let is_named = |it: &&Relation| {
+                    execution.statement.scan.relations.iter().any(|(_, name)| *name == it.name)
+                };
+                let named = |snapshot: &Snapshot| {
+                    snapshot.relations.iter().filter(is_named).map(|it| it.oid).collect::<Vec<_>>()
+                };
+                return named(&run.snapshot) == named(&catalog.snapshot);
+            }
+        };
+        shards == [run.shard] && run.effects | plan.effects == run.effects
+    }
+
+    /// In a transaction: locks the tables of `sql` on shard 0, where DDL begins. Returns a catalog that is right for them.
+    pub(super) async fn lock_and_follow(&mut self, sql: &str) -> Result<Arc<Catalog>, QueryError> {
+        let catalog = self.catalog().await?;
+        let Some(version) = catalog.snapshot.version() else { return Ok(catalog) };
+
+        let home = self.transaction.enter_for_more(&[0], false).await?[0];
+        let instance = self.transaction.connections.get(home)?;
+        instance.queue_check(sql, Vec::new(), version)?;
+        instance.skip_responses().await?;
+
+        let Some(version) = instance.newer_version.take() else { return Ok(catalog) };
+        self.catalog_with(version).await
+    }
+
+    /// The catalog with all DDL that has been confirmed so far, unless the transaction has its own.
+    pub(super) async fn current_catalog(&self) -> Result<Arc<Catalog>, QueryError> {
+        if self.context.direct.is_some() || self.transaction.uncommitted_catalog().is_some() {
+            return self.catalog().await;
+        }
+        self.context.router.catalogs.current(&self.context.database).await
+    }
+
+    /// The session's catalog with this version, or a later one.
+    async fn catalog_with(&mut self, version: u64) -> Result<Arc<Catalog>, QueryError> {
+        match self.transaction.uncommitted_catalog() {
+            None => self.context.router.catalogs.at_least(&self.context.database, Some(version)).await,
+            Some(own) if own.snapshot.version() >= Some(version) => Ok(own),
+            Some(_) => self.read_uncommitted_catalog(version).await,
+        }
+    }
+
+    /// Only the transaction's own connections show both its definitions and those that others have committed.
+    async fn read_uncommitted_catalog(&mut self, version: u64) -> Result<Arc<Catalog>, QueryError> {
+        let settings = self.context.router.shards.settings.borrow().clone();
+        let shards: Vec<u16> = (0..settings.shards).collect();
+        let mut snapshots = Vec::new();
+        for connection in self.transaction.enter_for_more(&shards, false).await? {
+            snapshots.push(Arc::new(guard::snapshot(self.transaction.connections.get(connection)?).await?));
+        }
+
+        let first = &snapshots[0];
+        // The snapshot of REPEATABLE READ hides them.
+        if first.version() < Some(version) {
+            let why = "could not serialize access due to a concurrent change of the schema";
+            return Err(SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why)
+                .hint("Run the transaction again.")
+                .into());
+        }
+        let catalog =
+            Arc::new(Catalog::new(first.clone(), guard::in_effect(first, &settings), settings.shards));
+        for (own, place) in snapshots.iter().zip(&*catalog.oids) {
+            place.get_or_init(|| Arc::new(Oids::new(first, own)));
+        }
+        self.transaction.note_definition(catalog.clone());
+        Ok(catalog)
+    }
+
+    /// The check for the request of a statement on one shard. `None` if it needs none.
+    pub(super) fn check_in_request(
+        &mut self,
+        planned: Planned<'_>,
+        connection: Connection,
+    ) -> Option<CatalogCheck> {
+        let version = self.version_to_check(planned).filter(|_| connection.role == Role::Primary)?;
+        let attempt = self.attempt();
+        if !attempt.is_own {
+            attempt.run = Some(Run {
+                snapshot: planned.catalog.snapshot.clone(),
+                shard: connection.shard,
+                effects: planned.plan.effects,
+                only_reads: planned.plan.reads,
+            });
+        }
+        Some(CatalogCheck { version, stops: attempt.is_own })
+    }
+
+    /// Before a statement changes rows on several shards.
+    pub(super) async fn confirm_for_change(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        shards: &[u16],
+    ) -> Result<(), QueryError> {
+        let is_evaluated = matches!(strategy, Strategy::Evaluated)
+            || (matches!(strategy, Strategy::Local(_)) && planned.plan.effects.changes_session());
+        let fetches = is_evaluated || is_broadcast_with_rows(planned, strategy);
+        if fetches && may_lock_targets(planned) {
+            return Ok(());
+        }
+
+        self.transaction.begin(Kind::Statement);
+        let connections = if is_evaluated {
+            // Its rows may need no other shard than one where the transaction has locked their table. DDL may be waiting
+            // for that lock, and have those of the shards before it.
+            let shard = self.transaction.first_shard_with(&planned.execution.statement.scan.targets);
+            self.transaction.enter_for_more(&[shard.unwrap_or(0)], false).await?
+        } else {
+            let mut shards = shards.to_vec();
+            shards.sort_unstable();
+            shards.dedup();
+            self.transaction.enter(&shards, Access::Write, planned.needs()).await?
+        };
+        self.confirm_catalog(planned, &connections).await
+    }
+
+    /// In a transaction, before a statement does anything on these connections.
+    pub(super) async fn confirm_catalog(
+        &mut self,
+        planned: Planned<'_>,
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
+        let is_due = self.version_to_check(planned).is_some();
+        let Some(primary) = connections.iter().find(|it| is_due && it.role == Role::Primary) else {
+            return Ok(());
+        };
+
+        self.queue_check(planned, *primary).await?;
+        self.transaction.connections.get(*primary)?.skip_responses().await?;
+        self.stop_if_outdated()
+    }
+
+    /// Like [`Self::confirm_catalog`], for the replicas among the connections of a query.
+    pub(super) async fn confirm_replicas(
+        &mut self,
+        planned: Planned<'_>,
+        strategy: &Strategy,
+        connections: &[Connection],
+    ) -> Result<(), QueryError> {
+        let (catalog, named) = (planned.catalog, &planned.execution.statement.scan.relations);
+        let is_own_text = matches!(strategy, Strategy::Rows) && named.len() == 1;
+        if is_own_text || self.attempt.is_none() || !self.transaction.uses_replica() {
+            return Ok(());
+        }
+
+        let is_named = |it: &&Relation| {
+            named.iter().any(|(_, name)| *name == it.name) && catalog.schema.shapes.contains_key(&it.name)
+        };
+        let tables: Vec<&Relation> = catalog.snapshot.relations.iter().filter(is_named).collect();
+        let paths: Vec<&str> = tables.iter().map(|it| &it.path[..]).collect();
+        let sql = format!("SELECT * FROM {}", paths.join(", "));
+
+        for replica in connections.iter().filter(|it| it.role == Role::Replica && !tables.is_empty()) {
+            let description = self.ask_at(*replica, &sql, &[], catalog).await;
+            let is_current = match description {
+                Ok(description) => has_columns_of(&description, &tables)?,
+                Err(QueryError::Postgres(_)) if self.context.handle.interrupts.reason().is_none() => false,
+                Err(error) => return Err(error),
+            };
+            if !is_current {
+                self.attempt().has_late_replica = true;
+                return Err(outdated());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the catalog together with the next request, which must change nothing. [`Self::stop_if_outdated`] follows it.
+    pub(super) async fn queue_check(
+        &mut self,
+        planned: Planned<'_>,
+        connection: Connection,
+    ) -> Result<(), QueryError> {
+        let Some(version) = self.version_to_check(planned) else { return Ok(()) };
+        let Execution { prepared, statement, .. } = planned.execution;
+
+        let oids = self.context.oids(planned.catalog, connection.shard).await?;
+        let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
+        Ok(self.transaction.connections.get(connection)?.queue_check(&statement.text, types, version)?)
+    }
+
+    /// Like [`Self::queue_check`], but locks only a view and its tables, and only for reading.
+    pub(super) fn queue_check_of_view(
+        &mut self,
+        catalog: &Catalog,
+        path: &str,
+        connection: Connection,
+    ) -> Result<(), QueryError> {
+        let is_due = self.attempt.as_ref().is_some_and(|it| !it.is_confirmed && !it.has_confirmed_views);
+        let Some(version) = catalog.snapshot.version().filter(|_| is_due) else { return Ok(()) };
+        Ok(self.transaction.connections.get(connection)?.queue_check(
+            &format!("SELECT FROM {path}"),
+            Vec::new(),
+            version,
+        )?)
+    }
+
+    /// The error leads to another attempt.
+    pub(super) fn stop_if_outdated(&mut self) -> Result<(), QueryError> {
+        if self.has_mismatch() { Err(outdated()) } else { Ok(()) }
+    }
+
+    /// The rest of the statement needs no check.
+    pub(super) fn trust_catalog(&mut self) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.is_confirmed = true;
+        }
+    }
+
+    /// The catalog that was read for the running statement, after another one had turned out to be too old.
+    pub(super) fn catalog_of_attempt(&self) -> Option<Arc<Catalog>> {
+        self.attempt.as_ref()?.catalog.clone()
+    }
+
+    pub(super) fn access(&self, only_reads: bool) -> Access {
+        let avoids_replicas = self.attempt.as_ref().is_some_and(|it| it.avoids_replicas);
+        if only_reads && !avoids_replicas { Access::Read } else { Access::Write }
+    }
+
+    /// Also records that the statement is about to reach a shard.
+    fn version_to_check(&mut self, planned: Planned<'_>) -> Option<u64> {
+        let attempt = self.attempt.as_mut()?;
+        attempt.has_started = true;
+        attempt.version = planned.catalog.snapshot.version();
+
+        let scan = &planned.execution.statement.scan;
+        let names_something = !scan.relations.is_empty() || !scan.functions.is_empty();
+        planned.catalog.snapshot.version().filter(|_| names_something && !attempt.is_confirmed)
+    }
+
+    fn attempt(&mut self) -> &mut Attempt {
+        self.attempt.get_or_insert_default()
+    }
+
+    fn has_mismatch(&mut self) -> bool {
+        self.attempt.as_ref().is_some_and(|it| it.has_late_replica)
+            || self.transaction.connections.all().any(|instance| instance.newer_version.is_some())
+    }
+
+    fn take_mismatch(&mut self) -> Option<Mismatch> {
+        if std::mem::take(&mut self.attempt().has_late_replica) {
+            return Some(Mismatch::LateReplica);
+        }
+        self.transaction.connections.all().filter_map(|it| it.newer_version.take()).max().map(Mismatch::Newer)
+    }
+}
+
+/// Whether a statement with fetched rows may lock its targets against other writers. Its check must come after that: two
+/// statements that already held the usual locks would wait for each other.
+pub(super) fn may_lock_targets(planned: Planned<'_>) -> bool {
+    let statement = planned.execution.statement;
+    statement.scan.changes > usize::from(matches!(statement.node, NodeEnum::InsertStmt(_)))
+}
+
+/// Whether the result has the columns of exactly these tables.
+fn has_columns_of(description: &Description, tables: &[&Relation]) -> Result<bool, SqlError> {
+    let sources = Reader::new(description.rows.clone().unwrap_or_default()).list(|column| {
+        column.text()?;
+        let table = column.u32()?;
+        column.take(14)?;
+        Ok(table)
+    })?;
+
+    let expected: Vec<_> =
+        tables.iter().flat_map(|table| table.columns.iter().map(|it| (table.oid, it))).collect();
+    let mut pairs = expected.iter().zip(sources.iter().zip(&description.columns));
+    // A result shows the type that a domain is based on.
+    Ok(expected.len() == sources.len()
+        && pairs.all(|((table, own), (source, found))| {
+            table == source && own.name == found.name && (own.domain || own.oid == found.oid)
+        }))
+}
+
+fn outdated() -> QueryError {
+    let why = "another transaction has changed the schema while this statement was running";
+    SqlError::new(SqlState::T_R_SERIALIZATION_FAILURE, why).hint("Run the transaction again.").into()
+}
