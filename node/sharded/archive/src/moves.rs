@@ -17,7 +17,9 @@ pub const DROP_SLOTS: &str = "SELECT CASE WHEN active THEN pg_terminate_backend(
     ELSE pg_drop_replication_slot(slot_name)::text END \
     FROM pg_replication_slots WHERE slot_name ~ '^(quartet_move|pg_[0-9]+_sync)_'";
 
-/// Drops the roles of a move. One that a user's code has made an owner stays, without its login.
-pub const DISMISS: &str = "DO $$ DECLARE role regrole; BEGIN \
+/// Drops the roles of a move. One that a user's code has made an owner stays, without its login and its rights.
+pub const DISMISS: &str = "DO $$ DECLARE role regrole; granted regrole; BEGIN \
     FOR role IN SELECT oid FROM pg_roles WHERE rolname ~ '^quartet move ' LOOP BEGIN EXECUTE format('DROP ROLE %s', role); \
-    EXCEPTION WHEN dependent_objects_still_exist THEN EXECUTE format('ALTER ROLE %s NOLOGIN', role); END; END LOOP; END $$";
+    EXCEPTION WHEN dependent_objects_still_exist THEN EXECUTE format('ALTER ROLE %s NOLOGIN NOBYPASSRLS NOREPLICATION', role); \
+    FOR granted IN SELECT roleid FROM pg_auth_members WHERE member = role LOOP EXECUTE format('REVOKE %s FROM %s', granted, role); END LOOP; \
+    END; END LOOP; END $$";

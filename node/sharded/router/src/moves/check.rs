@@ -7,14 +7,16 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::STREAMS;
 use quartet_client::preview::{Preview, TableRows};
 use quartet_client::sharding::{self, Settings};
+use quartet_pgwire::SqlState;
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Placements};
 use quartet_plan::{Hash, Method};
 
 use super::database::{Table, names};
+use super::publications::{Identity, KEYS};
 use super::refused_code::newly_refused;
-use super::run::{SETTINGS, number, on_all, readers};
-use super::streams::KEYS;
+use super::roles::{self, Job, RELATIONS};
+use super::run::{SETTINGS, number, on_all};
 use super::{subscriptions, unlogged};
 use crate::guard;
 use crate::instance::{Instance, QueryError};
@@ -26,8 +28,6 @@ const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
 const SAMPLE_BYTES: u64 = 8 << 20;
 const STRAY: &str = "SELECT format('Table %s is in the database postgres, which does not move. Drop it.', oid::regclass) \
     FROM pg_class WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quartet'";
-/// Needs an unprivileged connection.
-pub(super) const INLINED: &str = include_str!("inlined.sql");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -39,6 +39,11 @@ pub(super) enum Purpose {
 /// Queries for what logical replication would get wrong in any database.
 pub(super) fn replication_obstacles() -> String {
     format!("{};\n{}", include_str!("obstacles.sql").replace("{KEYS}", KEYS), unlogged::TOO_LARGE)
+}
+
+/// Queries for the obstacles in the functions of one owner's tables. They run that owner's code.
+pub(super) fn inlined(owner: &str) -> String {
+    include_str!("inlined.sql").replace("{OWNER}", &escape_literal(owner))
 }
 
 /// The obstacle if a volume is too small for this much data. The rest of a volume is for WAL and the reserve.
@@ -58,21 +63,17 @@ pub(super) async fn check(
     let (mut servers, mut all) = (connect(shards, "postgres").await?, Preview::default());
     let (databases, old) = (names(&mut servers[0]).await?, shards.settings.borrow().clone());
     all.obstacles = servers[0].query(STRAY).await?.concat();
-    let subscriptions = databases.len() * usize::from(old.shards.max(new.shards));
-    if subscriptions > SUBSCRIPTIONS_MAX {
-        all.obstacles.push(format!(
-            "Shards times databases is {subscriptions}, and a move allows {SUBSCRIPTIONS_MAX}. Choose fewer shards, \
-             or copy the databases with pg_dump."
-        ));
-    }
     if on_all(&mut servers, "SHOW max_wal_senders").await?.iter().any(|it| *it != STREAMS.to_string()) {
         all.obstacles.push("The instances run an earlier version of Quartet. Wait for their update.".into());
     }
-    let (mut bytes, mut unknown) = (0, &listed(new) - &listed(&old));
+
+    let (mut bytes, mut streams) = (0, 0);
+    let mut unknown = &listed(new) - &listed(&old);
     for name in &databases {
         let mut check = Check { shards: connect(shards, name).await?, ..Check::default() };
-        check.run(shards, name, [&old, new], purpose).await?;
+        check.run(shards, [&old, new], purpose).await?;
         bytes += check.bytes;
+        streams += check.streams.max(1);
         unknown.retain(|name| !check.tables.contains(*name));
         let located = |why: String| if databases.len() > 1 { format!("Database {name}: {why}") } else { why };
         all.obstacles.extend(check.found.into_iter().map(located));
@@ -82,6 +83,14 @@ pub(super) async fn check(
             table,
             rows,
         }));
+    }
+
+    let subscriptions = streams * usize::from(old.shards.max(new.shards));
+    if subscriptions > SUBSCRIPTIONS_MAX {
+        all.obstacles.push(format!(
+            "Shards times databases is {subscriptions}, and a move allows {SUBSCRIPTIONS_MAX}. A database counts once for \
+             each owner of its tables. Choose fewer shards, or copy the databases with pg_dump."
+        ));
     }
     all.obstacles.extend(lacks_room(volume_bytes, bytes));
     if purpose == Purpose::Preview {
@@ -102,7 +111,7 @@ async fn connect(shards: &Shards, database: &str) -> Result<Vec<Instance>, Query
     for shard in 0..shards.count() {
         all.push(shards.admin(database, shard).await?.detach());
     }
-    on_all(&mut all, SETTINGS).await?;
+    on_all(&mut all, &format!("SET application_name = 'quartet-check'; {SETTINGS}")).await?;
     Ok(all)
 }
 
@@ -187,7 +196,7 @@ fn root<'a>(first: &'a Snapshot, mut table: &'a Relation) -> &'a Relation {
 #[derive(Default)]
 struct Check {
     shards: Vec<Instance>,
-    /// Unprivileged connections to the same shards, which read rows.
+    /// Sessions on the same shards, for the owner whose tables are being checked.
     readers: Vec<Instance>,
     found: BTreeSet<String>,
     refused_code: Vec<String>,
@@ -195,6 +204,8 @@ struct Check {
     tables: HashSet<String>,
     /// The rows of each sharded table on each new shard.
     shares: BTreeMap<String, Vec<u64>>,
+    /// The number of owners of tables.
+    streams: usize,
     /// The size of the new shard 0, if sharded rows spread evenly.
     bytes: u64,
 }
@@ -203,13 +214,12 @@ impl Check {
     async fn run(
         &mut self,
         shards: &Shards,
-        name: &str,
         [old, new]: [&Settings; 2],
         purpose: Purpose,
     ) -> Result<(), QueryError> {
         let first = match guard::snapshot(&mut self.shards[0]).await {
             Ok(first) if first.guarded => first,
-            Err(error) if error.code() != quartet_pgwire::SqlState::INVALID_SCHEMA_NAME => return Err(error),
+            Err(error) if error.code() != SqlState::INVALID_SCHEMA_NAME => return Err(error),
             _ => {
                 self.found
                     .insert("The database is not set up yet. If this lasts, correct its initSql.".into());
@@ -247,19 +257,53 @@ impl Check {
                 ));
             }
         }
-        let job = if purpose == Purpose::Move { "move reader" } else { "preview" };
-        self.readers = readers(shards, job, name, "quartet-check").await?;
-        let unreadable = self.readers[0].query(INLINED).await?.concat();
-        if !unreadable.is_empty() {
-            self.found.extend(unreadable);
-            return Ok(());
+
+        let privileges = include_str!("privileges.sql").replace("{RELATIONS}", RELATIONS);
+        let unsafe_code = self.shards[0].query(&privileges).await?.concat();
+        if unsafe_code.is_empty() {
+            return self.tables(shards, &catalog, purpose).await;
         }
-        for relation in first.relations.iter().filter(|it| it.table && !it.partitioned) {
-            let table = Table::new(relation, catalog.placements.get(&relation.oid).cloned());
-            self.definition(relation, &table).await?;
-            self.rows(&table).await?;
-            if purpose == Purpose::Preview {
-                self.count_shares(&root(first, relation).path, &table).await?;
+        self.found.extend(unsafe_code);
+        Ok(())
+    }
+
+    /// Checks the tables of one owner after the other.
+    async fn tables(
+        &mut self,
+        shards: &Shards,
+        catalog: &Catalog,
+        purpose: Purpose,
+    ) -> Result<(), QueryError> {
+        let job = if purpose == Purpose::Move { Job::Reader } else { Job::Preview };
+        // Other readers lack the privileges that an owner has revoked from itself.
+        let reads_all = purpose == Purpose::Move && roles::is_frozen(&mut self.shards[0]).await?;
+        let identities = Identity::all(&mut self.shards[0]).await?;
+        let owners = roles::owners(&mut self.shards[0]).await?;
+
+        for owner in owners.values().collect::<BTreeSet<_>>() {
+            self.readers = roles::log_in_all(shards, &mut self.shards, job, owner).await?;
+            let unreadable = self.readers[0].query(&inlined(owner)).await?.concat();
+            if !unreadable.is_empty() {
+                self.found.extend(unreadable);
+                continue;
+            }
+
+            let is_own = |it: &&Relation| it.table && !it.partitioned && owners.get(&it.oid) == Some(owner);
+            let relations: Vec<_> = catalog.snapshot.relations.iter().filter(is_own).collect();
+            self.streams += usize::from(!relations.is_empty());
+            for relation in relations {
+                let table = Table::new(relation, owner, catalog.placements.get(&relation.oid).cloned());
+                self.found.extend(identities.get(&table.path).and_then(|identity| identity.obstacle(&table)));
+                self.definition(relation, &table).await?;
+
+                let mut read = self.rows(&table).await;
+                if read.is_ok() && purpose == Purpose::Preview {
+                    read = self.count_shares(&root(&catalog.snapshot, relation).path, &table).await;
+                }
+                match read {
+                    Err(error) if error.code() == SqlState::INSUFFICIENT_PRIVILEGE && !reads_all => {}
+                    other => other?,
+                }
             }
         }
         Ok(())
@@ -317,8 +361,8 @@ impl Check {
         for at in 0..self.readers.len() {
             let shard = &mut self.readers[at];
             if table.comes_from(shard) {
-                self.bytes +=
-                    number::<u64>(&shard.value(&size).await?)? / rule.map_or(1, |it| it.shards.into());
+                let bytes: u64 = number(&self.shards[at].value(&size).await?)?;
+                self.bytes += bytes / rule.map_or(1, |it| it.shards.into());
                 let Some(rule) = rule.filter(|it| !matches!(it.method, Method::Hash(_))) else { continue };
                 let any: Vec<_> = (0..rule.shards).map(|shard| rule.condition(shard)).collect();
                 let key = escape_identifier(&rule.column);

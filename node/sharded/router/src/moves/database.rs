@@ -1,12 +1,14 @@
 //! One database on both sides of a move, and where the rows of each table come from and go.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use postgres_protocol::escape::escape_identifier;
+use quartet_client::database::INTERNAL_USER;
 use quartet_plan::Placement;
 use quartet_plan::catalog::snapshot::Relation;
 
 use super::run::{Run, Stop};
+use super::{roles, unlogged};
 use crate::catalogs::DATABASES;
 use crate::guard;
 use crate::instance::{Instance, QueryError};
@@ -22,11 +24,15 @@ pub(super) struct Database {
     /// The tables that logical replication copies, and the others.
     pub(super) tables: Vec<Table>,
     pub(super) unlogged: Vec<Table>,
+    /// The owners of `tables`, in the order of their streams. There is at least one.
+    pub(super) owners: Vec<String>,
 }
 
 /// A table that has rows of its own, such as a partition.
 pub(super) struct Table {
     pub(super) path: String,
+    /// The name of its owner.
+    pub(super) owner: String,
     /// The quoted name and the type of each column.
     columns: Vec<(String, u32)>,
     /// The quoted names of the columns that are not generated.
@@ -38,10 +44,11 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(old: &Relation, placement: Option<Placement>) -> Self {
+    pub(super) fn new(old: &Relation, owner: &str, placement: Option<Placement>) -> Self {
         let was_sharded = old.placement().is_some_and(|it| it.sharding.is_some());
         Self {
             path: old.path.clone(),
+            owner: owner.to_owned(),
             columns: old.columns.iter().map(|it| (escape_identifier(&it.name), it.oid)).collect(),
             stored: old
                 .columns
@@ -82,7 +89,12 @@ impl Table {
     }
 
     pub(super) fn is_sharded(&self) -> bool {
-        self.placement.as_ref().is_some_and(|it| it.sharding.is_some())
+        self.sharding_column().is_some()
+    }
+
+    /// The name of the column that decides about a row's new shard.
+    pub(super) fn sharding_column(&self) -> Option<&str> {
+        Some(&self.placement.as_ref()?.sharding.as_ref()?.column)
     }
 
     /// The `WHERE` clause for a new shard's rows, if one is needed. None if the shard gets no rows.
@@ -111,18 +123,43 @@ impl Run<'_> {
     pub(super) async fn databases(&self) -> Result<Vec<Database>, Stop> {
         let mut databases = Vec::new();
         for name in names(&mut self.connect(&self.new, "postgres", 0).await?).await? {
-            let (mut old, mut new) =
-                (self.connect_all(&self.old, &name).await?, self.connect_all(&self.new, &name).await?);
-            let (before, after) = (guard::snapshot(&mut old[0]).await?, guard::snapshot(&mut new[0]).await?);
-            let mut placements: HashMap<_, _> =
-                after.relations.iter().map(|it| (&it.path, it.placement())).collect();
-            let unlogged = old[0].query(super::unlogged::TABLES).await?.concat();
-            let tables = before.relations.iter().filter(|it| it.table && !it.partitioned);
-            let (unlogged, tables) = tables
-                .map(|it| Table::new(it, placements.remove(&it.path).flatten()))
-                .partition(|it| unlogged.contains(&it.path));
-            databases.push(Database { name, old, new, tables, unlogged });
+            databases.push(self.database(name).await?);
         }
         Ok(databases)
     }
+
+    async fn database(&self, name: String) -> Result<Database, Stop> {
+        let mut old = self.connect_all(&self.old, &name).await?;
+        let mut new = self.connect_all(&self.new, &name).await?;
+
+        let before = guard::snapshot(&mut old[0]).await?;
+        let after = guard::snapshot(&mut new[0]).await?;
+        let mut placements: HashMap<_, _> =
+            after.relations.iter().map(|it| (&it.path, it.placement())).collect();
+        let owner_by_oid = roles::owners(&mut old[0]).await?;
+        let unlogged_paths = old[0].query(unlogged::TABLES).await?.concat();
+
+        let (mut tables, mut unlogged) = (Vec::new(), Vec::new());
+        for relation in before.relations.iter().filter(|it| it.table && !it.partitioned) {
+            let unknown = || Stop::error(format!("Table {} has changed.", relation.path));
+            let owner = owner_by_oid.get(&relation.oid).ok_or_else(unknown)?;
+            let table = Table::new(relation, owner, placements.remove(&relation.path).flatten());
+            if unlogged_paths.contains(&table.path) {
+                unlogged.push(table);
+            } else {
+                tables.push(table);
+            }
+        }
+
+        // The marks need a stream, also if there is no table.
+        let mut owners: Vec<_> = owners_of(&tables).into_iter().map(str::to_owned).collect();
+        if owners.is_empty() {
+            owners.push(INTERNAL_USER.into());
+        }
+        Ok(Database { name, old, new, tables, unlogged, owners })
+    }
+}
+
+pub(super) fn owners_of(tables: &[Table]) -> BTreeSet<&str> {
+    tables.iter().map(|table| table.owner.as_str()).collect()
 }

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::Mover;
 use super::check::{Purpose, check};
+use super::progress::Clock;
 use super::run::{Run, Stop};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -16,10 +17,20 @@ const CHECK_PAUSE: Duration = Duration::from_secs(3);
 impl Mover {
     /// Runs as long as the router.
     pub(super) async fn drive(self: Arc<Self>) {
+        let clock = Clock::new();
         let mut epoch = 0;
+        // The generation and the epoch that would continue this router's last one.
+        let mut expected = None;
         loop {
-            if let Some(run) = Run::claim(&self, std::mem::take(&mut epoch)).await {
+            if let Some(run) = Run::claim(&self, &clock, std::mem::take(&mut epoch)).await {
                 epoch = run.found.epoch;
+                if expected == Some((run.found.generation, epoch)) {
+                    clock.note_interruption();
+                } else {
+                    clock.note_gain();
+                }
+                expected = Some((run.found.generation, epoch + 1));
+
                 tracing::info!(epoch, "driving the move");
                 let ended = tokio::select! {
                     () = run.keep() => Ok(()),
@@ -59,7 +70,7 @@ impl Run<'_> {
                 return std::future::pending().await;
             }
             sleep(pause).await;
-            let (phase, why) = match Box::pin(self.attempt()).await {
+            let (phase, why) = match Box::pin(self.attempt_with_progress()).await {
                 Ok(()) => break,
                 Err(Stop::Blocked(why, wait)) => {
                     pause = wait;
@@ -76,6 +87,19 @@ impl Run<'_> {
             self.enter(phase, why).await?;
         }
         self.finish().await
+    }
+
+    /// Ends the attempt if a phase stalls. After the decision to switch, nothing may end it.
+    async fn attempt_with_progress(&self) -> Result<(), Stop> {
+        let sides = [&*self.old.shards, &*self.new.shards];
+        let is_due = || (Phase::Checking..Phase::Switched).contains(&self.phase());
+        tokio::select! {
+            biased;
+            () = self.mover.until_stalled(self.clock, &sides, is_due) => {
+                Err(Stop::Failed(self.mover.gave_up(self.phase(), &self.message())))
+            }
+            ended = Box::pin(self.attempt()) => ended,
+        }
     }
 
     /// Runs the steps from the current phase to the switch.
@@ -97,7 +121,7 @@ impl Run<'_> {
         self.define_sources().await?;
         if self.phase() == Phase::Copying {
             self.catch_up(databases).await?;
-            self.say("Collecting statistics.".into());
+            self.say("Collecting statistics, and computing materialized views.".into());
             self.analyze(databases).await?;
             self.enter(Phase::Comparing, String::new()).await?;
         }
@@ -135,11 +159,18 @@ impl Run<'_> {
 
     async fn until_created(&self) {
         let shards = &self.new.shards;
-        let is_whole = |shard| {
-            let wanted = self.replicas(shard);
-            shards.topology.shard(shard, |it| it.primary.is_some() && it.replicas.len() >= wanted)
+        let running_instances = |shard| {
+            shards
+                .topology
+                .shard(shard, |known| known.primary.as_ref().map_or(0, |_| 1 + known.replicas.len()))
         };
-        while !(0..shards.count()).all(is_whole) {
+        let mut most_running = 0;
+        while (0..shards.count()).any(|shard| running_instances(shard) <= self.replicas(shard)) {
+            let running = (0..shards.count()).map(running_instances).sum();
+            if running > most_running {
+                most_running = running;
+                self.clock.note_work();
+            }
             sleep(INTERVAL / 5).await;
         }
     }

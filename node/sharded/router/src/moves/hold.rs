@@ -127,7 +127,7 @@ impl Run<'_> {
         );
         match lock.query(&sql).await {
             Ok(_) => {
-                Ok(super::streams::flush(databases, (limit * 9 / 8).saturating_sub(began.elapsed())).await?)
+                Ok(super::catch_up::flush(databases, (limit * 9 / 8).saturating_sub(began.elapsed())).await?)
             }
             Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
             Err(error) => Err(error.into()),

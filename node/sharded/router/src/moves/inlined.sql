@@ -1,5 +1,5 @@
 -- PostgreSQL inlines SQL functions whenever it plans a query of their table. Logical replication and restores do that
--- without a search path, on both sides. This tries it, and returns an obstacle for each table that fails.
+-- without a search path, on both sides. This tries it, and returns an obstacle for each table of one owner that fails.
 DO $$
 DECLARE
     item record;
@@ -9,6 +9,7 @@ BEGIN
     FOR item IN SELECT oid::regclass AS name, (SELECT string_agg(pg_get_expr(adbin, adrelid), ', ') FROM pg_attrdef
             JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = t.oid AND attgenerated <> '') AS computed
         FROM pg_class AS t WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm') AND relpersistence <> 't'
+        AND pg_get_userbyid(relowner) = {OWNER} AND has_schema_privilege(relnamespace, 'USAGE')
     LOOP
         BEGIN
             EXECUTE format('EXPLAIN SELECT %s FROM ONLY %s', item.computed, item.name);
@@ -22,4 +23,5 @@ BEGIN
     END LOOP;
     PERFORM set_config('quartet.obstacles', obstacles::text, false);
 END $$;
-SELECT unnest(current_setting('quartet.obstacles')::text[])
+-- In a function, this is planned before the block has run. The planner does not evaluate a subquery.
+SELECT unnest((SELECT current_setting('quartet.obstacles'))::text[])

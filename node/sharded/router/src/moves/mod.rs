@@ -5,12 +5,15 @@
 //! | `mod` | every router: follows the generation that serves |
 //! | `hold` | every router: holds its sessions when the driver asks for it |
 //! | `driver` | one router: the order of the steps, and what follows a failure |
-//! | `check`, `refused_code`, `schema`, `streams`, `compare`, `switch` | the steps |
+//! | `check`, `refused_code`, `schema`, `publications`, `streams`, `catch_up`, `compare`, `switch` | the steps |
 //! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
-//! | `programs`, `subscriptions`, `unlogged`, `user_code` | parts of the steps that an import uses, too |
+//! | `supervisor`, `progress` | for imports too: the health of the copy; the end of a phase that has stalled |
+//! | `roles`, `user_code` | for imports too: who runs users' code, and with which settings |
+//! | `programs`, `restore`, `subscriptions`, `unlogged` | other parts of the steps that an import uses, too |
 //! | `preview` | reports what a move would do |
 //! | `import` | fills a new database from a server outside |
 
+mod catch_up;
 mod check;
 mod compare;
 mod database;
@@ -19,11 +22,16 @@ mod hold;
 mod import;
 mod preview;
 mod programs;
+mod progress;
+mod publications;
 mod refused_code;
+mod restore;
+mod roles;
 mod run;
 mod schema;
 mod streams;
 mod subscriptions;
+mod supervisor;
 mod switch;
 mod unlogged;
 mod user_code;

@@ -11,4 +11,4 @@ WITH RECURSIVE functions AS (
 )
 -- A function with a setting is not inlined, and a session that has seen an index in that form would not use it afterwards.
 -- `inlined.sql` checks such functions.
-SELECT oid::regprocedure FROM used JOIN functions USING (oid) GROUP BY oid HAVING NOT bool_or(indexed AND lanname = 'sql')
+SELECT oid, oid::regprocedure FROM used JOIN functions USING (oid) GROUP BY oid HAVING NOT bool_or(indexed AND lanname = 'sql')

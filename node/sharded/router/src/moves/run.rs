@@ -10,13 +10,15 @@ use futures::future::try_join_all;
 use quartet_client::moves::{Generations, Phase, Progress, shard_id, shard_name};
 use quartet_topology::client::TopologyError;
 use quartet_topology::moves::{Claim, DRIVER_LEASE_MS, MoveCommand, Moves, Step};
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
+use super::progress::Clock;
 use super::{Generation, Mover};
 use crate::inputs::Inputs;
 use crate::instance::{Instance, QueryError};
-use crate::shards::{RETRY_INTERVAL, Shards};
-use crate::unprivileged::{self, NAMES};
+use crate::shards::RETRY_INTERVAL;
+use crate::unprivileged::NAMES;
 
 const LEASE: Duration = Duration::from_millis(DRIVER_LEASE_MS);
 const RENEW_INTERVAL: Duration = Duration::from_millis(400);
@@ -57,6 +59,7 @@ impl Stop {
 
 pub(super) struct Run<'a> {
     pub(super) mover: &'a Mover,
+    pub(super) clock: &'a Clock,
     pub(super) old: Generation,
     pub(super) new: Generation,
     pub(super) wanted: Generations,
@@ -68,7 +71,7 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     /// None if there is nothing to do, or another router does it.
-    pub(super) async fn claim(mover: &'a Mover, after: u64) -> Option<Self> {
+    pub(super) async fn claim(mover: &'a Mover, clock: &'a Clock, after: u64) -> Option<Self> {
         let (Inputs { settings, generations: wanted, access }, known) =
             (mover.inputs.borrow().clone(), mover.moves());
         if known.serving < wanted.generation {
@@ -85,7 +88,7 @@ impl<'a> Run<'a> {
         let new = Generation::new(&mover.options, next.generation, next.settings(&settings).into());
         let old = Generation::new(&mover.options, wanted.generation, settings);
         let is_current = [wanted.generation, next.generation].contains(&found.serving);
-        is_current.then(|| Self { mover, old, new, wanted, found, state: Mutex::new((step, until)) })
+        is_current.then(|| Self { mover, clock, old, new, wanted, found, state: Mutex::new((step, until)) })
     }
 
     /// Returns when this epoch must end.
@@ -124,6 +127,11 @@ impl<'a> Run<'a> {
         self.state().0.progress.phase
     }
 
+    /// What the phase is waiting for.
+    pub(super) fn message(&self) -> String {
+        self.state().0.progress.message.clone()
+    }
+
     /// Changes the progress. The next renewal of the lease publishes it.
     pub(super) fn note(&self, change: impl FnOnce(&mut Progress)) {
         change(&mut self.state().0.progress);
@@ -137,6 +145,14 @@ impl<'a> Run<'a> {
         if phase != self.phase() {
             tracing::info!(?phase, why = message, "moving to new shards");
         }
+
+        // The phases before the copy are repeated after each interruption.
+        if phase >= Phase::Copying || self.phase() == Phase::Blocked {
+            self.clock.note_gain();
+        } else {
+            self.clock.note_work();
+        }
+
         self.note(|it| {
             *it = Progress { phase, ..if phase > Phase::Copying { it.clone() } else { Progress::default() } }
         });
@@ -186,9 +202,7 @@ impl<'a> Run<'a> {
         };
         let (mut instance, name) =
             (side.shards.admin(database, shard).await.map_err(absent)?.detach(), self.application_name());
-        let settings = format!(
-            "SET application_name = '{name}'; {SETTINGS}; SET quartet.moving = on; SET log_min_error_statement = panic"
-        );
+        let settings = format!("SET application_name = '{name}'; {SETTINGS}; SET quartet.moving = on");
         instance.query(&settings).await?;
         self.check_lease()?;
         let end_earlier = format!(
@@ -197,15 +211,6 @@ impl<'a> Run<'a> {
         );
         until_none(&mut instance, &end_earlier).await?;
         Ok(instance)
-    }
-
-    /// Unprivileged connections for queries of users' tables, in the order of the shards.
-    pub(super) async fn readers(
-        &self,
-        side: &Generation,
-        database: &str,
-    ) -> Result<Vec<Instance>, QueryError> {
-        readers(&side.shards, "move reader", database, &self.application_name()).await
     }
 
     /// A connection to each primary, in the order of the shards.
@@ -218,19 +223,6 @@ impl Generation {
     pub(super) fn name(&self, shard: u16) -> String {
         shard_name(shard_id(self.shards.generation, shard))
     }
-}
-
-/// A connection to each primary that is no superuser's, and reads all rows.
-pub(super) async fn readers(
-    shards: &Shards,
-    job: &str,
-    database: &str,
-    application: &str,
-) -> Result<Vec<Instance>, QueryError> {
-    let each = (0..shards.count()).map(|shard| unprivileged::connect(shards, job, database, shard));
-    let mut readers = try_join_all(each).await?;
-    on_all(&mut readers, &format!("SET application_name = '{application}'; {SETTINGS}")).await?;
-    Ok(readers)
 }
 
 /// Cuts a message to the size that a status can have.
@@ -262,6 +254,31 @@ pub(super) async fn rows<const N: usize>(
 ) -> Result<Vec<[String; N]>, QueryError> {
     let wrong = |_| std::io::Error::other("a row has an unexpected number of columns").into();
     instance.query(sql).await?.into_iter().map(|row| row.try_into().map_err(wrong)).collect()
+}
+
+/// The rows of a query, by the names of its columns. In JSON, an `oid` is text and a `bigint` is a number.
+pub(super) async fn typed_rows<T: DeserializeOwned>(
+    instance: &mut Instance,
+    sql: &str,
+) -> Result<Vec<T>, QueryError> {
+    let found = instance.query(&as_json(sql)).await?.concat();
+    found.iter().map(|row| from_json(row)).collect()
+}
+
+/// Like [`typed_rows`], for a query that returns one row.
+pub(super) async fn typed_row<T: DeserializeOwned>(
+    instance: &mut Instance,
+    sql: &str,
+) -> Result<T, QueryError> {
+    from_json(&instance.value(&as_json(sql)).await?)
+}
+
+pub(super) fn as_json(sql: &str) -> String {
+    format!("SELECT to_json(result) FROM (\n{sql}\n) AS result")
+}
+
+pub(super) fn from_json<T: DeserializeOwned>(row: &str) -> Result<T, QueryError> {
+    Ok(serde_json::from_str(row).map_err(std::io::Error::other)?)
 }
 
 pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, QueryError> {

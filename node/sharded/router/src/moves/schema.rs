@@ -10,14 +10,16 @@ use quartet_client::moves::Phase;
 use quartet_pgwire::SqlState;
 use tokio::time::sleep;
 
+use super::Generation;
 use super::database::{Database, names};
 use super::programs::copy_step;
+use super::restore::Dump;
+use super::roles::is_frozen;
 use super::run::{Run, Stop, on_all, rows};
 use super::user_code;
 use super::waiting::open_transactions;
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
-use crate::unprivileged;
 
 const FREEZE: &str = include_str!("freeze.sql");
 const PAUSE: Duration = Duration::from_millis(500);
@@ -39,7 +41,9 @@ const UNGUARD: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrel
     UNION ALL SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger \
     JOIN pg_proc ON pg_proc.oid = tgfoid WHERE pronamespace = 'quartet'::regnamespace AND tgparentid = 0 AND tgname <> 'quartet_move' \
     UNION ALL SELECT format('DROP STATISTICS quartet.%I', stxname) FROM pg_statistic_ext WHERE stxnamespace = 'quartet'::regnamespace";
-const START: &str = "INSERT INTO quartet.state VALUES ('md5', false); INSERT INTO quartet.serializable VALUES (0); \
+/// A publication of all tables refuses updates of a table without an identity.
+const START: &str = "ALTER TABLE quartet.state REPLICA IDENTITY FULL; ALTER TABLE quartet.serializable REPLICA IDENTITY FULL; \
+    INSERT INTO quartet.state VALUES ('md5', false); INSERT INTO quartet.serializable VALUES (0); \
     COMMENT ON SCHEMA quartet IS NULL";
 /// The statements that copy the owners of extensions. A dump lacks them, and no DDL changes them.
 const EXTENSION_OWNERS: &str = "SELECT format('UPDATE pg_extension SET extowner = %L::regrole WHERE extname = %L', \
@@ -49,9 +53,18 @@ const CLEAR: &str = "SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FRO
     UNION ALL SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE oid >= 16384";
 
 /// Allows DDL and `TRUNCATE` again, without a lock on any table.
-const LIFT_FREEZE: &str = "CREATE OR REPLACE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; \
+const LIFT_FREEZE: &str = "CREATE OR REPLACE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql \
+    SET search_path = pg_catalog, pg_temp AS 'BEGIN END'; \
     CREATE OR REPLACE FUNCTION quartet.frozen_rows() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp \
     AS $$ BEGIN IF TG_TABLE_SCHEMA = 'quartet' THEN PERFORM quartet.refuse(TG_OP); END IF; RETURN NULL; END $$";
+
+/// A change of a database that lasts until the end of a move or an import.
+pub(super) struct Change {
+    /// What it may have to lock, as PostgreSQL names it.
+    pub(super) subject: String,
+    pub(super) apply: String,
+    pub(super) undo: String,
+}
 
 impl Run<'_> {
     /// Returns when no change of the schema can commit any more.
@@ -71,7 +84,7 @@ impl Run<'_> {
         for _ in 0..2 {
             let began = Instant::now();
             while let Some(sessions) = open_transactions(&mut servers, began.elapsed(), "true").await? {
-                self.wait_or_give_up(began, format!("Waiting for open transactions: {sessions}."))?;
+                self.say(format!("Waiting for open transactions: {sessions}."));
                 sleep(PAUSE / 10).await;
             }
         }
@@ -80,6 +93,7 @@ impl Run<'_> {
 
     pub(super) async fn copy_schema(&self) -> Result<(), Stop> {
         self.say("Copying the schema.".into());
+        self.clock.note_work();
         let (mut source, mut servers) =
             (self.connect(&self.old, "postgres", 0).await?, self.connect_all(&self.new, "postgres").await?);
         if on_all(&mut servers, IS_OPEN).await?.iter().any(|it| it != "f") {
@@ -100,10 +114,9 @@ impl Run<'_> {
         try_join_all(servers.iter_mut().map(|server| copy_step(server, &psql, &roles))).await?;
         for name in names(&mut source).await? {
             let mut old = self.connect(&self.old, &name, 0).await?;
-            let dump = copy_step(&mut old, "pg_dump --format=custom --schema-only --create", "").await?;
-            let owners = unprivileged::owners(&mut old).await?;
-            try_join_all(servers.iter_mut().map(|server| self.restore(server, &name, &dump, &owners)))
-                .await?;
+            let dump = Dump::take(&mut old).await?;
+            self.clock.note_work();
+            try_join_all(servers.iter_mut().map(|server| self.restore(server, &name, &dump))).await?;
             self.guard(&name, &mut old).await?;
         }
         Ok(())
@@ -121,7 +134,9 @@ impl Run<'_> {
         on_all(&mut shards, &format!("{START}; {THAW}; {unguard}; {owners}; {reset}")).await?;
         // Partitions get their guards after their tables.
         for _ in 0..2 {
-            guard::align(&self.new.shards, name, &settings, Effort::Quick, &mut false).await?;
+            let mut has_changed = false;
+            let align = guard::align(&self.new.shards, name, &settings, Effort::Quick, &mut has_changed);
+            self.clock.during(Box::pin(align)).await?;
         }
         if let Some(problem) = guard::snapshot(&mut shards[0]).await?.settings.get(PROBLEM) {
             return Err(Stop::error(format!("Database {name}: {problem}")));
@@ -131,83 +146,83 @@ impl Run<'_> {
     }
 
     /// Changes a frozen database until it is thawed.
-    pub(super) async fn change(
-        &self,
-        instance: &mut Instance,
-        [subject, change, undo]: [&str; 3],
-    ) -> Result<(), Stop> {
-        let values = [subject, undo].map(escape_literal).join(", ");
-        self.with_lock(
-            instance,
-            false,
-            subject,
-            &format!("{change}; INSERT INTO quartet.move_undo (subject, change) VALUES ({values})"),
-        )
-        .await
+    pub(super) async fn change(&self, admin: &mut Instance, change: &Change) -> Result<(), Stop> {
+        let Change { subject, apply, undo } = change;
+        let values = [subject, undo].map(|text| escape_literal(text)).join(", ");
+        let sql = format!("{apply}; INSERT INTO quartet.move_undo (subject, change) VALUES ({values})");
+        self.with_lock(admin, subject, &sql).await
     }
 
-    /// Undoes the changes in all databases of a server, one at a time, so that no table stays locked.
-    pub(super) async fn thaw(&self, side: &super::Generation, server: &mut Instance) -> Result<(), Stop> {
-        for name in names(server).await? {
-            let instance = &mut self.connect(side, &name, server.target.shard).await?;
-            if instance.value("SELECT to_regclass('quartet.move_undo')").await?.is_empty() {
-                continue;
+    /// Allows DDL again in all databases of these servers. Unlike [`Self::thaw`], it waits for no client.
+    pub(super) async fn lift_freeze(&self, side: &Generation, servers: &mut [Instance]) -> Result<(), Stop> {
+        for server in servers {
+            for mut admin in self.frozen_databases(side, server).await? {
+                admin.query(&format!("SET LOCAL synchronous_commit = local; {LIFT_FREEZE}")).await?;
             }
-            for [number, subject, undo] in rows(instance, "TABLE quartet.move_undo ORDER BY 1 DESC").await? {
-                self.with_lock(
-                    instance,
-                    true,
-                    &subject,
-                    &format!("{undo}; DELETE FROM quartet.move_undo WHERE number = {number}"),
-                )
-                .await?;
-            }
-            instance.query(THAW).await?;
         }
         Ok(())
     }
 
-    /// Repeats statements until they get their lock on `subject`. An undo never gives up, but lifts the freeze meanwhile.
-    async fn with_lock(
+    /// Undoes the changes in all databases of a server, one at a time, so that no table stays locked.
+    pub(super) async fn thaw(&self, side: &Generation, server: &mut Instance) -> Result<(), Stop> {
+        for mut admin in self.frozen_databases(side, server).await? {
+            for [number, subject, undo] in rows(&mut admin, "TABLE quartet.move_undo ORDER BY 1 DESC").await?
+            {
+                let sql = format!("{undo}; DELETE FROM quartet.move_undo WHERE number = {number}");
+                self.with_lock(&mut admin, &subject, &sql).await?;
+            }
+            admin.query(THAW).await?;
+        }
+        Ok(())
+    }
+
+    async fn frozen_databases(
         &self,
-        instance: &mut Instance,
-        is_undo: bool,
-        subject: &str,
-        sql: &str,
-    ) -> Result<(), Stop> {
-        let (since, mut limit) = (Instant::now(), LOCK_WAIT_FIRST);
-        let holds = format!(
+        side: &Generation,
+        server: &mut Instance,
+    ) -> Result<Vec<Instance>, Stop> {
+        let mut frozen = Vec::new();
+        for name in names(server).await? {
+            let mut admin = self.connect(side, &name, server.target.shard).await?;
+            if is_frozen(&mut admin).await? {
+                frozen.push(admin);
+            }
+        }
+        Ok(frozen)
+    }
+
+    /// Repeats statements until they get their lock on `subject`.
+    async fn with_lock(&self, admin: &mut Instance, subject: &str, sql: &str) -> Result<(), Stop> {
+        let holders = format!(
             "pid IN (SELECT pid FROM pg_locks WHERE granted AND relation::regclass::text = {})",
             escape_literal(subject)
         );
-        let mut must_lift = is_undo;
+        let mut limit = LOCK_WAIT_FIRST;
         loop {
             // Autovacuum gives way after `deadlock_timeout`.
             let timeouts =
                 format!("SET LOCAL lock_timeout = {}; SET LOCAL deadlock_timeout = 50", limit.as_millis());
-            match instance.query(&format!("{timeouts}; {sql}")).await {
-                Err(error)
-                    if matches!(
-                        error.code(),
-                        SqlState::LOCK_NOT_AVAILABLE | SqlState::T_R_DEADLOCK_DETECTED
-                    ) => {}
-                done => return Ok(done.map(drop)?),
+            let Err(error) = admin.query(&format!("{timeouts}; {sql}")).await else {
+                self.clock.note_work();
+                return Ok(());
+            };
+            if !matches!(error.code(), SqlState::LOCK_NOT_AVAILABLE | SqlState::T_R_DEADLOCK_DETECTED) {
+                return Err(error.into());
             }
-            if std::mem::take(&mut must_lift) {
-                instance.query(LIFT_FREEZE).await?;
-            }
-            let (longest, rest) = (self.drain_max(), PAUSE.max(limit));
-            let mut why = format!("Waiting for a lock on {subject} on shard {}.", instance.target.shard);
-            limit = longest.min(2 * limit);
-            if let Some(sessions) = open_transactions(std::slice::from_mut(instance), longest, &holds).await?
+
+            let rest = PAUSE.max(limit);
+            let mut why = format!("Waiting for a lock on {subject} on shard {}.", admin.target.shard);
+            limit = self.drain_max().min(2 * limit);
+            if let Some(sessions) =
+                open_transactions(std::slice::from_mut(admin), self.drain_max(), &holders).await?
             {
                 // A longer wait would stop clients in vain.
-                (limit, why) = (LOCK_WAIT_FIRST, format!("{why} {}", self.too_long(&sessions)));
+                limit = LOCK_WAIT_FIRST;
+                why = format!("{why} {}", self.too_long(&sessions));
             }
-            if !is_undo {
-                self.wait_or_give_up(since, why)?;
-            } else if self.phase() > Phase::Blocked {
-                // In the other phases, the message has the cause of the failure.
+
+            // In the other phases, the message has the cause of the failure.
+            if self.phase() > Phase::Blocked {
                 self.say(why);
             }
             sleep(rest).await;
@@ -216,11 +231,15 @@ impl Run<'_> {
 
     /// Gives the new shards what follows from their rows: statistics, and the rows of materialized views.
     pub(super) async fn analyze(&self, databases: &mut [Database]) -> Result<(), Stop> {
+        let shards = &self.new.shards;
         for database in databases {
             self.copier(database).await?.copy(&database.unlogged).await?;
+            self.clock.note_work();
+
             let views = database.old[0].query(user_code::FILLED_VIEWS).await?.concat();
-            try_join_all(database.new.iter_mut().map(user_code::analyze)).await?;
-            try_join_all(database.new.iter_mut().map(|new| user_code::refresh(new, &views))).await?;
+            try_join_all(database.new.iter_mut().map(|new| user_code::analyze(shards, new))).await?;
+            self.clock.note_work();
+            try_join_all(database.new.iter_mut().map(|new| user_code::refresh(shards, new, &views))).await?;
         }
         Ok(())
     }

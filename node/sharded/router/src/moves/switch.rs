@@ -2,16 +2,17 @@
 //!
 //! The fence is a connection limit of 0. It is removed only on proof that there was no switch and can be none.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join, try_join_all};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_archive::moves::{IS_OPEN, OPEN};
+use quartet_archive::moves::{DISMISS, IS_OPEN, OPEN};
 use quartet_client::moves::{Phase, shard_id};
+use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::database::Database;
-use super::run::{Run, Stop, on_all, until_none};
+use super::run::{Run, Stop, number, on_all, typed_row, until_none};
 use super::schema::GLOBALS;
 use crate::instance::{Instance, QueryError};
 
@@ -32,6 +33,25 @@ const END_CLIENTS: [&str; 3] = [
 const SEQUENCES: &str = "SELECT format('SELECT format(''SELECT setval(%%L, %%L, %%L)'', %L, last_value, is_called) FROM %1$s', \
     oid::regclass) FROM pg_class WHERE relkind = 'S' AND relpersistence <> 't' AND relnamespace <> 'quartet'::regnamespace";
 
+const APPLY_DELAY: &str = "SELECT setting FROM pg_settings WHERE name = 'recovery_min_apply_delay'";
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
+
+/// How far a replica must be with the WAL.
+#[derive(Clone, Copy)]
+enum Reached {
+    Flushed,
+    Replayed,
+}
+
+/// How far the replicas that stream are.
+#[derive(Deserialize)]
+struct Replicas {
+    count: usize,
+    arrived: usize,
+    /// Changes while one of the others advances.
+    positions: Option<String>,
+}
+
 impl Run<'_> {
     /// Returns when the topology has recorded the switch.
     pub(super) async fn switch(&self, databases: &mut [Database]) -> Result<(), Stop> {
@@ -39,7 +59,7 @@ impl Run<'_> {
         let mut first = self.connect(&self.old, "postgres", 0).await?;
         // A replica with a delay must not show tables that are half copied.
         self.say("Waiting for the new replicas.".into());
-        self.replicated(&mut servers, "replay_lsn").await?;
+        self.until_replicated(&mut servers, Reached::Replayed).await?;
         let (generation, max_pause) = (self.new.shards.generation, self.mover.max_pause());
         let too_slow = format!(
             "The switch took longer than spec.moves.maxPause ({max_pause:?}). If this repeats, increase it."
@@ -58,8 +78,8 @@ impl Run<'_> {
             }
             try_join_all(copiers.iter_mut().zip(&*databases).map(|(copier, it)| copier.copy(&it.unlogged)))
                 .await?;
-            while !super::streams::flush(databases, max_pause).await? {}
-            Ok(self.replicated(&mut servers, "flush_lsn").await?)
+            while !super::catch_up::flush(databases, max_pause).await? {}
+            Ok(self.until_replicated(&mut servers, Reached::Flushed).await?)
         };
         timeout(max_pause.saturating_sub(began.elapsed()), last_steps).await.map_err(|_| {
             self.mover.slow_switch.send_replace(earlier.or(Some((generation, began))));
@@ -78,8 +98,13 @@ impl Run<'_> {
         self.open(&mut servers).await?;
         for server in &mut servers {
             self.unsubscribe(server).await?;
+        }
+
+        self.lift_freeze(&self.new, &mut servers).await?;
+        for server in &mut servers {
             self.thaw(&self.new, server).await?;
-            replicated(server, "flush_lsn", 0).await?;
+            server.query(DISMISS).await?;
+            replicated(server).await?;
         }
         self.enter(Phase::Done, String::new()).await
     }
@@ -87,7 +112,7 @@ impl Run<'_> {
     /// The new shards record the switch before they serve, because the routers may lose their volumes.
     async fn open(&self, servers: &mut [Instance]) -> Result<(), Stop> {
         on_all(servers, OPEN).await?;
-        try_join_all(servers.iter_mut().map(|server| replicated(server, "flush_lsn", 0))).await?;
+        try_join_all(servers.iter_mut().map(|server| replicated(server))).await?;
         self.enter(Phase::Finishing, String::new()).await
     }
 
@@ -109,7 +134,7 @@ impl Run<'_> {
                 return Ok(true);
             }
             server.query(&statements.join(";")).await?;
-            replicated(&mut server, "flush_lsn", 0).await?;
+            replicated(&mut server).await?;
             Ok::<_, Stop>(false)
         };
         let outcomes = join_all((0..self.old.shards.count()).map(unfence)).await;
@@ -129,10 +154,10 @@ impl Run<'_> {
         instances.map_or(0, |it| it.report.instances.saturating_sub(1) as usize)
     }
 
-    async fn replicated(&self, servers: &mut [Instance], column: &str) -> Result<(), QueryError> {
+    async fn until_replicated(&self, servers: &mut [Instance], reached: Reached) -> Result<(), QueryError> {
         let waits = servers.iter_mut().map(|server| {
-            let replicas = self.replicas(server.target.shard);
-            replicated(server, column, replicas)
+            let count = self.replicas(server.target.shard);
+            wait_for_replicas(server, reached, count, || self.clock.note_work())
         });
         try_join_all(waits).await.map(drop)
     }
@@ -156,22 +181,50 @@ async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Sto
     }
     let read = old[0].query(SEQUENCES).await?.concat().join(";");
     let copy = old[0].query(&read).await?.concat().join(";");
-    try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(|old| replicated(old, "flush_lsn", 0))))
-        .await?;
+    try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(|old| replicated(old)))).await?;
     Ok(())
 }
 
-/// Waits until all commits so far are on disk, and all replicas that stream have reached them, at least `count`.
-/// `column` is one of `pg_stat_replication`.
-pub(super) async fn replicated(server: &mut Instance, column: &str, count: usize) -> Result<(), QueryError> {
+/// Waits until all commits so far are on the disks of the server, and of all replicas that stream.
+pub(super) async fn replicated(server: &mut Instance) -> Result<(), QueryError> {
+    wait_for_replicas(server, Reached::Flushed, 0, || {}).await
+}
+
+/// Waits until all replicas that stream have reached the commits so far, and they are at least `count`.
+async fn wait_for_replicas(
+    server: &mut Instance,
+    reached: Reached,
+    count: usize,
+    on_progress: impl Fn(),
+) -> Result<(), QueryError> {
     // Subscriptions commit without waiting for the disk.
     server
         .query("SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'quartet', '')")
         .await?;
     let end = escape_literal(&server.value("SELECT pg_current_wal_flush_lsn()").await?);
-    let behind = format!(
-        "SELECT FROM pg_stat_replication WHERE application_name ~ '^quartet_[0-9]' AND state = 'streaming' \
-         HAVING count(*) FILTER (WHERE {column} >= {end}) < greatest(count(*), {count})"
+
+    let (column, delay_ms) = match reached {
+        Reached::Flushed => ("flush_lsn", 0),
+        Reached::Replayed => ("replay_lsn", number(&server.value(APPLY_DELAY).await?)?),
+    };
+    let state = format!(
+        "SELECT count(*), count(*) FILTER (WHERE {column} >= {end}) AS arrived, \
+         sum({column} - '0/0') FILTER (WHERE {column} < {end})::text AS positions \
+         FROM pg_stat_replication WHERE application_name ~ '^quartet_[0-9]' AND state = 'streaming'"
     );
-    until_none(server, &behind).await
+
+    let began = Instant::now();
+    let mut positions = None;
+    loop {
+        let replicas: Replicas = typed_row(server, &state).await?;
+        if replicas.arrived >= replicas.count.max(count) {
+            return Ok(());
+        }
+
+        if replicas.positions != positions || began.elapsed() < Duration::from_millis(delay_ms) {
+            on_progress();
+        }
+        positions = replicas.positions;
+        sleep((began.elapsed() / 8).min(POLL_INTERVAL_MAX)).await;
+    }
 }

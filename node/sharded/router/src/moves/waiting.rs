@@ -7,7 +7,6 @@ use super::run::{Run, Stop};
 use crate::instance::{Instance, QueryError};
 
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-const GIVE_UP_AFTER: Duration = Duration::from_mins(30);
 
 /// Selects the sessions that keep a replication slot from being created.
 pub(super) const BLOCKS_SLOT: &str =
@@ -26,12 +25,10 @@ impl Run<'_> {
         self.mover.max_pause() * 4 / 5
     }
 
-    /// Reports what a step has been waiting for. Fails after `moves.giveUpAfter`.
+    /// Reports why attempts have failed `since` the first. They may look like progress, so this has a limit of its own.
     pub(super) fn wait_or_give_up(&self, since: Instant, why: String) -> Result<(), Stop> {
-        let limit =
-            self.mover.requests.borrow().moves.give_up_after_ms.map_or(GIVE_UP_AFTER, Duration::from_millis);
-        if since.elapsed() > limit {
-            return Err(Stop::Failed(format!("Gave up after {limit:?} (spec.moves.giveUpAfter). {why}")));
+        if since.elapsed() > self.mover.give_up_after() {
+            return Err(Stop::Failed(self.mover.gave_up(self.phase(), &why)));
         }
         self.say(why);
         Ok(())

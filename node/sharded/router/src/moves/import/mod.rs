@@ -8,8 +8,9 @@
 //! |---|---|
 //! | `mod` | the record, the order of the steps, and what follows a failure |
 //! | `source`, `target` | access to the source and its watchdog; closing, emptying and opening our database |
-//! | `prepare`, `follow` | obstacles, the schema and the subscription; progress and the comparison |
+//! | `prepare`, `follow`, `finish` | obstacles, the schema and the subscription; the copy and its progress; the comparison |
 
+mod finish;
 mod follow;
 mod prepare;
 mod source;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::Mover;
+use super::progress::Clock;
 use super::run::{SETTINGS, Stop, number, rows, shortened, until_none};
 use crate::instance::{Instance, QueryError};
 
@@ -32,9 +34,6 @@ const APPLICATION: &str = "quartet-import";
 const LOCK: &str = "SELECT pg_try_advisory_lock(1903518066, -3)";
 const RECORD: &str = "SELECT datname, substr(setting, 16) FROM pg_db_role_setting JOIN pg_database ON oid = setdatabase, \
     unnest(setconfig) AS setting WHERE setrole = 0 AND setting ^@ 'quartet.import='";
-/// One statement contains the source's password.
-const NO_LOGGING: &str = "SET log_min_error_statement = panic; SET log_statement = none; SET log_min_duration_statement = -1; \
-    SET log_min_duration_sample = -1; SET pg_stat_statements.track = none";
 const INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_PAUSE: Duration = Duration::from_secs(3);
 /// Each copy is a load on the source.
@@ -69,6 +68,7 @@ struct Record {
 /// The driver.
 struct Import<'a> {
     mover: &'a Mover,
+    clock: &'a Clock,
     request: Request,
     database: String,
     /// The superuser's connection to that database. It has the lock.
@@ -89,13 +89,15 @@ impl Mover {
         let mut requests = self.requests.clone();
         loop {
             let request = requests.borrow().import.clone();
+            let clock = Clock::new();
             let work = async {
                 loop {
-                    match Box::pin(self.try_import(request.as_ref())).await {
+                    match Box::pin(self.try_import(request.as_ref(), &clock)).await {
                         Ok(true) => std::future::pending().await,
-                        Ok(false) => {}
+                        Ok(false) => clock.note_gain(),
                         Err(Stop::Interrupted(why) | Stop::Blocked(why, _) | Stop::Failed(why)) => {
                             tracing::debug!(why, "cannot continue an import");
+                            clock.note_interruption();
                             self.import.send_modify(|it| {
                                 if let Some(it) = it.as_mut().filter(|it| it.phase > Phase::Failed) {
                                     (it.message, it.lag_ms) = (shortened(why), None);
@@ -114,7 +116,7 @@ impl Mover {
     }
 
     /// Drives the import, unless another router does. True if nothing is left to do for this request.
-    async fn try_import(&self, request: Option<&Request>) -> Result<bool, Stop> {
+    async fn try_import(&self, request: Option<&Request>, clock: &Clock) -> Result<bool, Stop> {
         let shared = self.router.shared();
         let admit_clients = || shared.awaits_import.store(false, Ordering::Relaxed);
         let stored = read_record(&mut *shared.shards.admin("postgres", 0).await?).await?;
@@ -127,8 +129,7 @@ impl Mover {
                 return Ok(true);
             }
             (Some((_, record)), _) if record.phase == Phase::Done => {
-                super::switch::replicated(&mut *shared.shards.admin("postgres", 0).await?, "flush_lsn", 0)
-                    .await?;
+                super::switch::replicated(&mut *shared.shards.admin("postgres", 0).await?).await?;
                 self.show_import(Phase::Done, record.notes, record.bytes);
                 return Ok(true);
             }
@@ -153,9 +154,11 @@ impl Mover {
             return Ok(false);
         }
         let mut import =
-            Import::new(self, admin.detach(), database, request.cloned().unwrap_or_default()).await?;
+            Import::new(self, clock, admin.detach(), database, request.cloned().unwrap_or_default()).await?;
         admit_clients();
-        let work = async { if request.is_some() { import.steps().await } else { import.cancel().await } };
+        let work = async {
+            if request.is_some() { import.steps_with_progress().await } else { import.cancel().await }
+        };
         tokio::select! {
             ended = Box::pin(work) => ended?,
             () = target::end_blockers(&shared.shards) => {}
@@ -188,6 +191,7 @@ async fn read_record(server: &mut Instance) -> Result<Option<(String, Record)>, 
 impl<'a> Import<'a> {
     async fn new(
         mover: &'a Mover,
+        clock: &'a Clock,
         mut admin: Instance,
         database: String,
         request: Request,
@@ -196,23 +200,53 @@ impl<'a> Import<'a> {
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{APPLICATION}' AND usename ~ '^quartet( |$)'"
         );
         until_none(&mut admin, &end_earlier).await?;
-        admin.query(&format!("SET application_name = '{APPLICATION}'; {SETTINGS}; {NO_LOGGING}")).await?;
+        admin.query(&format!("SET application_name = '{APPLICATION}'; {SETTINGS}")).await?;
         let system = number::<i64>(&admin.value("SELECT system_identifier FROM pg_control_system()").await?)?;
         let (system, record) =
             (system.cast_unsigned().to_string(), Record { id: request.id.clone(), ..Record::default() });
-        let mut import = Self { mover, request, database, admin, system, record };
+        let mut import = Self { mover, clock, request, database, admin, system, record };
         match read_record(&mut import.admin).await? {
-            Some((_, record)) => import.record = record,
+            Some((_, record)) => {
+                if record.phase < Phase::Finishing {
+                    import.admin.query(target::READ_ONLY).await?;
+                }
+                import.record = record;
+            }
             None => import.make_read_only().await?,
         }
         Ok(import)
     }
 
+    /// Fails the import if a phase stalls. In `Blocked`, it waits for the user.
+    async fn steps_with_progress(&mut self) -> Result<(), Stop> {
+        let (mover, clock) = (self.mover, self.clock);
+        let shards = mover.router.shards();
+        let sides = [&*shards];
+        let is_due =
+            || mover.import().is_some_and(|shown| (Phase::Checking..Phase::Finishing).contains(&shown.phase));
+        loop {
+            tokio::select! {
+                biased;
+                () = mover.until_stalled(clock, &sides, is_due) => {}
+                ended = Box::pin(self.steps()) => return ended,
+            }
+
+            // The connection has the lock, so it must stay open. The canceled statement ends with an error.
+            self.admin.cancel_statement().await;
+            self.admin.skip_responses().await.ok();
+            self.roll_back().await?;
+
+            clock.note_gain();
+            if (Phase::Checking..Phase::Finishing).contains(&self.record.phase) {
+                let Progress { phase, message, .. } = mover.import().unwrap_or_default();
+                self.fail(mover.gave_up(phase, &message)).await?;
+            }
+        }
+    }
+
     async fn steps(&mut self) -> Result<(), Stop> {
-        // This form has no password.
-        let request = format!("{:?}", self.request);
         let is_other = self.record.id != self.request.id
-            || (self.record.phase <= Phase::Failed && self.record.failed_request != request);
+            || (self.record.phase <= Phase::Failed && self.record.failed_request != self.request_text());
         if is_other && self.record.phase < Phase::Finishing {
             // The subscription of a copied volume must never connect.
             self.unsubscribe().await?;
@@ -230,10 +264,7 @@ impl<'a> Import<'a> {
             let (is_copying, began) = (self.record.phase >= Phase::Copying, Instant::now());
             match if is_copying { Box::pin(self.follow()).await } else { Box::pin(self.prepare()).await } {
                 Ok(()) => {}
-                Err(Stop::Failed(why)) => {
-                    (self.record.failure, self.record.failed_request) = (shortened(why), request.clone());
-                    self.enter(Phase::Failed).await?;
-                }
+                Err(Stop::Failed(why)) => self.fail(why).await?,
                 Err(Stop::Interrupted(why)) => {
                     // An error here means that our own server has failed.
                     self.admin.query("SELECT").await?;
@@ -254,6 +285,17 @@ impl<'a> Import<'a> {
             self.clean_source().await?;
         }
         self.end().await
+    }
+
+    /// This form has no password.
+    fn request_text(&self) -> String {
+        format!("{:?}", self.request)
+    }
+
+    async fn fail(&mut self, why: String) -> Result<(), Stop> {
+        self.record.failure = shortened(why);
+        self.record.failed_request = self.request_text();
+        self.enter(Phase::Failed).await
     }
 
     /// Ends an import that the spec no longer asks for.
@@ -298,8 +340,18 @@ impl<'a> Import<'a> {
     /// Stores the record with this phase, and waits for the replicas.
     async fn enter(&mut self, phase: Phase) -> Result<(), Stop> {
         self.save(phase).await?;
-        super::switch::replicated(&mut self.admin, "flush_lsn", 0).await?;
-        self.show(phase, if phase <= Phase::Failed { self.record.failure.clone() } else { String::new() });
+        // The phases before the copy are repeated after each interruption.
+        if phase >= Phase::Copying {
+            self.clock.note_gain();
+        }
+        super::switch::replicated(&mut self.admin).await?;
+
+        let message = match phase {
+            Phase::Canceled | Phase::Failed => self.record.failure.clone(),
+            Phase::Done => self.record.notes.clone(),
+            _ => String::new(),
+        };
+        self.show(phase, message);
         Ok(())
     }
 

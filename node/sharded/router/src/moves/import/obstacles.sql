@@ -10,6 +10,10 @@ UNION ALL SELECT 'The import needs three free WAL senders. Increase max_wal_send
 WHERE (SELECT count(*) FROM pg_stat_replication) + 3 > current_setting('max_wal_senders')::int
 UNION ALL SELECT format('The user cannot create a publication. Run GRANT CREATE ON DATABASE %I TO %I.', current_database(), current_user)
 WHERE NOT has_database_privilege(current_database(), 'CREATE')
+UNION ALL SELECT format('Tables are read with the rights of their owners, by temporary functions. Run GRANT TEMPORARY ON DATABASE %I TO %I.',
+    current_database(), rolname)
+FROM pg_roles WHERE ({HAS_OTHER_OWNERS}) AND NOT has_database_privilege(oid, current_database(), 'TEMPORARY') AND (rolname = current_user
+    OR current_setting('is_superuser') = 'off' AND oid IN (SELECT relowner FROM relations WHERE relkind IN ('r', 'p', 'm')) AND pg_has_role(oid, 'USAGE'))
 UNION ALL SELECT 'The source has a schema "quartet". Rename it, or copy the database with pg_dump.' FROM pg_namespace WHERE nspname = 'quartet'
 UNION ALL SELECT format('%s belongs to another role. Run GRANT %s TO %I, or change its owner.', name, relowner::regrole, current_user)
 FROM relations WHERE relkind = 'r' AND NOT pg_has_role(relowner, 'USAGE')

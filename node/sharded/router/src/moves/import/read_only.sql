@@ -1,22 +1,24 @@
--- Lets clients only read. Subscriptions fire neither kind of trigger.
+-- Lets clients only read. Subscriptions fire no trigger of a table. Each driver runs this again, because an earlier
+-- version may have begun the import.
 
-CREATE FUNCTION quartet.import_refuses(what text) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.import_refuses(what text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s while the database is being imported', what),
         HINT = 'Stop the writers of the source, and set spec.import.finish.';
 END $$;
 
-CREATE FUNCTION quartet.import_rows() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quartet.import_rows() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM quartet.import_refuses(TG_OP);
     RETURN NULL;
 END $$;
 
-CREATE FUNCTION quartet.import_definitions() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION quartet.import_definitions() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     name text;
 BEGIN
-    IF session_user ~ '^quartet( |$)' THEN
+    -- Users' code in a subscription could alter that subscription.
+    IF session_user ~ '^quartet( |$)' AND session_user !~ '^quartet move receiver ' THEN
         -- A table gets its trigger in the transaction that creates it.
         IF TG_EVENT = 'ddl_command_end' AND TG_TAG = 'CREATE TABLE' THEN
             FOR name IN SELECT DISTINCT object_identity FROM pg_event_trigger_ddl_commands()
@@ -40,6 +42,22 @@ BEGIN
     END IF;
 END $$;
 
+DROP EVENT TRIGGER IF EXISTS quartet_import_start, quartet_import_drop, quartet_import_end;
 CREATE EVENT TRIGGER quartet_import_start ON ddl_command_start EXECUTE FUNCTION quartet.import_definitions();
 CREATE EVENT TRIGGER quartet_import_drop ON sql_drop EXECUTE FUNCTION quartet.import_definitions();
 CREATE EVENT TRIGGER quartet_import_end ON ddl_command_end EXECUTE FUNCTION quartet.import_definitions();
+ALTER EVENT TRIGGER quartet_import_start ENABLE ALWAYS;
+ALTER EVENT TRIGGER quartet_import_drop ENABLE ALWAYS;
+ALTER EVENT TRIGGER quartet_import_end ENABLE ALWAYS;
+
+-- Version 0.3.0 gave its roles the rights to read and write all data.
+DO $$
+DECLARE
+    item record;
+BEGIN
+    FOR item IN SELECT roleid::regrole, member::regrole FROM pg_auth_members
+        WHERE pg_get_userbyid(member) ^@ 'quartet move ' AND pg_get_userbyid(roleid) ^@ 'pg_'
+    LOOP
+        EXECUTE format('REVOKE %s FROM %s', item.roleid, item.member);
+    END LOOP;
+END $$;

@@ -1,12 +1,19 @@
 //! All access to the source. It goes through `psql` on our primary, so it has the same address, password and TLS as the
 //! subscription, and only one driver has it.
+//!
+//! The import's user may have more rights there than the owners of the tables. So a query that names a user's relation
+//! goes through [`Import::ask_owners`].
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_client::import::Phase;
+use serde::Deserialize;
 
 use super::Import;
 use crate::instance::QueryError;
 use crate::moves::programs::run_with_text;
-use crate::moves::run::{Stop, number};
-use crate::moves::streams::KEYS;
-use crate::moves::subscriptions;
+use crate::moves::publications::KEYS;
+use crate::moves::run::{Stop, as_json, from_json};
+use crate::moves::{check, subscriptions};
 
 /// The connection string for all programs and for the subscription.
 pub(super) const CONNECTION: &str = "service=import";
@@ -19,13 +26,28 @@ const SETTINGS: &str = "SET search_path = pg_catalog, pg_temp; SET client_encodi
 /// Ends each value with a zero byte, which no text contains.
 const PSQL: &str = "psql -XwqAtz0 -v ON_ERROR_STOP=1";
 
-/// The result of `state.sql`. Positions are in bytes of WAL.
+/// Whether another user than the import's can decide what a name means, or what runs for a table.
+const HAS_OTHER_OWNERS: &str = "SELECT EXISTS (SELECT FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user \
+    AND rolname <> 'pg_database_owner' AND oid IN (SELECT relowner FROM pg_class WHERE relpersistence <> 't' \
+    UNION SELECT nspowner FROM pg_namespace UNION SELECT datdba FROM pg_database WHERE datname = current_database()))";
+/// The owners of tables and materialized views whose rights the import's user has, and whether each is that user.
+const OWNERS: &str = "SELECT DISTINCT pg_get_userbyid(relowner), pg_get_userbyid(relowner) = current_user \
+    FROM ({RELATIONS}) AS own WHERE relkind IN ('r', 'p', 'm') AND pg_has_role(relowner, 'USAGE')";
+
+/// The row of `state.sql`. Positions are in bytes of WAL.
+#[derive(Deserialize)]
 pub(super) struct SourceState {
     pub(super) position: u64,
+    /// The oldest position that it keeps for the import.
     pub(super) kept_from: Option<u64>,
+    /// The names of the import's slots.
+    pub(super) slots: Vec<String>,
+    /// The publication and its slot exist.
     pub(super) is_published: bool,
+    /// The watchdog runs.
     pub(super) is_watched: bool,
     pub(super) bytes: u64,
+    /// A digest of the schema.
     pub(super) catalog: String,
 }
 
@@ -68,6 +90,7 @@ impl Import<'_> {
             self.system
         );
         template
+            .replace("{HAS_OTHER_OWNERS}", HAS_OTHER_OWNERS)
             .replace("{RELATIONS}", include_str!("relations.sql"))
             .replace("{KEYS}", KEYS)
             .replace("{SLOTS}", &slots)
@@ -76,9 +99,14 @@ impl Import<'_> {
     }
 
     pub(super) async fn on_source(&mut self, command: &str, input: &str) -> Result<String, Stop> {
-        run_with_text(&mut self.admin, command, input)
-            .await?
-            .map_err(|why| Stop::Interrupted(format!("Cannot use the source: {why}")))
+        let output = run_with_text(&mut self.admin, command, input).await?;
+        let output = output.map_err(|why| Stop::Interrupted(format!("Cannot use the source: {why}")))?;
+
+        // Later, the driver asks the source in each round, whatever the subscription does.
+        if self.record.phase < Phase::Copying {
+            self.clock.note_work();
+        }
+        Ok(output)
     }
 
     /// Runs statements, each in its own transaction. Returns the rows of all of them, which must have `N` columns.
@@ -96,17 +124,45 @@ impl Import<'_> {
         Ok(self.ask::<1>(sql).await?.into_flattened())
     }
 
+    /// Like [`Self::ask`], for queries that each read one table, or only sequences.
+    pub(super) async fn ask_owners<const N: usize>(
+        &mut self,
+        queries: &[String],
+    ) -> Result<Vec<[String; N]>, Stop> {
+        let mut statements = queries.to_vec();
+        if self.list(HAS_OTHER_OWNERS).await? != ["f"] {
+            for statement in &mut statements {
+                *statement = include_str!("as_owner.sql").replace("{QUERY}", statement);
+            }
+        }
+
+        // A lock ends a statement on the source after `lock_timeout`.
+        let clock = self.clock;
+        clock.during(self.ask(&statements.join(";\n"))).await
+    }
+
+    /// The obstacles of [`check::inlined`]. The check for each owner runs in a function of that owner.
+    pub(super) async fn inlined_functions(&mut self) -> Result<Vec<String>, Stop> {
+        let mut statements = Vec::new();
+        for [owner, is_own] in self.ask(&self.sql(OWNERS)).await? {
+            let check = check::inlined(&owner);
+            statements.push(if is_own == "t" {
+                check
+            } else {
+                format!(
+                    "BEGIN; CREATE FUNCTION pg_temp.quartet_check() RETURNS SETOF text LANGUAGE sql SECURITY DEFINER AS {}; \
+                     ALTER FUNCTION pg_temp.quartet_check() OWNER TO {}; SELECT * FROM pg_temp.quartet_check(); ROLLBACK",
+                    escape_literal(&check),
+                    escape_identifier(&owner)
+                )
+            });
+        }
+        self.list(&statements.join(";\n")).await
+    }
+
     pub(super) async fn source_state(&mut self) -> Result<SourceState, Stop> {
-        let [position, kept_from, published, watched, bytes, catalog] =
-            self.ask(&self.sql(include_str!("state.sql"))).await?.pop().unwrap_or_default();
-        Ok(SourceState {
-            position: number(&position)?,
-            kept_from: kept_from.parse().ok(),
-            is_published: published == "t",
-            is_watched: watched == "t",
-            bytes: number(&bytes)?,
-            catalog,
-        })
+        let row = self.list(&as_json(&self.sql(include_str!("state.sql")))).await?.concat();
+        Ok(from_json(&row)?)
     }
 
     /// Providers allow replication in different ways, so this tries it. Returns the obstacle.

@@ -1,12 +1,13 @@
--- The source's state: its position in the WAL, the oldest one that it keeps for the import, whether slot and publication
--- exist, whether the watchdog runs, its size, and a digest of its schema.
+-- The source's state. See `SourceState` for the columns.
 --
 -- The digest has the `xmin` of columns, because ALTER TYPE can change rows and leave the definition as it was.
 WITH relations AS ({RELATIONS})
-SELECT pg_current_wal_flush_lsn() - '0/0', (SELECT min(restart_lsn - '0/0') FROM {SLOTS}),
-    EXISTS (SELECT FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE slot_name = '{NAME}' AND restart_lsn IS NOT NULL),
-    EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{NAME}' AND usename = session_user),
-    pg_database_size(current_database()), coalesce(sum(hashtextextended(item COLLATE "C", 0)), 0)
+SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn - '0/0') FROM {SLOTS}) AS kept_from,
+    ARRAY(SELECT slot_name FROM {SLOTS}) AS slots,
+    EXISTS (SELECT FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name
+        WHERE slot_name = '{NAME}' AND restart_lsn IS NOT NULL) AS is_published,
+    EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{NAME}' AND usename = session_user) AS is_watched,
+    pg_database_size(current_database()) AS bytes, coalesce(sum(hashtextextended(item COLLATE "C", 0)), 0)::text AS catalog
 FROM (
     SELECT (oid, name, relpersistence, relreplident, identified, relrowsecurity, relforcerowsecurity, relispartition)::text FROM relations
     UNION ALL SELECT (attrelid, attnum, pg_attribute.xmin)::text FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0

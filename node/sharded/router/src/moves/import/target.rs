@@ -6,10 +6,13 @@ use tokio::time::sleep;
 
 use super::{APPLICATION, INTERVAL, Import};
 use crate::instance::{Instance, QueryError};
+use crate::moves::roles::{self, Job};
 use crate::moves::run::Stop;
 use crate::moves::subscriptions;
+use crate::moves::user_code::DATABASE_OWNER;
 use crate::shards::Shards;
 
+pub(super) const READ_ONLY: &str = include_str!("read_only.sql");
 const CONTENTS: &str = include_str!("contents.sql");
 const END_TRANSACTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() \
     AND usename !~ '^quartet( |$)' AND xact_start IS NOT NULL";
@@ -45,19 +48,34 @@ pub(super) async fn end_blockers(shards: &Shards) {
 impl Import<'_> {
     /// Also stores the first record.
     pub(super) async fn make_read_only(&mut self) -> Result<(), Stop> {
-        self.admin.query(&format!("BEGIN; {} {END_TRANSACTIONS}", include_str!("read_only.sql"))).await?;
+        self.admin.query(&format!("BEGIN; {READ_ONLY} {END_TRANSACTIONS}")).await?;
         if let Some(why) = obstacle(&mut self.admin, 1).await? {
             return Err(Stop::Interrupted(why));
         }
         self.save(Phase::Checking).await?;
         self.admin.query("COMMIT").await?;
-        Ok(crate::moves::switch::replicated(&mut self.admin, "flush_lsn", 0).await?)
+        Ok(crate::moves::switch::replicated(&mut self.admin).await?)
+    }
+
+    /// A session with the rights of the database's owner, who gets all imported objects.
+    pub(super) async fn log_in(&mut self, job: Job) -> Result<Instance, QueryError> {
+        let owner = self.admin.value(DATABASE_OWNER).await?;
+        roles::log_in(&self.mover.router.shards(), &mut self.admin, job, &owner).await
+    }
+
+    /// Ends the driver's transaction, if it has one.
+    pub(super) async fn roll_back(&mut self) -> Result<(), QueryError> {
+        if self.admin.is_busy() {
+            self.admin.query("ROLLBACK").await?;
+        }
+        Ok(())
     }
 
     /// Drops what an earlier copy has left, with few locks at a time.
     pub(super) async fn clear(&mut self) -> Result<(), QueryError> {
         while let Some(object) = self.admin.query(CONTENTS).await?.concat().pop() {
             self.change(&format!("DROP {object} CASCADE")).await?;
+            self.clock.note_work();
         }
         Ok(())
     }

@@ -1,0 +1,234 @@
+//! Restores a dump of a schema. The superuser restores only entries that have no expressions of users.
+//!
+//! `pg_restore` runs once for each series of entries that need the same role, in the order of the dump.
+
+use std::collections::BTreeMap;
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_client::database::INTERNAL_USER;
+use serde::Deserialize;
+
+use super::programs::{copy_step, decoded, encoded, quoted};
+use super::roles::{self, Job};
+use super::run::{Run, Stop, typed_rows};
+use super::streams;
+use crate::instance::{Instance, QueryError};
+
+/// Catalogs whose objects have no expressions of users, and may need a superuser.
+pub(super) const INERT: &str = "SELECT unnest('{pg_am,pg_cast,pg_foreign_data_wrapper,pg_foreign_server,pg_language,pg_opclass,pg_opfamily,\
+    pg_publication,pg_publication_namespace,pg_publication_rel,pg_transform,pg_ts_parser,pg_ts_template}'::regclass[])::oid";
+
+/// Triggers with a condition on the superuser's tables. A dump lists them as the superuser's, but a user may have created them.
+const TRIGGERS: &str = "SELECT pg_trigger.tableoid, pg_trigger.oid, tgrelid, relowner FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid \
+    WHERE tgqual IS NOT NULL AND relowner = current_user::regrole AND relnamespace <> 'quartet'::regnamespace";
+
+/// Who restores an entry of a dump, and when.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// The superuser, before a user's code can run.
+    First,
+    Superuser,
+    /// The role for the entry's owner.
+    Unprivileged,
+    /// The superuser, when the unprivileged roles need no more privileges.
+    Last,
+}
+
+/// The schema of one database.
+pub(super) struct Dump {
+    /// In Base64.
+    archive: String,
+    /// The names of all roles, the longest first.
+    roles: Vec<String>,
+    needs: Vec<Need>,
+    /// `CATALOG OID` of the [`TRIGGERS`].
+    triggers: Vec<String>,
+}
+
+/// A row of `restore.sql`.
+#[derive(Deserialize)]
+struct Need {
+    owner: Option<String>,
+    statement: String,
+}
+
+struct Entry<'a> {
+    line: &'a str,
+    turn: Turn,
+    /// The owner whose role restores it. Empty if the superuser does that.
+    owner: &'a str,
+}
+
+/// The roles that restore the objects of one owner.
+struct Restorer {
+    login: String,
+    /// The quoted name of a role with the [`Need`]s. The owner is its member: only who may create in a schema can be given its objects.
+    helper: String,
+    /// The quoted name of the owner, if it is a user.
+    user: Option<String>,
+}
+
+/// The turn for a line of `pg_restore --list`: `ID; CATALOG OID KIND SCHEMA NAME OWNER`. Users choose all that is between kind and owner.
+pub(super) fn turn(line: &str, inert: &[String]) -> Turn {
+    let words: Vec<_> = line.split(' ').skip(1).collect();
+    match words[..] {
+        // Databases, schemas and extensions.
+        ["1262" | "2615" | "3079", ..]
+        | ["0", _, "DATABASE", ..]
+        | ["0", _, "ACL" | "COMMENT", "-", "DATABASE", ..] => Turn::First,
+        // Default privileges and event triggers.
+        ["826" | "3466", ..] | ["0", _, "COMMENT", ..] | ["0", _, "USER", "MAPPING", ..] => Turn::Last,
+        [.., INTERNAL_USER] => Turn::Superuser,
+        ["0", _, "ACL", ..] => Turn::Last,
+        [catalog, ..] if inert.iter().any(|it| it == catalog) => Turn::Superuser,
+        _ => Turn::Unprivileged,
+    }
+}
+
+impl Dump {
+    /// Dumps the connection's database, which must be frozen.
+    pub(super) async fn take(old: &mut Instance) -> Result<Self, Stop> {
+        let archive = copy_step(old, "pg_dump --format=custom --schema-only --create", "").await?;
+        let roles = old.query("SELECT rolname FROM pg_roles ORDER BY length(rolname) DESC").await?.concat();
+        let needs = typed_rows(old, &include_str!("restore.sql").replace("{TRIGGERS}", TRIGGERS)).await?;
+        let triggers = format!("SELECT concat_ws(' ', tableoid, oid) FROM ({TRIGGERS}) AS triggers");
+        Ok(Self { archive, roles, needs, triggers: old.query(&triggers).await?.concat() })
+    }
+
+    fn entry<'a>(&'a self, line: &'a str, inert: &[String]) -> Entry<'a> {
+        let object = line.split(' ').skip(1).take(2).collect::<Vec<_>>().join(" ");
+        let turn = if self.triggers.contains(&object) { Turn::Unprivileged } else { turn(line, inert) };
+        if turn != Turn::Unprivileged {
+            return Entry { line, turn, owner: "" };
+        }
+
+        let is_owner =
+            |role: &&String| line.strip_suffix(role.as_str()).is_some_and(|rest| rest.ends_with(' '));
+        // The role for the superuser is a member of nobody.
+        let owner = self.roles.iter().find(is_owner).map_or(INTERNAL_USER, String::as_str);
+        Entry { line, turn, owner }
+    }
+
+    /// The statement that meets an owner's needs, as far as their objects exist yet.
+    fn grants(&self, owner: &str, helper: &str) -> String {
+        let needs = self.needs.iter().filter(|need| need.owner.as_ref().is_none_or(|name| name == owner));
+        let attempts = needs.map(|need| {
+            format!(
+                "BEGIN {} {helper}; EXCEPTION WHEN undefined_table OR undefined_function OR undefined_object \
+                 OR invalid_schema_name THEN NULL; END;",
+                need.statement
+            )
+        });
+        let block = format!("BEGIN {} END", attempts.collect::<Vec<_>>().concat());
+        format!("SET LOCAL synchronous_commit = off; DO {}", escape_literal(&block))
+    }
+}
+
+impl Restorer {
+    async fn create(admin: &mut Instance, owner: &str, number: usize) -> Result<Self, QueryError> {
+        let login = roles::create(admin, Job::Restorer, owner).await?;
+        let user = roles::user_of(admin, owner).await?;
+
+        let helper = escape_identifier(&format!("quartet move schemas {number}"));
+        let member = user.clone().unwrap_or_else(|| escape_identifier(&login));
+        admin.query(&format!("CREATE ROLE {helper}; GRANT {helper} TO {member}")).await?;
+        Ok(Self { login, helper, user })
+    }
+
+    async fn dismiss(self, admin: &mut Instance) -> Result<(), QueryError> {
+        let Self { login, helper, user } = self;
+        roles::forbid_login(admin, &login).await?;
+
+        // A dump names no owner for some parts of types.
+        if let Some(user) = user {
+            admin.query(&format!("REASSIGN OWNED BY {} TO {user}", escape_identifier(&login))).await?;
+        }
+        admin.query(&format!("DROP OWNED BY {helper}; DROP ROLE {helper}")).await.map(drop)
+    }
+}
+
+impl Run<'_> {
+    /// Creates a database on a new shard.
+    pub(super) async fn restore(&self, server: &mut Instance, name: &str, dump: &Dump) -> Result<(), Stop> {
+        let list = list(server, "cat >move.dump && pg_restore --create", &dump.archive).await?;
+        let inert = server.query(INERT).await?.concat();
+        let mut entries: Vec<_> = list.iter().map(|line| dump.entry(line, &inert)).collect();
+        entries.sort_by_key(|entry| (entry.turn != Turn::First, entry.turn == Turn::Last));
+
+        let (first, others) = entries.split_at(entries.partition_point(|entry| entry.turn == Turn::First));
+        restore_entries(server, "--create --dbname=postgres", &lines(first)).await?;
+
+        let admin = &mut self.connect(&self.new, name, server.target.shard).await?;
+        let mut restorers = BTreeMap::new();
+        for series in others.chunk_by(|one, next| (one.turn, one.owner) == (next.turn, next.owner)) {
+            let Entry { turn, owner, .. } = series[0];
+            let mut user = INTERNAL_USER;
+            if turn == Turn::Unprivileged {
+                if !restorers.contains_key(owner) {
+                    let restorer = Restorer::create(admin, owner, restorers.len()).await?;
+                    restorers.insert(owner, restorer);
+                }
+                admin.query(&dump.grants(owner, &restorers[owner].helper)).await?;
+                user = &restorers[owner].login;
+            }
+            restore_entries(server, &target(admin, user, name).await?, &lines(series)).await?;
+            self.clock.note_work();
+        }
+
+        for restorer in restorers.into_values() {
+            restorer.dismiss(admin).await?;
+        }
+        Ok(())
+    }
+}
+
+fn lines<'a>(entries: &[Entry<'a>]) -> Vec<&'a str> {
+    entries.iter().map(|entry| entry.line).collect()
+}
+
+/// The entries of the file `move.dump`. `command` ends with `pg_restore` and its options.
+pub(super) async fn list(server: &mut Instance, command: &str, input: &str) -> Result<Vec<String>, Stop> {
+    let text = decoded(&copy_step(server, &format!("{command} --list move.dump"), input).await?)?;
+    Ok(text.lines().filter(|line| !line.starts_with(';')).map(str::to_owned).collect())
+}
+
+/// The option with which `pg_restore` logs in to this server.
+pub(super) async fn target(server: &mut Instance, user: &str, database: &str) -> Result<String, QueryError> {
+    let login = streams::login(server, user, database).await?;
+    let address = streams::service(&server.target.address);
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    Ok(format!("--dbname={}", quoted(&format!("host={host} port={port} {login}"))))
+}
+
+/// Restores these lines of [`list`].
+pub(super) async fn restore_entries(
+    server: &mut Instance,
+    options: &str,
+    lines: &[&str],
+) -> Result<(), Stop> {
+    let command = format!("pg_restore --exit-on-error --use-list=/dev/stdin {options} move.dump");
+    copy_step(server, &command, &encoded(&lines.join("\n"))).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_makes_another_role_restore_an_expression() {
+        let roles = ["quartet", "app", "bob"].map(String::from).into();
+        let dump =
+            Dump { archive: String::new(), roles, needs: Vec::new(), triggers: vec!["2620 17000".into()] };
+        for (line, owner) in [
+            ("7; 1259 16390 TABLE public t quartet app", "app"),
+            ("7; 1259 16390 TABLE public t app bob", "bob"),
+            ("7; 2604 16390 DEFAULT ACL - DATABASE app", "app"),
+            ("7; 0 0 TABLE ATTACH COMMENT quartet ", "quartet"),
+            ("7; 9999 16390 UNKNOWN - t app", "app"),
+            ("7; 2620 17000 TRIGGER public t own quartet", "quartet"),
+        ] {
+            let entry = dump.entry(line, &["2605".into()]);
+            assert_eq!((entry.turn, entry.owner), (Turn::Unprivileged, owner), "{line}");
+        }
+    }
+}
