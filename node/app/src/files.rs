@@ -92,7 +92,8 @@ pub(crate) async fn run(Files { server, login, command }: Files) -> anyhow::Resu
 }
 
 fn show(file: &FileEntry) {
-    println!("{}  {:>12}  {}  {}", file.file_key, file.size_bytes, file.replicas, file.original_filename);
+    let name = crate::terminal::line(&file.original_filename);
+    println!("{}  {:>12}  {}  {name}", file.file_key, file.size_bytes, file.replicas);
 }
 
 async fn put(client: &StorageClient, path: &Path, name: Option<&str>) -> anyhow::Result<()> {

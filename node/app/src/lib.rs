@@ -16,6 +16,7 @@ mod security;
 mod stdin;
 mod storage;
 mod sync;
+mod terminal;
 mod values;
 
 use std::process::ExitCode;
@@ -60,7 +61,8 @@ pub async fn main() -> ExitCode {
             // Why another program's answer is not our JSON helps nobody.
             let causes =
                 error.chain().take_while(|cause| !(is_unreadable(&error) && cause.is::<serde_json::Error>()));
-            eprintln!("quartet-node: {}", causes.map(ToString::to_string).collect::<Vec<_>>().join(": "));
+            let message = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+            eprintln!("quartet-node: {}", terminal::lines(&message));
             ExitCode::FAILURE
         }
     }

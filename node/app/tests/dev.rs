@@ -42,3 +42,14 @@ async fn a_wrong_spec_is_named_and_can_be_corrected_but_fixed_fields_stay() {
         assert!(said.is_some_and(|line| line.contains(last_line)), "{spec}:\n{output}");
     }
 }
+
+#[tokio::test]
+async fn control_characters_in_names_are_escaped() {
+    let folder = server_folder();
+    let databases =
+        r#"databases: [{name: app, initSql: 'CREATE TABLE U&"a\001b[2J\000aReady" (body json)'}]"#;
+    dev(folder.path(), &format!("shards: 1, {databases}")).await;
+
+    let output = dev(folder.path(), &format!("shards: 2, moves: {{enabled: true}}, {databases}")).await;
+    assert!(output.contains(r"a\u{1b}[2J") && !output.contains('\u{1b}'), "{output:?}");
+}

@@ -92,7 +92,8 @@ pub(crate) async fn run(dev: Dev) -> anyhow::Result<()> {
             Ok(()) = signals.changed() => request_stop(*signals.borrow_and_update()),
             ready = &mut greeting, if !greeting.is_terminated() => match ready {
                 Ok(ready) if outcome.is_ok() => {
-                    println!("{}\n\nReady. All data is in {}. Ctrl-C stops it.", ready.join("\n\n"), data.display());
+                    let parts = crate::terminal::lines(&ready.join("\n\n"));
+                    println!("{parts}\n\nReady. All data is in {}. Ctrl-C stops it.", data.display());
                 }
                 Ok(_) => {}
                 Err(error) => {

@@ -6,6 +6,8 @@ use quartet_client::import::Phase;
 use quartet_client::preview::Preview;
 use quartet_router::Mover;
 
+use crate::terminal;
+
 #[derive(Default)]
 pub(super) struct Printer {
     import: Option<(Phase, String)>,
@@ -18,12 +20,12 @@ impl Printer {
         if let Some(progress) = mover.import() {
             let now = (progress.phase, progress.message.clone());
             if self.import.replace(now.clone()) != Some(now) {
-                eprintln!("Importing: {progress}. {}", progress.message.trim());
+                eprintln!("Importing: {progress}. {}", terminal::line(progress.message.trim()));
             }
         }
         let lines = mover.preview().map(|it| lines(&it.preview)).unwrap_or_default();
         for line in lines.difference(&self.preview) {
-            eprintln!("Preview: {line}");
+            eprintln!("Preview: {}", terminal::line(line));
         }
         self.preview = lines;
     }
