@@ -110,7 +110,7 @@ impl Home {
             match &finished {
                 _ if job.parts.is_empty() => handed.finish(now, job, &finished),
                 Ok(_) => {
-                    job.parts.iter().zip(parts).for_each(|(part, done)| handed.finish(now, part, &Ok(done)))
+                    job.parts.iter().zip(parts).for_each(|(part, done)| handed.finish(now, part, &Ok(done)));
                 }
                 Err(refusal) => job.parts.iter().for_each(|part| handed.finish(now, part, &Err(*refusal))),
             }

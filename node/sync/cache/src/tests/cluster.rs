@@ -364,7 +364,7 @@ impl Cluster {
             }
             Event::Wake { .. } => {}
             Event::Run { job, .. } if !job.parts.is_empty() => {
-                cache.finish_parts(now, &job, Ok(set_all(&job)))
+                cache.finish_parts(now, &job, Ok(set_all(&job)));
             }
             Event::Run { job, .. } => {
                 let finished = self.run_job(&job);

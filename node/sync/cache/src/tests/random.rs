@@ -240,10 +240,10 @@ struct Sent {
 
 impl Sent {
     /// Adds a put for each key to the history. Returns the previous values that were not lost.
-    fn record(&self, run: &mut Run, outcome: Option<Outcome>) -> BTreeMap<&'static str, String> {
+    fn record(&self, run: &mut Run, outcome: Option<&Outcome>) -> BTreeMap<&'static str, String> {
         let mut before = BTreeMap::new();
         for (at, key) in self.keys.iter().enumerate() {
-            let known = match &outcome {
+            let known = match outcome {
                 Some(Outcome::Updated(answer)) => {
                     let line = std::str::from_utf8(answer).unwrap().lines().nth(at).unwrap();
                     let (version, value) = line.split_once(' ').unwrap();
@@ -258,7 +258,7 @@ impl Sent {
             run.history.push(Operation {
                 client: self.at.into(),
                 start_us: self.start_us,
-                end_us: outcome.as_ref().map(|_| run.cluster.now_us),
+                end_us: outcome.map(|_| run.cluster.now_us),
                 request: CacheRequest::Put { key: (*key).into(), value: self.value },
                 outcome: known,
             });
@@ -287,7 +287,7 @@ fn no_random_schedule_mixes_transactions_or_lets_a_line_outlast_one() {
 
             pending.retain(|sent| {
                 let Some(outcome) = run.cluster.answers.remove(&(sent.at, sent.id)) else { return true };
-                let before = sent.record(&mut run, Some(outcome));
+                let before = sent.record(&mut run, Some(&outcome));
                 if let (Some(left), Some(right)) = (before.get("left"), before.get("right")) {
                     assert_eq!(left, right, "seed {seed}");
                     pairs += 1;
