@@ -1,1 +1,217 @@
 //! Faults during a full copy.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder};
+use quartet_client::galera::{Bootstrap, MemberReport, MemberState};
+use quartet_client::manager::ManagerClient;
+use quartet_security::Mode;
+use quartet_test_support::{Signal, signal, until, until_true, within};
+use uuid::Uuid;
+
+use super::member::{Cluster, Shape, Spec};
+use crate::transfers::link::{Link, Speed};
+use crate::transfers::{self, MEMBERS, Subject, Writer, family};
+
+const SPEC: Spec = Spec {
+    init_sql: "CREATE TABLE numbers (id BIGINT PRIMARY KEY); CREATE TABLE bulk (id INT PRIMARY KEY, content BLOB)",
+    users: &["app"],
+    password: "app",
+    revision: 1,
+};
+/// With the system tables, this is more than a slow minute and the buffers of the sockets.
+const FILL: &str = "INSERT INTO bulk SELECT seq, REPEAT(MD5(seq), 1500) FROM seq_1_to_200";
+const TRANSFER_PORT: u16 = 4443;
+/// The joiner listens a second time for the data.
+const LISTENS_WITHIN: Duration = Duration::from_secs(10);
+/// Several attempts can wait for their limits.
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(6);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_galeracluster_survives_faults_during_a_full_copy() {
+    let (mut galera, writer) = Galera::found().await;
+    (1..MEMBERS).for_each(|member| galera.start(member));
+    galera.recover().await;
+
+    transfers::run(galera, writer, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_donor_serves_again_after_its_joiner_was_killed() {
+    let (mut galera, writer) = Galera::found().await;
+
+    // The transfer ends while the donor is outside of a Primary component, or never by itself.
+    for ends in [true, false] {
+        let backup = galera.begin_copy().await;
+        signal(backup, Signal::STOP);
+        galera.kill(1);
+        galera.cluster.reaches(0, MemberState::NonPrimary).await;
+        if ends {
+            signal(backup, Signal::CONT);
+            until_true("the transfer fails", async || galera.cluster.log(0).contains("SST sending failed"))
+                .await;
+        }
+
+        galera.reach_synced(&[0]).await;
+        writer.goes_on().await;
+    }
+
+    galera.link.set(Speed::Full);
+    (1..MEMBERS).for_each(|member| galera.start(member));
+    galera.recover().await;
+    transfers::audit(&galera, writer).await;
+}
+
+struct Galera {
+    cluster: Cluster,
+    link: Link,
+}
+
+impl Galera {
+    /// Only member 0 runs.
+    async fn found() -> (Self, Writer) {
+        let cluster =
+            Cluster::new(Shape { members: MEMBERS, sst: "mariabackup", tls: Mode::Off }, &SPEC).await;
+        let mut link = Link::default();
+        for address in &cluster.addresses {
+            link.relay(
+                (of_link(*address), TRANSFER_PORT).into(),
+                (*address, TRANSFER_PORT).into(),
+                LISTENS_WITHIN,
+            )
+            .await;
+        }
+
+        let mut galera = Self { cluster, link };
+        galera.start(0);
+        galera.cluster.grant(MemberState::Empty).await;
+        galera.cluster.reaches(0, MemberState::Synced).await;
+        until("the schema is applied", async || galera.cluster.report(0).await?.schema).await;
+        galera.cluster.connect(0, "app", SPEC.password).await.unwrap().query_drop(FILL).await.unwrap();
+
+        let addresses = galera.cluster.addresses.clone();
+        let writer = Writer::start(move |member, number| insert(addresses[member], number));
+        writer.goes_on().await;
+        (galera, writer)
+    }
+
+    /// Member 0 sends a slow copy to member 1. Returns the donor's `mariadb-backup`.
+    async fn begin_copy(&mut self) -> u32 {
+        self.link.set(Speed::Slow);
+        self.start(1);
+        until_true("the member sends", async || self.find(0, "--stream").is_some()).await;
+        self.link.carries_a_transfer().await;
+        self.find(0, "--stream").expect("the transfer has ended")
+    }
+
+    /// A process of the member with this argument.
+    fn find(&self, member: usize, argument: &str) -> Option<u32> {
+        family(self.cluster.manager(member)?).into_iter().find(|process| {
+            let line = fs::read_to_string(format!("/proc/{process}/cmdline")).unwrap_or_default();
+            line.split('\0').any(|word| word.starts_with(argument))
+        })
+    }
+
+    /// Waits until these members are Synced, and gives permissions to bootstrap as the operator does.
+    async fn reach_synced(&self, members: &[usize]) {
+        let are_synced = async || {
+            let mut reports = Vec::new();
+            for member in members {
+                reports.push(self.cluster.report(*member).await?);
+            }
+
+            if let Some(&MemberReport { ordinal, incarnation, run, position, .. }) = may_bootstrap(&reports) {
+                let grant =
+                    Bootstrap { operation: Uuid::new_v4(), incarnation, run, position, new_history: false };
+                // The member refuses it if something has changed.
+                let _ = ManagerClient::new(self.cluster.admin(ordinal.into())).bootstrap(&grant).await;
+            }
+            reports.iter().all(|report| report.state == MemberState::Synced).then_some(())
+        };
+        within(RECOVERY_TIMEOUT, are_synced).await.expect("the members do not become Synced");
+    }
+}
+
+/// The member with the newest data, if there is no Primary component and all members know what they have.
+fn may_bootstrap(reports: &[MemberReport]) -> Option<&MemberReport> {
+    let running = reports.iter().filter(|report| report.server.is_some()).count();
+    let is_settled = |report: &MemberReport| match (report.state, &report.server) {
+        (MemberState::Empty | MemberState::Unusable, _) => true,
+        (MemberState::Waiting | MemberState::Failed, _) => report.position.is_some(),
+        // Servers that do not see each other may still form a Primary component.
+        (MemberState::NonPrimary, Some(server)) => {
+            report.position.is_some() && server.cluster_size as usize >= running
+        }
+        _ => false,
+    };
+    if !reports.iter().all(is_settled) {
+        return None;
+    }
+
+    let candidates = reports
+        .iter()
+        .filter(|report| [MemberState::Waiting, MemberState::NonPrimary].contains(&report.state));
+    candidates.max_by_key(|report| (report.position.map(|position| position.seqno), report.server.is_some()))
+}
+
+/// Where the link accepts the transfers for a member.
+fn of_link(member: Ipv4Addr) -> Ipv4Addr {
+    let [.., test, own] = member.octets();
+    Ipv4Addr::new(127, 76, test, own)
+}
+
+async fn insert(address: Ipv4Addr, number: u64) -> Option<()> {
+    let options = OptsBuilder::default().ip_or_hostname(address.to_string()).prefer_socket(false);
+    let options = options.user(Some("app")).pass(Some(SPEC.password)).db_name(Some("shop"));
+    let mut connection = Conn::new(options).await.ok()?;
+
+    let inserted = connection.query_drop(format!("INSERT INTO numbers VALUES ({number})")).await;
+    let _ = connection.disconnect().await;
+    inserted.ok()
+}
+
+impl Subject for Galera {
+    fn link(&self) -> &Link {
+        &self.link
+    }
+
+    async fn prepare(&mut self, random: &mut fastrand::Rng) -> usize {
+        let receiver = random.usize(..MEMBERS);
+        self.kill(receiver);
+        fs::remove_dir_all(self.cluster.data(receiver).parent().unwrap()).unwrap();
+        receiver
+    }
+
+    async fn sender(&self, _: usize) -> usize {
+        until("a member sends", async || (0..MEMBERS).find(|member| self.find(*member, "--stream").is_some()))
+            .await
+    }
+
+    fn process(&self, member: usize) -> u32 {
+        self.cluster.manager(member).unwrap()
+    }
+
+    fn start(&mut self, member: usize) {
+        let address = self.cluster.addresses[member];
+        let advertised = format!("wsrep_sst_receive_address = {}:{TRANSFER_PORT}", of_link(address));
+        self.cluster.config = format!("{advertised}\n[sst]\nsockopt = ,bind={address}\n[mysqld]\n").leak();
+        self.cluster.start(member);
+    }
+
+    fn kill(&mut self, member: usize) {
+        self.cluster.kill(member);
+    }
+
+    async fn recover(&self) {
+        self.reach_synced(&[0, 1, 2]).await;
+    }
+
+    async fn written(&self, member: usize) -> BTreeSet<u64> {
+        let rows = self.cluster.rows(member, "SELECT id FROM shop.numbers").await;
+        rows.iter().map(|id| id.parse().unwrap()).collect()
+    }
+}
