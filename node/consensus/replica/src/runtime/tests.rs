@@ -312,20 +312,18 @@ async fn a_damaged_member_reports_the_damage_and_is_empty_after_a_reset() {
 async fn a_leader_whose_process_ends_is_replaced_before_the_election_timeout() {
     let data = TempDir::new().unwrap();
     let mut settings = cluster_settings(3, data.path());
-    for each in &mut settings {
-        each.engine.raft.election_ticks = 250;
+    // Member 0 wins the first election. The timeout of the others is an hour, much longer than the test waits.
+    for each in &mut settings[1..] {
+        each.engine.raft.election_ticks = 180_000;
     }
-    let election_timeout = settings[0].engine.tick * settings[0].engine.raft.election_ticks;
     let mut members = start_all(settings).await;
     for member in &members {
         serves(member).await;
     }
-    let leader = leader(&members, 0).await.id();
-    let place = members.iter().position(|member| member.id() == leader).unwrap();
-    members.remove(place).kill().await;
-    let killed = Instant::now();
+    leader(&members[..1], 0).await;
+
+    members.remove(0).kill().await;
     until("there is another leader", || async { members[0].append(0, "after").await.ok() }).await;
-    assert!(killed.elapsed() < quartet_test_support::sized(LONG, election_timeout), "{:?}", killed.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
