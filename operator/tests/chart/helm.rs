@@ -1,5 +1,7 @@
 //! Renders the chart with helm.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::{env, ffi::OsString, path::PathBuf, process::Command};
 
 use clap::Parser;
@@ -50,8 +52,18 @@ pub(crate) fn try_render(set: &[&str]) -> Result<Chart, String> {
     Ok(Chart(documents(&helm(&arguments)?)))
 }
 
+/// Calls helm once for each set of values.
 pub(crate) fn render(set: &[&str]) -> Chart {
-    try_render(set).unwrap_or_else(|error| panic!("helm template {set:?}: {error}"))
+    static RENDERED: Mutex<BTreeMap<String, Vec<Value>>> = Mutex::new(BTreeMap::new());
+
+    let key = format!("{set:?}");
+    if let Some(documents) = RENDERED.lock().unwrap().get(&key) {
+        return Chart(documents.clone());
+    }
+
+    let chart = try_render(set).unwrap_or_else(|error| panic!("helm template {set:?}: {error}"));
+    RENDERED.lock().unwrap().insert(key, chart.0.clone());
+    chart
 }
 
 /// Inputs of an operator with default settings.

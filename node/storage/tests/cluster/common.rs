@@ -59,7 +59,7 @@ impl Cluster {
         let [http, listen, admin] =
             [(); 3].map(|()| (0..members).map(|_| loopback(free_port())).collect::<Vec<_>>());
         Self {
-            data: tempfile::tempdir().unwrap(),
+            data: quartet_test_support::server_folder(),
             peers: (0..).zip(listen.iter().map(ToString::to_string)).collect(),
             http,
             admin,
