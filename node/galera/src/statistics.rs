@@ -11,6 +11,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::schema::accounts::Account;
 use crate::server::sql::{Sql, disconnect, within};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -71,26 +72,38 @@ pub(crate) async fn collect(sql: Sql, samples: watch::Sender<Samples>) {
         samples.send_modify(|it| it.values = rows.map(BTreeMap::from_iter));
     };
     let databases = |rows| samples.send_modify(|it| it.databases = rows);
-    tokio::join!(repeat(&sql, VALUES, INTERVAL, values), repeat(&sql, DATABASES, PAUSE_MAX, databases));
+    tokio::join!(
+        repeat(&sql, None, VALUES, INTERVAL, values),
+        repeat(&sql, Some(Account::Reader), DATABASES, PAUSE_MAX, databases)
+    );
 }
 
+/// `account`: None is the superuser.
 async fn repeat<T: FromRow + Send + 'static>(
     sql: &Sql,
+    account: Option<Account<'_>>,
     query: &str,
     pause_max: Duration,
     store: impl Fn(Option<Vec<T>>),
 ) {
     loop {
         let start = Instant::now();
-        let rows = read(sql, query).await;
+        let rows = read(sql, account, query).await;
         let pause = if rows.as_ref().is_some_and(|rows| !rows.is_empty()) { PAUSE } else { 1 };
         store(rows);
         sleep((pause * start.elapsed()).clamp(INTERVAL, pause_max)).await;
     }
 }
 
-async fn read<T: FromRow + Send + 'static>(sql: &Sql, query: &str) -> Option<Vec<T>> {
-    let mut connection = sql.connect().await.ok()?;
+async fn read<T: FromRow + Send + 'static>(
+    sql: &Sql,
+    account: Option<Account<'_>>,
+    query: &str,
+) -> Option<Vec<T>> {
+    let mut connection = match account {
+        Some(account) => account.connect(sql).await.ok()?,
+        None => sql.connect().await.ok()?,
+    };
     let query = format!("SET STATEMENT max_statement_time = 60, time_zone = 'SYSTEM' FOR {query}");
     let rows = within(TIMEOUT, connection.query_map(query, T::from_row_opt)).await;
     disconnect(connection).await;

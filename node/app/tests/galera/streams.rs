@@ -8,7 +8,7 @@ use mysql_async::{Conn, Row};
 use quartet_client::galera::Privileges;
 use quartet_security::Mode;
 use quartet_test_support::installed::{installed, run, tests_folder};
-use quartet_test_support::{Process, WAIT_TIMEOUT, random, until, within};
+use quartet_test_support::{Process, WAIT_TIMEOUT, random, until, until_true, within};
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -34,6 +34,8 @@ async fn a_replica_continues_on_any_member_or_gets_an_error() {
         cluster.settle().await;
     }
     cluster.limit_users(&[("cdc", false, true)]).await;
+    // The replica does not have this event, and its member is lost later.
+    cluster.rows(1, "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 DAY DO DO 1").await;
     let (mut replica, start) =
         (outside.connect().await, cluster.rows(1, "SELECT @@gtid_binlog_pos").await.concat());
     let setup = format!(
@@ -58,6 +60,11 @@ async fn a_replica_continues_on_any_member_or_gets_an_error() {
     // After a full copy, the member has no log of the rows that the replica lacks.
     insert(&cluster, 0, &mut rows).await;
     cluster.kill(1);
+    let is_taken_over = async || {
+        let enabled = "SELECT name FROM mysql.event WHERE status = 'ENABLED'";
+        [cluster.rows(0, enabled).await, cluster.rows(2, enabled).await].concat() == ["tick"]
+    };
+    until_true("another member runs the event", is_taken_over).await;
     std::fs::remove_dir_all(cluster.data(1)).unwrap();
     cluster.start(1);
     cluster.settle().await;

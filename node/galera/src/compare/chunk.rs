@@ -8,7 +8,8 @@ use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Conn, Error, Row};
 use serde::{Deserialize, Serialize};
 
-use crate::schema::statement::identifier;
+use crate::schema::accounts::Account;
+use crate::schema::statement::{NO_VIEW, identifier};
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
 pub(super) const ROWS_MAX: u16 = 5000;
@@ -92,7 +93,7 @@ pub(super) async fn read(sql: &Sql, request: &ChunkRequest) -> Result<Chunk, Sql
 }
 
 async fn connect(sql: &Sql) -> Result<Conn, SqlError> {
-    let mut connection = sql.connect().await?;
+    let mut connection = Account::Reader.connect(sql).await?;
     within(TIMEOUT, connection.query_drop(SESSION)).await?;
     Ok(connection)
 }
@@ -103,7 +104,7 @@ async fn select(connection: &mut Conn, request: &ChunkRequest) -> Result<Chunk, 
     let server = connection.server_version();
     // The lock on the definition lasts until the end of the transaction.
     connection.query_drop("START TRANSACTION READ ONLY").await?;
-    match connection.query_drop(format!("SELECT 1 FROM {table} LIMIT 0")).await {
+    match connection.query_drop(format!("SELECT 1 FROM {table} {NO_VIEW} LIMIT 0")).await {
         Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => {
             return Ok(Chunk { definition: Some(Definition { server, checksum: 0 }), ..Chunk::default() });
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 
-use crate::schema::statement::{identifier, pattern};
+use crate::schema::statement::{NO_VIEW, identifier, pattern};
 
 const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE <> 'VIEW'";
 const COLUMNS: &str = "SELECT COLUMN_NAME, DATA_TYPE, IS_GENERATED = 'NEVER' FROM information_schema.COLUMNS \
@@ -35,7 +35,8 @@ pub(super) async fn read(connection: &mut Conn) -> Result<BTreeMap<String, Strin
             _ => format!("IFNULL(CRC32({}), -1)", identifier(name)),
         };
         let query = format!(
-            "SELECT CONCAT_WS(' ', COUNT(*), SUM(CAST(CONV(LEFT(MD5(CONCAT_WS(',', {})), 15), 16, 10) AS UNSIGNED))) FROM {}",
+            "SELECT CONCAT_WS(' ', COUNT(*), SUM(CAST(CONV(LEFT(MD5(CONCAT_WS(',', {})), 15), 16, 10) AS UNSIGNED))) \
+             FROM {} {NO_VIEW}",
             columns.iter().map(checksum).collect::<Vec<_>>().join(", "),
             identifier(&table)
         );
@@ -53,10 +54,18 @@ pub(super) async fn drop_routines(own: &mut Conn) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stored code keeps its definer. A missing one becomes an account that owns the database, and that nobody can use.
-pub(super) async fn create_definers(own: &mut Conn, database: &str) -> Result<(), Error> {
-    for definer in own.query::<String, _>(DEFINERS).await? {
-        let (user, host) = definer.rsplit_once('@').unwrap_or((&definer, ""));
+pub(super) async fn definers(copy: &mut Conn) -> Result<Vec<String>, Error> {
+    copy.query(DEFINERS).await
+}
+
+/// A missing definer becomes an account that owns the database, and that nobody can use.
+pub(super) async fn create_definers(
+    own: &mut Conn,
+    database: &str,
+    definers: &[String],
+) -> Result<(), Error> {
+    for definer in definers {
+        let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
         if own.exec_first::<u8, _, _>(IS_KNOWN, (user, host)).await?.is_some() {
             continue;
         }

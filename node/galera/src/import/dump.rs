@@ -10,8 +10,10 @@ use tokio::process::Command;
 use super::replica::SourcePosition;
 use super::{CA, Stop};
 use crate::backup::program::Program;
+use crate::schema::accounts::{self, Account};
 use crate::server::Children;
-use crate::server::config::{SOCKET, SST_USER};
+use crate::server::config::SOCKET;
+use crate::unreplicated::Unreplicated;
 
 /// With `--single-transaction`, the source reports the snapshot's position without a lock.
 pub(super) const TABLES: &[&str] =
@@ -24,7 +26,24 @@ const HEAD_BYTES: usize = 64 << 10;
 /// Returns the snapshot's position, if the dump has one. `count` gets the number of bytes of each part.
 pub(super) async fn load(
     children: &Children,
+    members: &Unreplicated,
+    request: &Request,
+    what: &[&str],
+    count: impl Fn(u64),
+) -> Result<Option<SourcePosition>, Stop> {
+    let loader = Account::Loader(&request.database);
+    loader.create(&members.sql).await?;
+    let password = accounts::password(&members.sql).await?;
+    let loaded = pipe(children, &members.options.run_dir, &password, request, what, count).await;
+    loader.remove(&members.sql).await?;
+    loaded
+}
+
+/// `password`: that of the account that loads the dump.
+async fn pipe(
+    children: &Children,
     run: &Path,
+    password: &str,
     request: &Request,
     what: &[&str],
     count: impl Fn(u64),
@@ -57,8 +76,8 @@ pub(super) async fn load(
         "--comments",
         "--loose-skip-print-query-on-error",
     ]);
-    client.args([
-        format!("--user={SST_USER}"),
+    client.env("MYSQL_PWD", password).args([
+        format!("--user={}", Account::Loader(&request.database).user()),
         format!("--socket={}", run.join(SOCKET).display()),
         format!("--database={}", request.database),
     ]);

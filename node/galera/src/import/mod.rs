@@ -3,6 +3,9 @@
 //! The first member does this. After any interruption of that member, it starts again with an empty database. The table
 //! `quartet.imports` proves that the data is the import's, and records the end. Until then, the operator lets users
 //! only read. Nothing is created on the source.
+//!
+//! The source's users have written its stored code. So the superuser's session only creates the database and controls
+//! the replication. The dump is loaded, and the copy is read, with [limited accounts](crate::schema::accounts).
 
 mod contents;
 mod dump;
@@ -24,6 +27,8 @@ use tokio::time::sleep;
 
 use crate::Options;
 use crate::inputs::optional_json;
+use crate::schema::accounts::Account;
+use crate::schema::definers::{self, Author};
 use crate::schema::statement::identifier;
 use crate::server::sql::{NO_SUCH_TABLE, within};
 use crate::server::{Children, provider};
@@ -75,6 +80,7 @@ pub(crate) fn arguments(options: &Options) -> impl Iterator<Item = String> {
     let all = fixed
         .map(String::from)
         .into_iter()
+        .chain([format!("--master-info-file={}", replica::SOURCE_FILE)])
         .chain([format!("--server-id={}", fastrand::u32(1 << 30..1 << 31))]);
     is_requested(options).then_some(all).into_iter().flatten()
 }
@@ -180,10 +186,15 @@ impl Importer {
         let name = identifier(database);
         own.query_drop(format!("CREATE DATABASE IF NOT EXISTS {name}; USE {name}")).await?;
         let is_ours = records.iter().any(|record| (&record.0, &record.1) == (database, id));
-        if !is_ours && own.query_first::<u8, _>(IS_USED).await?.is_some() {
+        if !is_ours && self.reader(database).await?.query_first::<u8, _>(IS_USED).await?.is_some() {
             return Err(Stop::Interrupted(format!(
                 "The database {database} is not empty. Import into new volumes."
             )));
+        }
+        if request.source.password.contains(['\n', '\0']) {
+            return Err(Stop::Interrupted(
+                "The source's password must have no line break and no zero byte.".into(),
+            ));
         }
         let (mut source, uses_tls) = source::connect(&request.source, database)
             .await
@@ -212,10 +223,10 @@ impl Importer {
                 it.total_bytes = it.total_bytes.max(it.copied_bytes);
             });
         };
-        let from = dump::load(&self.children, run, request, dump::TABLES, count).await?;
+        let from = dump::load(&self.children, &self.members, request, dump::TABLES, count).await?;
         let from = from.ok_or_else(|| Stop::Failed("the dump has no position in the binary log".into()))?;
         self.update(|it| it.total_bytes = it.copied_bytes);
-        contents::create_definers(own, database).await?;
+        self.complete_code(own, database).await?;
         replica::start(own, &self.members, request, uses_tls, &from).await?;
         self.report(Phase::Following, "");
         self.follow(own, request).await?;
@@ -223,11 +234,26 @@ impl Importer {
         self.report(Phase::Finishing, "");
         replica::stop(own, &self.members).await?;
         contents::drop_routines(own).await?;
-        dump::load(&self.children, run, request, dump::EVENTS, drop).await?;
-        contents::create_definers(own, database).await?;
+        dump::load(&self.children, &self.members, request, dump::EVENTS, drop).await?;
+        self.complete_code(own, database).await?;
         own.exec_drop("UPDATE quartet.imports SET is_done = TRUE WHERE `database` = ?", (database,)).await?;
         self.report(Phase::Done, "");
         Ok(())
+    }
+
+    /// A session that reads the copy.
+    async fn reader(&self, database: &str) -> Result<Conn, Stop> {
+        let mut reader = Account::Reader.connect(&self.members.sql).await?;
+        reader.query_drop(format!("{}, wsrep_sync_wait = 1", source::SESSION)).await?;
+        reader.query_drop(format!("USE {}", identifier(database))).await?;
+        Ok(reader)
+    }
+
+    /// Afterwards, each definer exists, and has no privileges outside of the database.
+    async fn complete_code(&self, own: &mut Conn, database: &str) -> Result<(), Stop> {
+        let names = contents::definers(&mut self.reader(database).await?).await?;
+        contents::create_definers(own, database, &names).await?;
+        Ok(definers::limit(&self.members.sql, database, Author::Source).await?)
     }
 
     /// Returns the estimated size of the dump. `is_repeated`: an earlier copy still takes room.
@@ -247,25 +273,31 @@ impl Importer {
     /// Returns when `finish` is set, and both sides were equal while nobody wrote.
     async fn follow(&self, own: &mut Conn, request: &Request) -> Result<(), Stop> {
         let (mut source, mut reached) = (None, Instant::now());
+        let copy = &mut self.reader(&request.database).await?;
+        let owner = Account::Owner(&request.database).definer();
         loop {
             sleep(TICK).await;
-            own.query_drop("SET @quiet_since = NOW() - INTERVAL 1 SECOND").await?;
+            copy.query_drop("SET @quiet_since = NOW() - INTERVAL 1 SECOND").await?;
             let mut open = self.catch_up(own, request, source.take(), &mut reached).await?;
             let must_finish = self.request.borrow().as_ref().is_some_and(|request| request.finish);
             if !must_finish {
                 self.report(Phase::Following, "Stop the source's writers, then set import.finish.");
-            } else if own.query_first::<u8, _>(IS_CHANGED).await?.is_some() {
+            } else if copy.query_first::<u8, _>(IS_CHANGED).await?.is_some() {
                 self.report(Phase::Following, "Waiting until nobody writes to the source's database.");
             } else {
                 self.report(Phase::Comparing, "");
-                let (theirs, ours) = tokio::join!(contents::read(&mut open), contents::read(own));
+                let (theirs, ours) = tokio::join!(contents::read(&mut open), contents::read(copy));
                 if matches!(theirs, Err(Error::Io(_))) {
                     continue;
                 }
                 open = self.catch_up(own, request, Some(open), &mut reached).await?;
-                if own.query_first::<u8, _>(IS_CHANGED).await?.is_none() {
+                if copy.query_first::<u8, _>(IS_CHANGED).await?.is_none() {
                     let (theirs, ours) = (theirs?, ours?);
-                    let differs = |name: &&String| theirs.get(*name) != ours.get(*name);
+                    let differs = |name: &&String| match (theirs.get(*name), ours.get(*name)) {
+                        // This code has got another definer here.
+                        (Some(_), Some(definer)) if *definer == owner => false,
+                        (theirs, ours) => theirs != ours,
+                    };
                     let names: BTreeSet<_> =
                         theirs.keys().chain(ours.keys()).filter(differs).take(10).cloned().collect();
                     let names = Vec::from_iter(names).join(", ");
@@ -315,8 +347,10 @@ impl Importer {
     }
 
     fn report(&self, phase: Phase, message: impl Into<String>) {
+        // Names from the source can have characters that control a terminal.
+        let message = message.into().replace(char::is_control, " ");
         self.update(|it| {
-            (it.phase, it.message) = (phase, message.into());
+            (it.phase, it.message) = (phase, message);
             it.lag_ms = it.lag_ms.filter(|_| matches!(phase, Phase::Following | Phase::Comparing));
         });
     }

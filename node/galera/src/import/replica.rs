@@ -1,5 +1,9 @@
 //! Makes this member's server a replica of the source. Galera passes the changes on to the other members.
 
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
 use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Conn, Error, Row, Value};
 use quartet_client::import::Request;
@@ -9,6 +13,8 @@ use crate::unreplicated::Unreplicated;
 
 /// While this file exists, `server/provider.c` keeps the source's accounts from the other members.
 const MARKER: &str = "quartet-import";
+/// Where the server keeps the source's address and password.
+pub(super) const SOURCE_FILE: &str = "master.info";
 /// An unknown database, routine or event. The filter lets statements on those of other databases pass.
 const NOT_COPIED: [&str; 3] = ["1049", "1305", "1539"];
 
@@ -22,19 +28,21 @@ pub(super) async fn start(
     uses_tls: bool,
     from: &SourcePosition,
 ) -> Result<(), Stop> {
+    stop(own, members).await?;
     std::fs::write(members.volume.data().join(MARKER), "")?;
+    write_password(members.volume.data(), &request.source.password)?;
+
     let run = &members.options.run_dir;
     let (source, text) = (&request.source, |text: &str| Value::from(text).as_sql(false));
     let ca = source.ca.as_ref().map(|_| run.join(CA).display().to_string()).unwrap_or_default();
     for statement in [
         format!(
-            "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {}, MASTER_USER = {}, MASTER_PASSWORD = {}, \
+            "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {}, MASTER_USER = {}, \
              MASTER_SSL = {}, MASTER_SSL_CA = {}, MASTER_SSL_VERIFY_SERVER_CERT = {}, MASTER_CONNECT_RETRY = 2, \
              MASTER_USE_GTID = no, MASTER_LOG_FILE = {}, MASTER_LOG_POS = {}",
             text(&source.host),
             source.port,
             text(&source.user),
-            text(&source.password),
             u8::from(uses_tls),
             text(&ca),
             u8::from(source.ca.is_some()),
@@ -53,9 +61,21 @@ pub(super) async fn start(
     Ok(())
 }
 
+/// In the text of `CHANGE MASTER`, the password could reach logs and the process list. But the first such statement
+/// after `RESET SLAVE ALL` reads this file, and keeps the values that it does not name.
+fn write_password(data: &Path, password: &str) -> std::io::Result<()> {
+    // The number of lines; log and offset; host, user, password and port; the interval of retries; seven on TLS.
+    let lines = ["15", "", "4", "", "", password, "3306", "60", "0", "", "", "", "", "", "0"];
+    let mut options = std::fs::File::options();
+    let mut file =
+        options.create(true).write(true).truncate(true).mode(0o600).open(data.join(SOURCE_FILE))?;
+    writeln!(file, "{}", lines.join("\n"))
+}
+
 /// Also removes the source's password from the volume.
 pub(super) async fn stop(own: &mut Conn, members: &Unreplicated) -> Result<(), Stop> {
     own.query_drop("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL replicate_wild_do_table = ''").await?;
+    members.volume.remove_data(SOURCE_FILE)?;
     Ok(members.volume.remove_data(MARKER)?)
 }
 

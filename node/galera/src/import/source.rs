@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, Error, OptsBuilder, SslOpts};
 use quartet_client::import::Source;
 
-use crate::schema::statement::identifier;
+use crate::schema::statement::{NO_VIEW, identifier};
 use crate::server::sql::{SqlError, within};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,7 +19,7 @@ pub(super) const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', sql_m
 const PRIVILEGES: [&str; 5] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "REPLICATION SLAVE"];
 const GRANTED: &str = "SELECT PRIVILEGE_TYPE FROM (SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES \
     UNION SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.SCHEMA_PRIVILEGES WHERE DATABASE() LIKE TABLE_SCHEMA) p \
-    WHERE REPLACE(GRANTEE, '''', '') = CURRENT_USER()";
+    WHERE BINARY GRANTEE = ?";
 const SETTINGS: &str = "SELECT @@log_bin AND @@GLOBAL.binlog_format = 'ROW'";
 const UNSUPPORTED: &str = "SELECT CONCAT(TABLE_NAME, ' (', IF(TABLE_TYPE = 'BASE TABLE', IFNULL(ENGINE, 'unknown'), LOWER(TABLE_TYPE)), ')') \
     FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE <> 'VIEW' \
@@ -73,7 +73,10 @@ pub(super) async fn obstacles(source: &mut Conn) -> Result<Vec<String>, Error> {
                 .into(),
         );
     }
-    let granted: Vec<String> = source.query(GRANTED).await?;
+    let account: String = source.query_first("SELECT CURRENT_USER()").await?.unwrap_or_default();
+    let (user, host) = account.rsplit_once('@').unwrap_or((&account, ""));
+    // The server escapes nothing in this column.
+    let granted: Vec<String> = source.exec(GRANTED, (format!("'{user}'@'{host}'"),)).await?;
     let mut missing = PRIVILEGES.to_vec();
     missing.retain(|name| !granted.iter().any(|it| it == name));
     if source.query_drop("SHOW MASTER STATUS").await.is_err() {
@@ -100,7 +103,7 @@ pub(super) async fn obstacles(source: &mut Conn) -> Result<Vec<String>, Error> {
     for (table, column) in floats {
         let (table, column) = (identifier(&table), identifier(&column));
         let rounded = format!(
-            "SELECT 1 FROM {table} WHERE CAST({column} AS DOUBLE) <> CAST(CONCAT({column}) AS FLOAT) LIMIT 1"
+            "SELECT 1 FROM {table} {NO_VIEW} WHERE CAST({column} AS DOUBLE) <> CAST(CONCAT({column}) AS FLOAT) LIMIT 1"
         );
         if found.len() < 10 && source.query_first::<u8, _>(rounded).await?.is_some() {
             found.push(format!(

@@ -10,6 +10,9 @@
 //! - MariaDB commits a DDL statement by itself. If its completion was not recorded, it is executed again. If this
 //!   fails, it may be because the statement was already executed. Then a checksum of the definitions, recorded before
 //!   the first execution, has changed.
+//!
+//! The database's owner can replace its objects between two statements. So the text runs as [`Account::Owner`], unless
+//! it needs the superuser.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -19,9 +22,10 @@ use mysql_async::{Conn, Params};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+use super::accounts::Account;
 use super::statement::{self, Kind, identifier};
-use super::{Failure, Interrupted, LIMIT, split};
-use crate::server::sql::{Sql, within};
+use super::{Failure, Interrupted, LIMIT, reach, split};
+use crate::server::sql::{Sql, SqlError, disconnect, within};
 
 /// Timeout of the user's statements, which may fill tables.
 const STATEMENT_LIMIT: Duration = Duration::from_mins(10);
@@ -81,6 +85,8 @@ struct InitialSql<'a> {
     sql: &'a Sql,
     run: Uuid,
     database: &'a str,
+    /// What comes before the names of the tables with the progress. An owner sees them through views.
+    records: &'static str,
 }
 
 /// Uses a separate session, because the text can change session variables.
@@ -90,10 +96,24 @@ pub(super) async fn initialise(
     database: &str,
     text: &str,
 ) -> Result<Outcome, Interrupted> {
-    let connection = sql.connect().await?;
-    let id = connection.id();
-    let initial = InitialSql { connection, sql, run, database };
-    let outcome = initial.run(text).await;
+    let mut initial =
+        InitialSql { connection: sql.connect().await?, sql, run, database, records: "quartet." };
+    let before = initial.progress().await?;
+    if let Some(outcome) = before.as_ref().and_then(|before| before.outcome(text)) {
+        disconnect(initial.connection).await;
+        return Ok(outcome);
+    }
+
+    let databases: Vec<String> = within(LIMIT, initial.connection.query("SHOW DATABASES")).await?;
+    if !reach::leaves(text, database, &databases) {
+        let owner = Account::Owner(database);
+        owner.create(sql).await?;
+        disconnect(std::mem::replace(&mut initial.connection, owner.connect(sql).await?)).await;
+        initial.records = "quartet.own_";
+    }
+
+    let id = initial.connection.id();
+    let outcome = initial.run(text, before).await;
     if matches!(outcome, Err(Interrupted::Sql(_))) {
         // After a timeout the statement still runs in the server. It must end before it is executed again.
         sql.kill_connection(id).await?;
@@ -101,23 +121,23 @@ pub(super) async fn initialise(
     outcome
 }
 
+impl Progress {
+    /// None if there is something to run.
+    fn outcome(&self, text: &str) -> Option<Outcome> {
+        if self.finished {
+            return Some(Outcome::Done);
+        }
+        let error = self.error.clone().filter(|_| self.sha256 == sha256(text))?;
+        let refused = with_keys(text).into_iter().find(|(key, _)| Some(key.to_string()) == self.begun);
+        let statement = refused.map(|(_, statement)| statement.to_owned()).unwrap_or_default();
+        Some(Outcome::Refused { statement, error })
+    }
+}
+
 impl InitialSql<'_> {
-    async fn run(mut self, text: &str) -> Result<Outcome, Interrupted> {
+    async fn run(mut self, text: &str, before: Option<Progress>) -> Result<Outcome, Interrupted> {
         let text_sha256 = sha256(text);
         let statements = with_keys(text);
-        let before = self.progress().await?;
-        match &before {
-            Some(before) if before.finished => return Ok(Outcome::Done),
-            Some(Progress { sha256, error: Some(error), begun, .. }) if *sha256 == text_sha256 => {
-                let refused = |(key, _): &&(Key, &str)| Some(key.to_string()) == *begun;
-                let statement = statements.iter().find(refused).map(|(_, statement)| (*statement).to_owned());
-                return Ok(Outcome::Refused {
-                    statement: statement.unwrap_or_default(),
-                    error: error.clone(),
-                });
-            }
-            _ => {}
-        }
         self.claim(before.as_ref(), &text_sha256).await?;
         let interrupted = before.as_ref().filter(|before| before.error.is_none());
         let done = self.completed().await?;
@@ -166,7 +186,8 @@ impl InitialSql<'_> {
             self.command("START TRANSACTION").await?;
         }
         // Not as a prepared statement, because not all statements support that.
-        let result = within(STATEMENT_LIMIT, self.connection.query_drop(statement)).await;
+        let sent = statement::with_unique_values(statement);
+        let result = within(STATEMENT_LIMIT, self.connection.query_drop(sent)).await;
         match (result.map_err(Failure::from), begun.filter(|_| statement::is_atomic(statement))) {
             (Err(Failure::Refused { .. }), Some(before)) if self.checksum().await? != before => {}
             (result, _) => result?,
@@ -178,7 +199,8 @@ impl InitialSql<'_> {
         if !open {
             self.command("START TRANSACTION").await?;
         }
-        let insert = "INSERT INTO quartet.statements (`database`, sha256, nth) VALUES (?, ?, ?)";
+        let insert =
+            format!("INSERT INTO {}statements (`database`, sha256, nth) VALUES (?, ?, ?)", self.records);
         within(LIMIT, self.connection.exec_drop(insert, (self.database, &key.sha256, key.nth)))
             .await
             .map_err(Interrupted::from)?;
@@ -194,7 +216,7 @@ impl InitialSql<'_> {
         // Commits a transaction that the text has left open.
         self.command("COMMIT").await?;
         self.command("START TRANSACTION").await?;
-        let forget = "DELETE FROM quartet.statements WHERE `database` = ?";
+        let forget = format!("DELETE FROM {}statements WHERE `database` = ?", self.records);
         within(LIMIT, self.connection.exec_drop(forget, (self.database,))).await?;
         self.update("finished = TRUE, begun = NULL, run = NULL, connection = NULL", vec![]).await?;
         self.command("COMMIT").await
@@ -215,8 +237,10 @@ impl InitialSql<'_> {
     async fn claim(&mut self, before: Option<&Progress>, text_sha256: &str) -> Result<(), Interrupted> {
         let (run, connection) = (self.run.to_string(), self.connection.id());
         let Some(before) = before else {
-            let first = "INSERT IGNORE INTO quartet.initialised (`database`, sha256, run, connection) \
-                         VALUES (?, ?, ?, ?)";
+            let first = format!(
+                "INSERT IGNORE INTO {}initialised (`database`, sha256, run, connection) VALUES (?, ?, ?, ?)",
+                self.records
+            );
             let values = (self.database, text_sha256, run, connection);
             within(LIMIT, self.connection.exec_drop(first, values)).await?;
             return self.check_claim();
@@ -226,8 +250,11 @@ impl InitialSql<'_> {
         {
             return Err(Interrupted::StillRuns(old.connection));
         }
-        let update = "UPDATE quartet.initialised SET sha256 = ?, error = NULL, run = ?, connection = ? \
-                    WHERE `database` = ? AND finished = FALSE AND run <=> ? AND connection <=> ?";
+        let update = format!(
+            "UPDATE {}initialised SET sha256 = ?, error = NULL, run = ?, connection = ? \
+             WHERE `database` = ? AND finished = FALSE AND run <=> ? AND connection <=> ?",
+            self.records
+        );
         let old = (before.claim.map(|old| old.run.to_string()), before.claim.map(|old| old.connection));
         let values = (text_sha256, run, connection, self.database, old.0, old.1);
         within(LIMIT, self.connection.exec_drop(update, values)).await?;
@@ -235,14 +262,15 @@ impl InitialSql<'_> {
     }
 
     async fn completed(&mut self) -> Result<HashSet<Key>, Interrupted> {
-        let look = "SELECT sha256, nth FROM quartet.statements WHERE `database` = ?";
+        let look = format!("SELECT sha256, nth FROM {}statements WHERE `database` = ?", self.records);
         let rows: Vec<(String, u32)> = within(LIMIT, self.connection.exec(look, (self.database,))).await?;
         Ok(rows.into_iter().map(|(sha256, nth)| Key { sha256, nth }).collect())
     }
 
     async fn checksum(&mut self) -> Result<String, Interrupted> {
-        let checksum: Option<String> = within(LIMIT, self.connection.query_first(CHECKSUM)).await?;
-        Ok(checksum.unwrap_or_default())
+        let current: Option<Option<String>> =
+            within(LIMIT, self.connection.query_first("SELECT DATABASE()")).await?;
+        Ok(checksum(self.sql, current.flatten()).await?)
     }
 
     async fn in_transaction(&mut self) -> Result<bool, Interrupted> {
@@ -265,7 +293,8 @@ impl InitialSql<'_> {
     /// Updates the row as part of a transaction. If another member has taken over, the transaction cannot commit.
     async fn update(&mut self, set: &str, mut values: Vec<mysql_async::Value>) -> Result<(), Interrupted> {
         let update = format!(
-            "UPDATE quartet.initialised SET {set}, notes = notes + 1 WHERE `database` = ? AND run = ? AND connection = ?"
+            "UPDATE {}initialised SET {set}, notes = notes + 1 WHERE `database` = ? AND run = ? AND connection = ?",
+            self.records
         );
         values.push(self.database.into());
         values.push(self.run.to_string().into());
@@ -281,6 +310,17 @@ impl InitialSql<'_> {
     }
 }
 
+/// `database`: the current one of the text's session.
+async fn checksum(sql: &Sql, database: Option<String>) -> Result<String, SqlError> {
+    let mut reader = Account::Reader.connect(sql).await?;
+    if let Some(database) = database {
+        within(LIMIT, reader.query_drop(format!("USE {}", identifier(&database)))).await?;
+    }
+    let checksum: Option<String> = within(LIMIT, reader.query_first(CHECKSUM)).await?;
+    disconnect(reader).await;
+    Ok(checksum.unwrap_or_default())
+}
+
 fn describe(statement: &str, code: u16, message: &str) -> String {
     let error = statement::redact_error(statement, message);
     let hint = if code == NOT_REPLICATED { " (only InnoDB and temporary tables are allowed)" } else { "" };
@@ -291,8 +331,8 @@ fn describe(statement: &str, code: u16, message: &str) -> String {
 const NOT_REPLICATED: u16 = 4165;
 
 /// Checksum of the names of everything in the current database, and of all databases and accounts, as 8 hex digits.
-/// Every statement that fails only when it is repeated changes one of these names. Accounts of `spec.users` are
-/// excluded because they can change at any time.
+/// Every statement that fails only when it is repeated changes one of these names. Accounts of `spec.users` and
+/// the manager's own are excluded because they can change at any time.
 const CHECKSUM: &str = "SELECT LPAD(HEX(SUM(CRC32(name)) % 4294967296), 8, '0') FROM (\
     SELECT CONCAT_WS('/', 0, TABLE_NAME, TABLE_TYPE) AS name FROM information_schema.TABLES \
         WHERE TABLE_SCHEMA = DATABASE() \
@@ -311,7 +351,7 @@ const CHECKSUM: &str = "SELECT LPAD(HEX(SUM(CRC32(name)) % 4294967296), 8, '0') 
     UNION ALL SELECT CONCAT_WS('/', 7, EVENT_NAME) FROM information_schema.EVENTS WHERE EVENT_SCHEMA = DATABASE() \
     UNION ALL SELECT CONCAT_WS('/', 8, SCHEMA_NAME) FROM information_schema.SCHEMATA \
     UNION ALL SELECT CONCAT_WS('/', 9, User, Host) FROM mysql.global_priv \
-        WHERE User NOT IN (SELECT name FROM quartet.users)) AS names";
+        WHERE User NOT IN (SELECT name FROM quartet.users) AND User NOT LIKE 'quartet %') AS names";
 
 #[cfg(test)]
 mod tests {

@@ -3,8 +3,11 @@
 //!
 //! The database `quartet` stores the progress of initial SQL, and which users were created here and may be dropped.
 
+pub(crate) mod accounts;
+pub(crate) mod definers;
 mod initial;
 pub(crate) mod privileges;
+mod reach;
 pub(crate) mod repeatable;
 pub(crate) mod restored;
 pub mod split;
@@ -19,8 +22,11 @@ use quartet_client::galera::{
 };
 use uuid::Uuid;
 
+use crate::error::chain;
 use crate::inputs::{Inputs, Password};
-use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::server::sql::{Sql, SqlError, UNLOGGED, disconnect, within};
+use accounts::Account;
+use definers::Author;
 use initial::{Outcome, initialise};
 use statement::{identifier, redact, redact_error};
 
@@ -87,10 +93,12 @@ impl From<Interrupted> for Failure {
 }
 
 /// Deadlock, row changed since it was read, lock timeout, no Primary component, shutdown, interrupted, too many
-/// connections, killed. The message matters because a commit that fails without a Primary component has a generic code.
+/// connections, killed. The message matters because a commit that fails without a Primary component has a generic code,
+/// and so has a write while the volume is full.
 fn is_temporary(code: u16, message: &str) -> bool {
     matches!(code, 1213 | 1020 | 1205 | 1047 | 1053 | 1317 | 1040 | 1927)
         || message.contains("Not connected to Primary Component")
+        || (code == 1290 && message.contains("--read-only"))
 }
 
 /// Creates databases and users. Reports each statement that the server rejects, and continues. Executes only what is
@@ -110,12 +118,14 @@ pub(crate) async fn make_with(
     }
     let privileges = privileges.unwrap_or_default().users;
     let mut session = Session { connection: sql.connect().await?, faults: Vec::new() };
+    within(LIMIT, session.connection.query_drop(UNLOGGED)).await?;
     if !session.has_own_tables().await? {
         for table in OWN_TABLES {
             session.execute("", table.to_owned()).await?;
         }
     }
     session.record_revision(inputs.revision).await?;
+    Account::Reader.create(sql).await?;
     let settings = &inputs.settings;
     for (index, database) in settings.databases.iter().enumerate() {
         if !session.has_database(&database.name).await? {
@@ -132,17 +142,23 @@ pub(crate) async fn make_with(
     Ok(session.finish(settings).await)
 }
 
-/// Runs the initial SQL of the databases that exist. `run`: identifies this run of the manager and its server.
+/// Runs the initial SQL of the databases that exist, and limits the definers of their stored code.
+/// `run`: identifies this run of the manager and its server.
 pub async fn fill(sql: &Sql, run: Uuid, inputs: &Inputs) -> Result<SchemaReport, Interrupted> {
     let mut session = Session { connection: sql.connect().await?, faults: Vec::new() };
     session.record_revision(inputs.revision).await?;
     for (index, Database { name, init_sql }) in inputs.settings.databases.iter().enumerate() {
-        let Some(text) = init_sql else { continue };
         if !session.has_database(name).await? {
             continue;
         }
-        if let Outcome::Refused { statement, error } = initialise(sql, run, name, text).await? {
+        if let Some(text) = init_sql
+            && let Outcome::Refused { statement, error } = initialise(sql, run, name, text).await?
+        {
             session.add_fault(format!("spec.databases[{index}].initSql"), &statement, error);
+        }
+        // Code that the server refuses to create again, such as a view without its table, must not block the rest.
+        if let Err(error) = definers::limit(sql, name, Author::Superuser).await {
+            tracing::warn!(database = name, error = chain(&error), "stored code still runs as the superuser");
         }
     }
     Ok(session.finish(&inputs.settings).await)

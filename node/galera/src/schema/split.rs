@@ -58,12 +58,12 @@ fn end(text: &str, delimiter: &str) -> usize {
 }
 
 /// `/*!` and `/*M!` start code, with quotes and comments of its own, that only other databases treat as a comment.
-fn is_versioned(text: &str) -> bool {
+pub(super) fn is_versioned(text: &str) -> bool {
     text.starts_with("/*!") || text.starts_with("/*M!")
 }
 
 /// The length of the quoted text or comment at the start of `text`.
-fn skipped(text: &str) -> Option<usize> {
+pub(super) fn skipped(text: &str) -> Option<usize> {
     let until = |start: usize, end: &str| {
         text.get(start..).and_then(|rest| rest.find(end)).map_or(text.len(), |at| start + at + end.len())
     };

@@ -7,6 +7,11 @@ pub(crate) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// Follows the name in `FROM`. The statement then fails with [`IS_VIEW`] before it evaluates anything of a view.
+pub(crate) const NO_VIEW: &str = "USE INDEX ()";
+/// `ER_KEY_DOES_NOT_EXISTS`
+pub(crate) const IS_VIEW: u16 = 1176;
+
 /// A database's name for GRANT, which expects a pattern: `_` and `%` are escaped.
 pub(crate) fn pattern(database: &str) -> String {
     identifier(&database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%"))
@@ -61,6 +66,24 @@ pub(super) fn is_atomic(statement: &str) -> bool {
     let is_filled =
         || statement.to_ascii_uppercase().split(|c: char| !c.is_alphanumeric()).any(|word| word == "SELECT");
     defines && !(words.get(1).is_some_and(|word| word == "TABLE") && is_filled())
+}
+
+/// Adds `INCREMENT BY 0` to a `CREATE SEQUENCE` that names no increment. With any other, members repeat values.
+pub(super) fn with_unique_values(statement: &str) -> String {
+    let tokens = super::reach::tokens(statement);
+    let words: Vec<&str> = tokens.iter().map(|token| token.text.as_str()).collect();
+    let (["CREATE", "SEQUENCE", rest @ ..] | ["CREATE", "OR", "REPLACE", "SEQUENCE", rest @ ..]) =
+        words.as_slice()
+    else {
+        return statement.to_owned();
+    };
+    let options = match rest.strip_prefix(&["IF", "NOT", "EXISTS"]).unwrap_or(rest) {
+        [_, ".", _, options @ ..] | [_, options @ ..] if !rest.contains(&"INCREMENT") => options,
+        _ => return statement.to_owned(),
+    };
+
+    let (start, end) = statement.split_at(tokens[words.len() - options.len() - 1].end);
+    format!("{start} INCREMENT BY 0{end}")
 }
 
 /// The first three words, in upper case. For a versioned comment (`/*!40101 SET …`), those of its content.
@@ -177,6 +200,19 @@ mod tests {
             ["CREATE TABLE a AS SELECT 1", "CALL p()", "BEGIN NOT ATOMIC CREATE TABLE a (b INT); END"]
         {
             assert!(!is_atomic(statement), "{statement}");
+        }
+    }
+
+    #[test]
+    fn a_sequence_without_an_increment_gets_unique_values() {
+        for wanted in [
+            "create sequence s INCREMENT BY 0 nocache",
+            "CREATE OR REPLACE SEQUENCE `a b`.`s` INCREMENT BY 0 NOCACHE ENGINE=InnoDB",
+            "CREATE SEQUENCE IF NOT EXISTS s INCREMENT BY 0 -- increment",
+            "CREATE SEQUENCE s INCREMENT BY 5 NOCACHE",
+            "CREATE TABLE sequence (id INT)",
+        ] {
+            assert_eq!(with_unique_values(&wanted.replace(" INCREMENT BY 0", "")), wanted);
         }
     }
 

@@ -27,6 +27,13 @@ pub enum InstallError {
 const USERS: &str = "UPDATE mysql.global_priv SET Priv = JSON_REMOVE(JSON_SET(Priv, '$.plugin', 'unix_socket', \
      '$.authentication_string', ''), '$.auth_or') WHERE Host = 'localhost' AND User <> 'mariadb.sys';\n";
 
+/// Appends the time zones to the file `$1`. A server with a named `default_time_zone` does not start without them.
+const TIME_ZONES: &str = "set -euo pipefail
+zones=/usr/share/zoneinfo
+if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
+  { echo 'USE mysql;'; mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null; } >>\"$1\"
+fi";
+
 const OUTPUT_CHARS_MAX: usize = 300;
 
 /// `run`: a directory for a temporary file.
@@ -34,6 +41,8 @@ pub async fn install(children: &Children, data: &Path, run: &Path) -> Result<(),
     let extra = run.join("users.sql");
     std::fs::write(&extra, USERS)
         .map_err(|source| InstallError::Write { path: extra.display().to_string(), source })?;
+    run_to_success(children, Command::new("bash").args(["-c", TIME_ZONES, "bash"]).arg(&extra)).await?;
+
     let mut command = Command::new(PROGRAM);
     command
         // No database `test` and no anonymous users.
@@ -41,7 +50,13 @@ pub async fn install(children: &Children, data: &Path, run: &Path) -> Result<(),
         .arg(format!("--datadir={}", data.display()))
         .arg(format!("--auth-root-socket-user={SST_USER}"))
         .arg(format!("--extra-file={}", extra.display()));
-    let (status, output) = run_program(children, &mut command).await.map_err(InstallError::Run)?;
+    run_to_success(children, &mut command).await?;
+    std::fs::remove_file(&extra)
+        .map_err(|source| InstallError::Write { path: extra.display().to_string(), source })
+}
+
+async fn run_to_success(children: &Children, command: &mut Command) -> Result<(), InstallError> {
+    let (status, output) = run_program(children, command).await.map_err(InstallError::Run)?;
     if status.success() { Ok(()) } else { Err(InstallError::Failed { status, output: end_of(&output) }) }
 }
 

@@ -1,4 +1,7 @@
 //! SQL from the manager to its server, over the socket. Both run as the same system user, so no password is needed.
+//!
+//! [`Sql::connect`] logs in as the superuser. That session must not read users' tables and views, also not through
+//! `information_schema`: `schema/accounts.rs` says why, and has the accounts for it.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -12,6 +15,7 @@ use uuid::Uuid;
 use super::component;
 use super::config::SST_USER;
 use super::status::{QUERY, Status};
+use crate::schema::accounts::Account;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SqlError {
@@ -19,6 +23,16 @@ pub enum SqlError {
     Timeout(Duration),
     #[error(transparent)]
     Server(#[from] mysql_async::Error),
+}
+
+impl SqlError {
+    /// The number of the server's error.
+    pub(crate) fn code(&self) -> Option<u16> {
+        match self {
+            Self::Server(mysql_async::Error::Server(error)) => Some(error.code),
+            _ => None,
+        }
+    }
 }
 
 /// How to connect to the server.
@@ -31,10 +45,12 @@ pub struct Sql {
 /// meaning of `BEGIN`, or let GRANT create users without a password.
 const SESSION: &str = "SET SESSION wsrep_sync_wait = 0, sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,\
                        NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION'";
+/// For a session that sends the hash of a password. MariaDB accepts that only in the text of a statement.
+pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON, slow_query_log = OFF";
 /// Timeout of statements that the server answers from memory.
 pub const QUICK: Duration = Duration::from_millis(800);
-/// Timeout of `SHOW STATUS`, which takes longer on a busy server.
-const STATUS: Duration = Duration::from_secs(2);
+/// Timeout of polls and pings. Their callers notice late answers themselves, and a new connection would only add load.
+const POLL_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout of statements that need a round trip to the other members.
 const ROUND: Duration = Duration::from_secs(5);
 /// Timeout of queries that read the definitions of all tables.
@@ -42,8 +58,6 @@ const DEFINITIONS: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to check whether a killed connection is gone. It rolls back first.
 const KILLED_POLLS_MAX: u32 = 100;
-/// Timeout of a ping. Then a new connection is opened, because the old one may be broken.
-const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const PACKET_BYTES_MAX: usize = 16 << 20;
 /// How long members may take to agree on a new view. Then Galera starts again without the members that did not agree.
 const INSTALL_TIMEOUT: &str = "evs.install_timeout";
@@ -69,6 +83,16 @@ impl Sql {
 
     pub async fn connect(&self) -> Result<Conn, SqlError> {
         within(QUICK, Conn::new(self.opts.clone())).await
+    }
+
+    pub(crate) async fn connect_as(
+        &self,
+        user: &str,
+        password: &str,
+        database: &str,
+    ) -> Result<Conn, SqlError> {
+        let opts = OptsBuilder::from_opts(self.opts.clone());
+        within(ROUND, Conn::new(opts.user(Some(user)).pass(Some(password)).db_name(Some(database)))).await
     }
 
     /// Bootstraps a Primary component from the members that are connected now.
@@ -205,7 +229,7 @@ impl Sql {
 
     /// Names of up to 8 tables that do not use InnoDB. For a partitioned table, the engine of its partitions counts.
     pub async fn tables_not_replicated(&self) -> Result<Vec<String>, SqlError> {
-        let mut connection = self.connect().await?;
+        let mut connection = Account::Reader.connect(self).await?;
         let tables = within(DEFINITIONS, connection.query(TABLES_NOT_REPLICATED)).await;
         disconnect(connection).await;
         tables
@@ -295,9 +319,9 @@ impl Probe {
     pub async fn ask(&mut self) -> Result<(Status, String), SqlError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.sql.connect().await?,
+            None => within(POLL_TIMEOUT, Conn::new(self.sql.opts.clone())).await?,
         };
-        let rows: Vec<(String, String)> = within(STATUS, connection.query(QUERY)).await?;
+        let rows: Vec<(String, String)> = within(POLL_TIMEOUT, connection.query(QUERY)).await?;
         let mut status = Status::new(rows);
         let (major, minor, patch) = connection.server_version();
         let version = format!("{major}.{minor}.{patch}");
@@ -327,14 +351,14 @@ impl Pulse {
         Self { sql, connection: None }
     }
 
-    /// Pings the server, and waits for up to [`PING_TIMEOUT`] on the same connection: a new one would show no more, and
+    /// Pings the server, and waits for up to [`POLL_TIMEOUT`] on the same connection: a new one would show no more, and
     /// may fail because clients use all connections.
     pub async fn ping(&mut self) -> Result<(), SqlError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.sql.connect().await?,
+            None => within(POLL_TIMEOUT, Conn::new(self.sql.opts.clone())).await?,
         };
-        within(PING_TIMEOUT, connection.ping()).await?;
+        within(POLL_TIMEOUT, connection.ping()).await?;
         self.connection = Some(connection);
         Ok(())
     }

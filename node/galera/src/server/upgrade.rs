@@ -1,4 +1,4 @@
-//! Upgrades the system tables with `mariadb-upgrade`, and loads the time zones into them.
+//! Upgrades the system tables with `mariadb-upgrade`, loads the time zones into them, and adds the manager's account.
 
 use std::io;
 use std::path::Path;
@@ -11,6 +11,8 @@ use super::Children;
 use super::install::end_of;
 use super::installed::{Version, VersionError, run};
 use super::sql::Sql;
+use crate::error::chain;
+use crate::schema::accounts::Account;
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
@@ -26,12 +28,12 @@ pub enum UpgradeError {
 /// this one, the file is copied together with the tables.
 const NOTE: &str = "mysql/quartet.opt";
 
-/// Changes only this member, because each one has its own system tables. `$1`: the server's socket. `$2`: whether the
-/// tables have to be upgraded. Newer clients would verify the server's certificate even on a socket.
+/// Changes only this member, because each one has its own system tables. `$1`: the server's socket. Newer
+/// clients would verify the server's certificate even on a socket.
 const SCRIPT: &str = "set -euo pipefail
 zones=/usr/share/zoneinfo
 client=\"--no-defaults --skip-ssl --user=mysql --socket=$1\"
-if $2; then mariadb-upgrade $client --upgrade-system-tables --force; fi
+mariadb-upgrade $client --upgrade-system-tables --force
 if [ -d $zones ] && type mariadb-tzinfo-to-sql >/dev/null; then
   mariadb-tzinfo-to-sql --skip-write-binlog $zones 2>/dev/null | mariadb $client mysql
 fi";
@@ -59,8 +61,23 @@ pub fn check(data: &Path, server: Version) -> Result<(), VersionError> {
 }
 
 /// Upgrades the system tables of a running server, unless they already have its version. `founded`: the server has just
-/// created them, and only time zones are missing.
+/// created them.
 pub async fn upgrade(
+    children: &Children,
+    data: &Path,
+    socket: &Path,
+    version: Version,
+    founded: bool,
+) -> Result<(), UpgradeError> {
+    let upgraded = upgrade_tables(children, data, socket, version, founded).await;
+    // The member that applies the schema does this too, but it may still run an earlier release.
+    if let Err(error) = Account::Reader.create(&Sql::new(socket)).await {
+        tracing::warn!(error = chain(&error), "cannot create the account that reads users' tables");
+    }
+    upgraded
+}
+
+async fn upgrade_tables(
     children: &Children,
     data: &Path,
     socket: &Path,
@@ -71,17 +88,21 @@ pub async fn upgrade(
     if tables.is_some_and(|tables| tables.series() == version.series()) {
         return Ok(());
     }
+    let note = || std::fs::write(data.join(NOTE), format!("{version}\n")).map_err(UpgradeError::Note);
     // Tables that have a version come from a backup.
-    let founded = founded && tables.is_none();
-    tracing::info!(%version, founded, "upgrading the system tables");
+    if founded && tables.is_none() {
+        return note();
+    }
+
+    tracing::info!(%version, "upgrading the system tables");
     let mut command = Command::new("bash");
-    command.args(["-c", SCRIPT, "bash"]).arg(socket).arg((!founded).to_string());
+    command.args(["-c", SCRIPT, "bash"]).arg(socket);
     let mut why = String::new();
     for attempt in 1..=ATTEMPTS_MAX {
         let (ended, deadlocked) = cancelling_deadlocks(socket, run(children, &mut command)).await;
         let (status, output) = ended.map_err(UpgradeError::Run)?;
         if status.success() && !deadlocked {
-            return std::fs::write(data.join(NOTE), format!("{version}\n")).map_err(UpgradeError::Note);
+            return note();
         }
         why = if deadlocked { "it has blocked a replicated statement".into() } else { end_of(&output) };
         tracing::warn!(attempt, why, "the upgrade has failed");

@@ -3,13 +3,17 @@
 //! An event is `ENABLED` or `DISABLED` only on the member that ran the last statement for it, and `SLAVESIDE_DISABLED`
 //! on the others. A full copy loses or duplicates that status. So the table `quartet.events` records it, and
 //! `ALTER EVENT … ENABLE` repairs it: this statement also disables the event on all other members.
+//!
+//! The repair stays out of the binary log, because a replica outside of the cluster may not have the event.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use serde::{Deserialize, Serialize};
 
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
+use crate::backup::archive::logs::UNLOGGED_DATABASE;
 use crate::peers::requests::Failure;
+use crate::schema::definers::is_superuser;
 use crate::schema::statement::identifier;
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
@@ -146,7 +150,7 @@ impl Survey {
 
 impl Repair {
     async fn apply(self, connection: &mut Conn) -> Result<(), Error> {
-        connection.query_drop("SET NAMES utf8mb4").await?;
+        connection.query_drop("SET NAMES utf8mb4, sql_mode = ''").await?;
         match self {
             Self::Forget(ScheduledEvent { database, name, created, .. }) => {
                 let delete = "DELETE FROM quartet.events WHERE db = ? AND name = ? AND created = ?";
@@ -156,42 +160,84 @@ impl Repair {
                 let replace = "REPLACE INTO quartet.events VALUES (?, ?, ?, ?, ?)";
                 connection.exec_drop(replace, (database, name, created, modified, is_enabled)).await
             }
-            Self::EnableHere(event) => enable(connection, &event).await,
+            Self::EnableHere(event) => alter(connection, &event, None, true).await,
         }
     }
 }
 
+/// Gives an event to this definer, and to this member. Does nothing while the event's status is not known.
+pub(crate) async fn set_definer(
+    sql: &Sql,
+    database: &str,
+    name: &str,
+    definer: &str,
+) -> Result<(), SqlError> {
+    let mut connection = sql.connect().await?;
+    let changing = async {
+        let events = select(&mut connection, EVENTS).await?;
+        let Some(event) = events.into_iter().find(|event| event.database == database && event.name == name)
+        else {
+            return Ok(());
+        };
+        let mut is_enabled = event.is_enabled;
+        if is_enabled.is_none() {
+            let records = select(&mut connection, RECORDS).await?;
+            let record = records.iter().find(|record| record.is(&event) && record.modified == event.modified);
+            is_enabled = record.and_then(|record| record.is_enabled);
+        }
+        let Some(is_enabled) = is_enabled else { return Ok(()) };
+        alter(&mut connection, &event, Some(definer), is_enabled).await
+    };
+    let changed = within(WRITE_TIMEOUT, changing).await;
+    disconnect(connection).await;
+    changed
+}
+
 /// `ALTER EVENT` gives the event the session's account and character set, so the statement repeats the event's own.
-async fn enable(connection: &mut Conn, event: &ScheduledEvent) -> Result<(), Error> {
+async fn alter(
+    connection: &mut Conn,
+    event: &ScheduledEvent,
+    new_definer: Option<&str>,
+    is_enabled: bool,
+) -> Result<(), Error> {
     let ScheduledEvent { database, name, modified, .. } = event;
-    let query = "SELECT definer, IFNULL(character_set_client, 'utf8mb4'), IFNULL(collation_connection, 'utf8mb4_general_ci') \
-                 FROM mysql.event WHERE db = ? AND name = ? AND UNIX_TIMESTAMP(modified) = ?";
-    let found: Option<(String, String, String)> =
+    let query = "SELECT definer, IFNULL(character_set_client, 'utf8mb4'), IFNULL(collation_connection, 'utf8mb4_general_ci'), \
+                 sql_mode, body FROM mysql.event WHERE db = ? AND name = ? AND UNIX_TIMESTAMP(modified) = ?";
+    let found: Option<(String, String, String, String, Vec<u8>)> =
         connection.exec_first(query, (database, name, *modified)).await?;
-    let Some((definer, charset, collation)) = found else { return Ok(()) };
-    let (user, host) = definer.rsplit_once('@').unwrap_or((&definer, ""));
+    let Some((definer, charset, collation, sql_mode, body)) = found else { return Ok(()) };
+
+    let definer = new_definer.unwrap_or(&definer);
+    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
     // A role has no host.
     let host = if host.is_empty() { String::new() } else { format!("@{}", identifier(host)) };
     let alter = format!(
-        "ALTER DEFINER = {}{host} EVENT {}.{} ENABLE",
+        "ALTER DEFINER = {}{host} EVENT {}.{} {}",
         identifier(user),
         identifier(database),
-        identifier(name)
+        identifier(name),
+        if is_enabled { "ENABLE" } else { "DISABLE" }
     );
     let convert = format!(
         "SELECT BINARY sent, CONVERT(sent USING utf8mb4) FROM (SELECT CONVERT(? USING {}) AS sent) AS statement",
         identifier(&charset)
     );
     let converted: Option<(Vec<u8>, Vec<u8>)> = connection.exec_first(convert, (&alter,)).await?;
-    let Some((statement, _)) = converted.filter(|(_, back)| back == alter.as_bytes()) else {
+    let Some((mut statement, _)) = converted.filter(|(_, back)| back == alter.as_bytes()) else {
         return Err(Error::Other(
             format!("the names of event {database}.{name} are not valid in {charset}").into(),
         ));
     };
+    // The database's owner may just have replaced the body. That one must not get the superuser as its definer.
+    if is_superuser(definer) {
+        statement.extend(b" DO ");
+        statement.extend(body);
+    }
+
     tracing::info!(database, name, "this member takes over an event");
-    connection
-        .exec_drop("SET character_set_client = ?, collation_connection = ?", (charset, collation))
-        .await?;
+    connection.query_drop(format!("USE {UNLOGGED_DATABASE}")).await?;
+    let settings = "SET character_set_client = ?, collation_connection = ?, sql_mode = ?";
+    connection.exec_drop(settings, (charset, collation, sql_mode)).await?;
     connection.query_drop(statement).await
 }
 

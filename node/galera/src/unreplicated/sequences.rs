@@ -7,17 +7,20 @@
 use std::collections::BTreeMap;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error};
+use mysql_async::{Conn, Error, Row, from_row_opt};
 use serde::{Deserialize, Serialize};
 
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::peers::requests::Failure;
-use crate::schema::statement::identifier;
+use crate::schema::accounts::Account;
+use crate::schema::statement::{IS_VIEW, NO_VIEW, identifier};
 use crate::server::sql::{NO_SUCH_TABLE, SqlError, disconnect, within};
 
 pub(super) const PATH: &str = "/sequences";
 const NAMES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE' \
     AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+/// The name now belongs to nothing, to a view, or to a table with other columns.
+const REPLACED: [u16; 3] = [NO_SUCH_TABLE, IS_VIEW, 1054];
 /// Each of up to seven members rounds a replicated value up to one of its own.
 const ROUNDING_MAX: i128 = 14;
 
@@ -63,7 +66,8 @@ impl Reservation {
         self.next.parse().unwrap_or_default()
     }
 
-    /// `SETVAL` never moves a sequence back. `skips_next`: the first free value counts as used, too.
+    /// `SETVAL` never moves a sequence back, and opens nothing else than a sequence, so the superuser may run it.
+    /// `skips_next`: the first free value counts as used, too.
     fn statement(&self, skips_next: bool) -> String {
         format!("DO SETVAL({}, {}, {}, {})", self.sequence(), self.next(), u8::from(skips_next), self.cycle)
     }
@@ -86,7 +90,7 @@ impl Unreplicated {
     }
 
     pub(super) async fn own_reservations(&self) -> Result<Vec<Reservation>, SqlError> {
-        let mut connection = self.sql.connect().await?;
+        let mut connection = Account::Reader.connect(&self.sql).await?;
         let found = within(READ_TIMEOUT, select(&mut connection, self.options.ordinal)).await;
         disconnect(connection).await;
         found
@@ -124,15 +128,17 @@ async fn select(connection: &mut Conn, member: u16) -> Result<Vec<Reservation>, 
     let mut found = Vec::new();
     for (database, name) in connection.query::<(String, String), _>(NAMES).await? {
         let query = format!(
-            "SELECT cycle_count, next_not_cached_value FROM {}.{} WHERE cache_size > 1 AND increment = 0",
+            "SELECT cycle_count, next_not_cached_value FROM {}.{} {NO_VIEW} WHERE cache_size > 1 AND increment = 0",
             identifier(&database),
             identifier(&name)
         );
-        match connection.query_first(query).await {
-            Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => {}
-            row => {
-                found.extend(row?.map(|(cycle, next)| Reservation { member, database, name, cycle, next }));
-            }
+        let row: Option<Row> = match connection.query_first(query).await {
+            Err(Error::Server(error)) if REPLACED.contains(&error.code) => continue,
+            row => row?,
+        };
+        // Other types of values also come from a table that has taken the name.
+        if let Some(Ok((cycle, next))) = row.map(from_row_opt) {
+            found.push(Reservation { member, database, name, cycle, next });
         }
     }
     Ok(found)

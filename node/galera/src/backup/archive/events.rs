@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
@@ -121,6 +122,26 @@ fn parse(kind: u8, body: &[u8]) -> Option<Event> {
         INCIDENT => Event::Damage,
         _ => Event::Other,
     })
+}
+
+/// The statements that may define a view, each from the end of the transaction before it.
+pub(super) fn views(path: &Path) -> io::Result<Vec<Range<u64>>> {
+    let mut events = Events::open(path, FIRST_OFFSET)?;
+    let (mut found, mut last_end, mut is_single) = (Vec::new(), FIRST_OFFSET, false);
+    while let Some(event) = events.read()? {
+        match event {
+            Event::Begin { is_single: single } => is_single = single,
+            Event::End(_) => last_end = events.offset,
+            Event::Statement | Event::Unrepeatable if is_single => {
+                if events.body.windows(4).any(|word| word.eq_ignore_ascii_case(b"VIEW")) {
+                    found.push(last_end..events.offset);
+                }
+                last_end = events.offset;
+            }
+            _ => {}
+        }
+    }
+    Ok(found)
 }
 
 pub(super) fn last_seqno(path: &Path) -> io::Result<Option<u64>> {

@@ -25,6 +25,8 @@ gtid_strict_mode = OFF
 loose_max_binlog_total_size = 0
 loose_slave_connections_needed_for_purge = 0
 ";
+/// No member logs the DDL of a session that uses this database. It has no rows to log, and users cannot use it.
+pub(crate) const UNLOGGED_DATABASE: &str = "performance_schema";
 const PREFIX: &str = "quartet-binlog";
 const INDEX: &str = "quartet-binlog.index";
 /// Contains the [`Span`]. Every manager replaces this temporary file when it starts a server. So the proof is also gone
@@ -48,7 +50,7 @@ pub(crate) struct Stem(pub(crate) Option<u16>);
 impl Stem {
     pub(crate) fn config(self) -> String {
         let transfers = if self.0.is_some() { "[sst]\nsst-max-binlogs = 0\n[mysqld]\n" } else { "" };
-        format!("{CONFIG}log_bin = {}\n{transfers}", self.text())
+        format!("{CONFIG}binlog_ignore_db = {UNLOGGED_DATABASE}\nlog_bin = {}\n{transfers}", self.text())
     }
 
     pub(crate) fn name(self, file: u32) -> String {

@@ -2,7 +2,11 @@
 //!
 //! The server reads them as a relay log. Unlike the output of `mariadb-binlog`, that has no limit for the size of a
 //! statement, and no client parses what users have written.
+//!
+//! The thread that applies the log has all privileges, and `CREATE VIEW` can run the functions that the view calls. So
+//! the thread stops before and after each such statement, and users' functions have no body in between.
 
+use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,7 +20,7 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use super::events::MAGIC;
+use super::events::{self, MAGIC};
 use super::point::{Point, READ_POINT};
 use super::store::{Store, whole_second};
 use super::{PART, logs};
@@ -42,6 +46,18 @@ const ARGUMENTS: &str = "--wsrep-on=OFF --wsrep-provider=none --skip-log-bin --s
     --relay-log-info-file=quartet-relay.info --master-info-file=quartet-relay.source --server-id=4294967291 \
     --slave-exec-mode=STRICT --slave-skip-errors=OFF --slave-parallel-threads=0 --slave-run-triggers-for-rbr=NO \
     --gtid-strict-mode=OFF --loose-alter-algorithm=DEFAULT --innodb-flush-log-at-trx-commit=0";
+
+const FUNCTIONS: &str =
+    "SELECT body, security_type, db, name, type FROM mysql.proc WHERE db <> 'sys' AND type <> 'PROCEDURE'";
+/// The functions of a package cannot be emptied one by one, so they run as their definer.
+const EMPTY_FUNCTIONS: &str = "UPDATE mysql.proc SET modified = modified, \
+        body = IF(FIND_IN_SET('ORACLE', sql_mode), 'AS BEGIN RETURN NULL; END', 'RETURN NULL') \
+        WHERE db <> 'sys' AND type = 'FUNCTION' AND aggregate = 'NONE'; \
+    UPDATE mysql.proc SET modified = modified, security_type = 'DEFINER' WHERE db <> 'sys' AND type LIKE 'PACKAGE%'";
+const RESTORE_FUNCTION: &str = "UPDATE mysql.proc SET modified = modified, body = ?, security_type = ? WHERE db = ? AND name = ? AND type = ?";
+
+/// A row of [`FUNCTIONS`], and the parameters of [`RESTORE_FUNCTION`].
+type Function = (Vec<u8>, String, String, String, String);
 
 pub(crate) struct Replay<'a> {
     pub(crate) volume: &'a Volume,
@@ -103,6 +119,10 @@ impl Replay<'_> {
     async fn apply(&self, mut log: File, end: Point) -> Result<(), Error> {
         log.flush().await.map_err(write_error)?;
         tracing::info!(until = %end.at, "replaying transactions");
+        let path = self.volume.data().join(LOG);
+        let views = tokio::task::spawn_blocking(move || events::views(&path)).await;
+        let views = views.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+
         let (socket, mut command) = (self.run.join("replay.sock"), Command::new(server::PROGRAM));
         command.arg(format!("--defaults-file={}", self.run.join(CONFIG).display()));
         command.args(ARGUMENTS.split_whitespace()).arg(format!("--socket={}", socket.display()));
@@ -116,8 +136,9 @@ impl Replay<'_> {
                     Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             };
-            let fault =
-                apply_relay_log(&mut connection, end).await.unwrap_or_else(|error| Some(error.to_string()));
+            let fault = apply_relay_log(&mut connection, &views, end)
+                .await
+                .unwrap_or_else(|error| Some(error.to_string()));
             fault.map_or(Ok(()), |why| {
                 Err(Error::new(format!("cannot replay the transactions up to {:.0}: {why}. Create the resource again with an earlier time", end.at)))
             })
@@ -128,28 +149,26 @@ impl Replay<'_> {
 }
 
 /// Returns why the server has not reached the point. If it has, shuts the server down.
-async fn apply_relay_log(connection: &mut Conn, end: Point) -> mysql_async::Result<Option<String>> {
+async fn apply_relay_log(
+    connection: &mut Conn,
+    views: &[Range<u64>],
+    end: Point,
+) -> mysql_async::Result<Option<String>> {
     // The host is required. The thread that would connect to it is never started.
     let source = format!(
         "CHANGE MASTER TO MASTER_HOST = 'localhost', MASTER_USE_GTID = no, RELAY_LOG_FILE = '{LOG}', RELAY_LOG_POS = 4"
     );
     connection.query_drop(source).await?;
-    connection.query_drop("START SLAVE SQL_THREAD").await?;
-    loop {
-        let status: Option<Row> = connection.query_first("SHOW SLAVE STATUS").await?;
-        let text = |column: &str| {
-            let bytes: Option<Vec<u8>> = status.as_ref().and_then(|row| row.get_opt(column)?.ok());
-            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
-        };
-        if text("Slave_SQL_Running") != "Yes" {
-            // The statement may contain a password.
-            return Ok(Some(text("Last_SQL_Error").split(" Query: ").take(1).collect()));
+
+    for view in views {
+        if let Some(fault) = apply_view(connection, view).await? {
+            return Ok(Some(fault));
         }
-        if text("Slave_SQL_Running_State").contains("has read all relay log") {
-            break;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    if let Some(fault) = apply_until(connection, None).await? {
+        return Ok(Some(fault));
+    }
+
     if connection.query_first(READ_POINT).await? != Some(end.cut) {
         return Ok(Some(
             "the server has skipped some; remove settings of replication from spec.config".into(),
@@ -162,6 +181,43 @@ async fn apply_relay_log(connection: &mut Conn, end: Point) -> mysql_async::Resu
         // The server may close the connection first. Its exit status decides.
         Ok(()) | Err(mysql_async::Error::Io(_)) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Returns why the server has not reached the end of this statement. Each start of the thread loads the functions anew.
+async fn apply_view(connection: &mut Conn, view: &Range<u64>) -> mysql_async::Result<Option<String>> {
+    if let Some(fault) = apply_until(connection, Some(view.start)).await? {
+        return Ok(Some(fault));
+    }
+
+    connection.query_drop("SET NAMES utf8mb4, sql_select_limit = 18446744073709551615").await?;
+    let functions: Vec<Function> = connection.query(FUNCTIONS).await?;
+    connection.query_drop(EMPTY_FUNCTIONS).await?;
+    let fault = apply_until(connection, Some(view.end)).await?;
+    connection.exec_batch(RESTORE_FUNCTION, functions).await?;
+    Ok(fault)
+}
+
+/// Returns why the server has not reached this offset, or the end of the log.
+async fn apply_until(connection: &mut Conn, offset: Option<u64>) -> mysql_async::Result<Option<String>> {
+    let until = offset.map(|offset| format!("UNTIL RELAY_LOG_FILE = '{LOG}', RELAY_LOG_POS = {offset}"));
+    connection.query_drop(format!("START SLAVE SQL_THREAD {}", until.unwrap_or_default())).await?;
+    loop {
+        let status: Option<Row> = connection.query_first("SHOW SLAVE STATUS").await?;
+        let text = |column: &str| {
+            let bytes: Option<Vec<u8>> = status.as_ref().and_then(|row| row.get_opt(column)?.ok());
+            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+        };
+        if text("Slave_SQL_Running") != "Yes" {
+            let has_arrived = offset.is_some() && text("Last_SQL_Error").is_empty();
+            // The statement may contain a password.
+            let error = text("Last_SQL_Error").split(" Query: ").take(1).collect();
+            return Ok(if has_arrived { None } else { Some(error) });
+        }
+        if text("Slave_SQL_Running_State").contains("has read all relay log") {
+            return Ok(offset.map(|offset| format!("the server has not stopped at offset {offset}")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,0 +1,179 @@
+//! Takes privileges from stored code that it does not need.
+//!
+//! A database's owner can replace every table and function that its views, triggers, routines and events use. So the
+//! owner has the privileges of each definer in that database. Code that the superuser or a dump has created is therefore
+//! created again by [`Account::Owner`], with the same text and settings.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, Row};
+
+use super::accounts::Account;
+use super::statement::identifier;
+use super::{LIMIT, reach};
+use crate::server::sql::{Sql, SqlError, disconnect, within};
+use crate::unreplicated::events;
+
+/// The code of the current database that runs as its definer. A trigger has the name of the one that fires after it.
+const CODE: &str = "SELECT 'VIEW', BINARY TABLE_NAME, BINARY DEFINER, NULL FROM information_schema.VIEWS \
+    WHERE TABLE_SCHEMA = DATABASE() AND SECURITY_TYPE = 'DEFINER' \
+    UNION ALL SELECT 'TRIGGER', BINARY TRIGGER_NAME, BINARY DEFINER, LEAD(BINARY TRIGGER_NAME) \
+    OVER (PARTITION BY BINARY EVENT_OBJECT_TABLE, ACTION_TIMING, EVENT_MANIPULATION ORDER BY ACTION_ORDER) \
+    FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = DATABASE() \
+    UNION ALL SELECT BINARY type, BINARY name, BINARY definer, NULL FROM mysql.proc \
+    WHERE db = DATABASE() AND security_type = 'DEFINER' AND type <> 'PACKAGE' \
+    UNION ALL SELECT 'EVENT', BINARY name, BINARY definer, NULL FROM mysql.event WHERE db = DATABASE()";
+/// The accounts with a privilege outside of the current database, and the roles that include other roles.
+const OUTSIDERS: &str = "SELECT BINARY User, BINARY Host FROM mysql.global_priv WHERE JSON_VALUE(Priv, '$.access') <> 0 \
+    UNION SELECT User, Host FROM mysql.db WHERE BINARY REPLACE(Db, '\\\\', '') <> DATABASE() \
+    UNION SELECT User, Host FROM mysql.tables_priv WHERE BINARY Db <> DATABASE() \
+    UNION SELECT User, Host FROM mysql.procs_priv WHERE BINARY Db <> DATABASE() \
+    UNION SELECT User, Host FROM mysql.roles_mapping WHERE Host = ''";
+
+/// Who has chosen the definers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Author {
+    /// `initSql` or an administrator. Code that needs the superuser keeps it, and other definers stay.
+    Superuser,
+    /// The source of an import. Its names must give no privileges outside of the database.
+    Source,
+}
+
+#[derive(Debug)]
+struct Code {
+    /// As in `SHOW CREATE`.
+    kind: String,
+    name: String,
+    definer: String,
+    next_trigger: Option<String>,
+}
+
+/// The answer of `SHOW CREATE`.
+struct Definition {
+    /// Each character stands for one byte in `charset`.
+    text: String,
+    sql_mode: String,
+    charset: String,
+    collation: String,
+}
+
+/// An error with one object does not stop the others.
+pub(crate) async fn limit(sql: &Sql, database: &str, author: Author) -> Result<(), SqlError> {
+    let mut reader = Account::Reader.connect(sql).await?;
+    let listing = async {
+        reader.query_drop("SET NAMES utf8mb4, sql_select_limit = 18446744073709551615").await?;
+        reader.query_drop(format!("USE {}", identifier(database))).await?;
+        let code = |(kind, name, definer, next_trigger)| Code { kind, name, definer, next_trigger };
+        let all: Vec<Code> = reader.query_map(CODE, code).await?;
+        let outsiders: Vec<(String, String)> = reader.query(OUTSIDERS).await?;
+        let databases: Vec<String> = reader.query("SHOW DATABASES").await?;
+        Ok((all, outsiders, databases))
+    };
+    let (mut all, outsiders, databases) = within(LIMIT, listing).await?;
+    all.retain(|code| match author {
+        Author::Superuser => is_superuser(&code.definer),
+        Author::Source => {
+            code.definer != Account::Owner(database).definer() && code.runs_as_one_of(&outsiders)
+        }
+    });
+
+    let mut result = Ok(());
+    for code in all {
+        let limiting = async {
+            let definition = within(LIMIT, code.definition(&mut reader)).await?;
+            let Some(statement) = code.statement(&definition.text) else { return Ok(()) };
+            if author == Author::Superuser && reach::leaves(&statement, database, &databases) {
+                return Ok(());
+            }
+            code.hand_over(sql, database, Definition { text: statement, ..definition }).await
+        };
+        result = result.and(limiting.await);
+    }
+    disconnect(reader).await;
+    result
+}
+
+pub(crate) fn is_superuser(definer: &str) -> bool {
+    ["mysql@localhost", "root@localhost"].contains(&definer)
+}
+
+impl Code {
+    /// A definer without an account of its own runs as `USER@%`.
+    fn runs_as_one_of(&self, accounts: &[(String, String)]) -> bool {
+        let (user, host) = self.definer.rsplit_once('@').unwrap_or((&self.definer, ""));
+        accounts.iter().any(|(other, other_host)| other == user && (other_host == host || other_host == "%"))
+    }
+
+    async fn definition(&self, reader: &mut Conn) -> Result<Definition, Error> {
+        reader.query_drop("SET character_set_results = binary").await?;
+        let show = format!("SHOW CREATE {} {}", self.kind, identifier(&self.name));
+        let row: Option<Row> = reader.query_first(show).await?;
+        let column = |name: &str| -> Option<String> {
+            let bytes: Vec<u8> = row.as_ref()?.get_opt(name)?.ok()?;
+            Some(as_characters(&bytes))
+        };
+
+        let titles =
+            ["View", "Event", "Function", "Procedure", "Package Body"].map(|kind| format!("Create {kind}"));
+        let text = titles.iter().find_map(|title| column(title)).or_else(|| column("SQL Original Statement"));
+        match (text, column("character_set_client"), column("collation_connection")) {
+            (Some(text), Some(charset), Some(collation)) => {
+                Ok(Definition { text, sql_mode: column("sql_mode").unwrap_or_default(), charset, collation })
+            }
+            _ => Err(Error::Other(format!("cannot read the definition of {:?}", self.name).into())),
+        }
+    }
+
+    /// The statement that replaces the code, and names no definer. None if somebody has replaced it since the list.
+    fn statement(&self, text: &str) -> Option<String> {
+        let tokens = reach::tokens(text);
+        let start = tokens.iter().position(|token| token.text == "DEFINER")?;
+        let is_role = self.definer.ends_with('@');
+        let definer = tokens.get(start + 2..start + if is_role { 3 } else { 5 })?;
+        let named: String = definer.iter().map(|token| token.text.as_str()).collect();
+        if !named.eq_ignore_ascii_case(&as_characters(self.definer.trim_end_matches('@').as_bytes())) {
+            return None;
+        }
+
+        let options = text.get("CREATE".len()..tokens[start].end - "DEFINER".len())?;
+        let rest = definer.last()?.end;
+        let Some(next) = &self.next_trigger else {
+            return Some(format!("CREATE OR REPLACE{options}{}", &text[rest..]));
+        };
+        let each_row = tokens.windows(2).find(|pair| pair[0].text == "EACH" && pair[1].text == "ROW")?;
+        let (head, body) = (text.get(rest..each_row[1].end)?, &text[each_row[1].end..]);
+        let next = as_characters(identifier(next).as_bytes());
+        Some(format!("CREATE OR REPLACE{options}{head} PRECEDES {next} {body}"))
+    }
+
+    async fn hand_over(&self, sql: &Sql, database: &str, definition: Definition) -> Result<(), SqlError> {
+        let owner = Account::Owner(database);
+        owner.create(sql).await?;
+        tracing::info!(
+            database,
+            kind = self.kind,
+            name = self.name,
+            "stored code gets the owner's privileges"
+        );
+        // A new event would forget its last run.
+        if self.kind == "EVENT" {
+            return events::set_definer(sql, database, &self.name, &owner.definer()).await;
+        }
+
+        let Definition { text, sql_mode, charset, collation } = definition;
+        let statement: Vec<u8> = text.chars().filter_map(|byte| u8::try_from(byte).ok()).collect();
+        let mut connection = owner.connect(sql).await?;
+        let replacing = async {
+            let settings = "SET sql_mode = ?, character_set_client = ?, collation_connection = ?";
+            connection.exec_drop(settings, (sql_mode, charset, collation)).await?;
+            connection.query_drop(statement).await
+        };
+        let replaced = within(LIMIT, replacing).await;
+        disconnect(connection).await;
+        replaced
+    }
+}
+
+/// One character for each byte, so that text in any character set is edited without a loss.
+fn as_characters(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
