@@ -23,7 +23,7 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-        # The long tests compile earlier releases.
+        # The history chooses the tests of a turn, and the long tests compile earlier releases.
         with: {fetch-depth: 0}
       - uses: mamba-org/setup-micromamba@v2
       # For compiling the plugin that enforces NetworkPolicies.

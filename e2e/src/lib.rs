@@ -1,14 +1,20 @@
 //! Implements `cargo e2e test` and `bench`: runs checks, and scenarios that inject failures. Contains no code that runs in
 //! the cluster.
 #![allow(unreachable_pub, reason = "the modules are private, so that the compiler finds unused code")]
+#![cfg_attr(not(feature = "long"), allow(dead_code, unused_imports, reason = "the benchmarks use them"))]
 
+mod area;
 mod audit;
+#[cfg(feature = "long")]
 mod bench;
+#[cfg(feature = "long")]
 mod browser;
 mod bundle;
 mod checks;
 mod clients;
+#[cfg(feature = "long")]
 mod console;
+mod durations;
 mod earlier;
 mod faults;
 mod forward;
@@ -27,6 +33,7 @@ mod storage_cluster;
 mod subject;
 mod sync_cluster;
 mod test;
+mod turn;
 
 use std::process::ExitCode;
 
@@ -40,6 +47,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (paths, progress) = (Paths::find()?, Progress::default());
     match args.action {
         Action::Test(options) => Box::pin(test::run(&paths, &progress, options)).await,
+        #[cfg(feature = "long")]
         Action::Bench(options) => bench::run(&paths, &progress, &options).await,
         action => Box::pin(quartet_setup::run(Args { action })).await,
     }

@@ -1,25 +1,18 @@
 //! Chooses checks and scenarios, and divides them into parts of about the same duration.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
 use anyhow::{Result, ensure};
 
 use crate::args::Test;
-use crate::checks;
+use crate::checks::{self, groups};
+use crate::durations::seconds;
+use crate::machine::packages;
+use crate::needs::ForTests;
 use crate::paths::Paths;
-use crate::report::{Outcome, Verdict};
 use crate::runner::{AT_ONCE, in_series};
 use crate::scenarios::{self, Scenario};
-
-/// The seconds that each check and scenario takes with `--all` on 2 cores, when everything is compiled.
-static DURATIONS: LazyLock<BTreeMap<&str, u64>> = LazyLock::new(|| {
-    let lines = include_str!("../durations.txt").lines().filter_map(|line| line.split_once(' '));
-    lines.filter_map(|(name, seconds)| Some((name, seconds.trim_start_matches('~').parse().ok()?))).collect()
-});
-/// The duration of a check or scenario that is not in the file.
-const UNKNOWN_SECONDS: u64 = 180;
+use crate::turn::History;
 
 #[derive(Clone, Default)]
 pub struct Chosen {
@@ -28,33 +21,55 @@ pub struct Chosen {
 }
 
 impl Chosen {
-    pub fn new(options: &Test) -> Result<Self> {
-        let mut chosen = Self::all();
-        if let Some(filter) = &options.filter {
-            let wanted = filter.split(',').map(matching).collect::<Result<Vec<_>>>()?.concat();
-            chosen.checks.retain(|check| wanted.contains(check));
-            chosen.scenarios.retain(|scenario| wanted.contains(&scenario.name));
+    pub async fn new(paths: &Paths, options: &Test) -> Result<Self> {
+        Ok(if let Some(filter) = &options.filter {
+            Self::named(&filter.split(',').map(matching).collect::<Result<Vec<_>>>()?.concat())
+        } else if let Some(commit) = &options.turn {
+            Self::named(&History::read(paths, commit).await?.turn())
         } else if let Some(part) = options.part {
-            chosen = chosen.divide(part.count).swap_remove(part.index);
-        } else if !options.all {
-            chosen.checks.retain(|check| !checks::LONG.contains(check));
-            chosen.scenarios.retain(|scenario| scenario.by_default);
+            Self::all().divide(part.count).swap_remove(part.index)
+        } else if options.all {
+            Self::all()
+        } else {
+            Self::by_default()
+        })
+    }
+
+    pub fn needs(&self) -> ForTests {
+        let mut needs = ForTests { packages: packages::COMPILERS.to_vec(), tools: Vec::new() };
+        for check in &self.checks {
+            checks::add_needs(check, &mut needs);
         }
-        Ok(chosen)
+        if self.scenarios.iter().any(|scenario| !scenario.by_default) {
+            needs.packages.extend(packages::LONG_SCENARIOS.concat());
+        }
+        needs
     }
 
     pub fn print(&self) {
         for name in self.names() {
             println!("{:>5} s  {name}", seconds(name));
         }
-        println!(
-            "about {} minutes with the sizes of --all, on 2 cores, without compiling",
-            self.seconds() / 60
-        );
+        println!("about {} minutes on 2 cores, without compiling", self.seconds() / 60);
     }
 
+    /// The long form of a group includes its short one.
     fn all() -> Self {
-        Self { checks: checks::all().collect(), scenarios: scenarios::all().copied().collect() }
+        let is_short = |check: &str| groups::all().any(|group| group.short == Some(check));
+        let checks = checks::all().filter(|check| !is_short(check)).collect();
+        Self { checks, scenarios: scenarios::all().copied().collect() }
+    }
+
+    fn by_default() -> Self {
+        let scenarios = scenarios::all().filter(|scenario| scenario.by_default).copied().collect();
+        Self { checks: vec![groups::UNIT.shortest()], scenarios }
+    }
+
+    fn named(names: &[&str]) -> Self {
+        Self {
+            checks: checks::all().filter(|check| names.contains(check)).collect(),
+            scenarios: scenarios::all().filter(|scenario| names.contains(&scenario.name)).copied().collect(),
+        }
     }
 
     fn names(&self) -> impl Iterator<Item = &'static str> {
@@ -96,25 +111,19 @@ impl Chosen {
     }
 }
 
-/// Writes the durations of this run in the format of `e2e/durations.txt`.
-pub fn record(paths: &Paths, outcomes: &[Outcome]) -> Result<()> {
-    let known: Vec<_> = Chosen::all().names().collect();
-    let passed =
-        outcomes.iter().filter(|it| it.verdict == Verdict::Passed && known.contains(&it.name.as_str()));
-    let lines: Vec<_> = passed.map(|it| format!("{} {}\n", it.name, it.took.as_secs() + 1)).collect();
-    std::fs::create_dir_all(paths.logs())?;
-    Ok(std::fs::write(paths.logs().join("durations.txt"), lines.concat())?)
-}
-
-fn seconds(name: &str) -> u64 {
-    DURATIONS.get(name).copied().unwrap_or(UNKNOWN_SECONDS)
-}
-
-/// The scenario with this name, or else all that contain it, or else the check with this name.
+/// The scenario with this name, or else all that contain it, or else the check with this name, or the groups `NAME/…`.
 fn matching(text: &str) -> Result<Vec<&'static str>> {
     let mut names: Vec<_> = scenarios::all().map(|it| it.name).filter(|name| name.contains(text)).collect();
-    if names.is_empty() || names.contains(&text) {
-        names = Chosen::all().names().filter(|name| *name == text).collect();
+    if names.contains(&text) {
+        names.retain(|name| *name == text);
+    }
+    if names.is_empty() {
+        names.extend(checks::all().filter(|name| *name == text));
+    }
+    if names.is_empty() {
+        names.extend(
+            groups::all().filter_map(|group| group.short).filter(|name| name.split('/').next() == Some(text)),
+        );
     }
     ensure!(
         !names.is_empty(),
@@ -126,6 +135,7 @@ fn matching(text: &str) -> Result<Vec<&'static str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::area::Area;
 
     #[test]
     fn each_check_and_scenario_is_in_exactly_one_part_with_its_whole_series() {
@@ -150,10 +160,21 @@ mod tests {
     }
 
     #[test]
-    fn each_duration_belongs_to_a_check_or_scenario() {
-        for name in DURATIONS.keys() {
-            assert!(Chosen::all().names().any(|known| known == *name), "{name}");
-        }
+    fn each_check_and_scenario_has_a_duration() {
+        let known: Vec<_> = checks::all().chain(scenarios::all().map(|scenario| scenario.name)).collect();
+        let recorded = &crate::durations::RECORDED;
+        assert_eq!(known.iter().find(|name| !recorded.contains_key(**name)), None);
+        // The list of scenarios is complete only with this feature.
+        #[cfg(feature = "long")]
+        assert_eq!(recorded.keys().find(|name| !known.contains(name)), None);
+    }
+
+    #[test]
+    fn the_default_has_one_scenario_for_each_kind_and_needs_only_compilers() {
+        let chosen = Chosen::by_default();
+        let areas: Vec<_> = chosen.scenarios.iter().map(Scenario::area).collect();
+        assert_eq!(areas, [Area::Galera, Area::Sync, Area::Storage, Area::Sharded]);
+        assert_eq!((&chosen.needs().packages[..], chosen.needs().tools), (packages::COMPILERS, Vec::new()));
     }
 
     #[test]
@@ -161,6 +182,7 @@ mod tests {
         assert_eq!(matching("galera-life").unwrap(), ["galera-life"]);
         assert_eq!(matching("chart").unwrap(), ["chart-defaults"]);
         assert_eq!(matching("compatibility").unwrap(), ["compatibility"]);
+        assert!(matching("move-tests").unwrap().contains(&"move-tests/import"));
         assert!(matching("no-such").is_err());
     }
 }

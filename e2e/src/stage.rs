@@ -97,7 +97,7 @@ impl Stage {
         .await
     }
 
-    /// The time that the docs promise, or a generous one in the default run, which must pass on any machine.
+    /// The time that the docs promise, or a generous one with unoptimized programs, which must pass on any machine.
     pub fn speed_limit(&self, promised: Duration) -> Duration {
         if self.checks_speed { promised } else { ANY_SPEED }
     }

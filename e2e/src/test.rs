@@ -1,4 +1,4 @@
-//! `cargo e2e test`: the checks and the default scenarios, everything, or the scenarios that match a filter.
+//! `cargo e2e test`: runs the chosen checks and scenarios.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -9,30 +9,37 @@ use anyhow::Result;
 use crate::args::Test;
 use crate::checks::{self, Checks};
 use crate::machine::{lock::RunLock, rust};
-use crate::parts::{self, Chosen};
+use crate::parts::Chosen;
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
 use crate::scenarios::Scenario;
-use crate::{consent, needs, runner, up};
+use crate::{consent, durations, needs, runner, up};
 
 pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Result<ExitCode> {
-    let chosen = Chosen::new(&options)?;
-    if options.list {
+    let chosen = Chosen::new(paths, &options).await?;
+    if options.list || options.turn.is_some() {
         chosen.print();
+    }
+    if options.list {
         return Ok(ExitCode::SUCCESS);
     }
-    if options.all || chosen.scenarios.iter().any(|scenario| !scenario.by_default) {
+
+    // A turn has no time to optimize the programs.
+    let has_long = chosen.scenarios.iter().any(|scenario| !scenario.by_default && !scenario.core);
+    if options.all || (has_long && options.turn.is_none()) {
         options.up.profile.get_or_insert_with(|| rust::QUICK.to_owned());
     }
-    consent::ask(paths, &options, !chosen.checks.is_empty()).await?;
+    let needed = chosen.needs();
+    consent::ask(paths, &options, &needed).await?;
+
     let _lock = RunLock::take(paths).await?;
     let checks = Checks { paths, progress, options: &options, chosen: &chosen.checks };
-    let mut outcomes = if chosen.checks.is_empty() {
+    let outcomes = if chosen.checks.is_empty() {
         on_cluster(checks, chosen.scenarios).await
     } else if chosen.scenarios.is_empty() {
         Box::pin(without_cluster(checks)).await
-    } else if let Some(reason) = needs::check_tests(paths, progress, &options).await? {
+    } else if let Some(reason) = needs::check_tests(paths, progress, &needed, &options.up).await? {
         progress.note(&format!("{reason:#}\n    only the checks that need no cluster will run"));
         [Box::pin(without_cluster(checks)).await, not_run(&chosen.scenarios, Duration::ZERO, reason)].concat()
     } else {
@@ -44,11 +51,11 @@ pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Resul
             if options.all { (background.await, rest.await) } else { tokio::join!(background, rest) };
         [first, background, rest].concat()
     };
-    if !options.all && options.filter.is_none() {
-        let long = checks::LONG.iter().chain(&["long unit tests"]);
-        outcomes.extend(long.map(|name| Outcome::skipped(name, "only with --all")));
+
+    durations::record(paths, &outcomes)?;
+    if options.turn.is_some() {
+        println!("\nTo repeat one of them: cargo e2e test --profile {} NAME", options.up.profile());
     }
-    parts::record(paths, &outcomes)?;
     Ok(if report::print(&outcomes) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

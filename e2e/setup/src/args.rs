@@ -19,7 +19,7 @@ pub struct Args {
 pub enum Action {
     /// Create a kind cluster with the operator and one sample of each kind. Can be repeated.
     Up(Up),
-    /// Run format, lints, unit tests, simulation, and failure tests on the kind cluster, which is created if missing.
+    /// Run the unit tests, and a short scenario for each kind on the kind cluster, which is created if missing.
     Test(Test),
     /// Remove the kind cluster and its routes, and restore Docker's CPU weight. Packages and caches are kept.
     Down,
@@ -42,7 +42,7 @@ pub struct Up {
     /// Build optimized images. Takes minutes longer.
     #[arg(long, env = "QUARTET_RELEASE", conflicts_with = "existing", value_parser = FalseyValueParser::new())]
     pub release: bool,
-    /// Cargo profile of the images. Default: dev, or quick for long scenarios. With dev, default scenarios check no speed.
+    /// Cargo profile of the images. Default: dev, or quick for long scenarios. With dev, scenarios check no speed.
     #[arg(long, env = "QUARTET_PROFILE", conflicts_with = "release", value_parser = [DEV, QUICK, RELEASE])]
     pub profile: Option<String>,
 }
@@ -61,7 +61,7 @@ impl Up {
 #[derive(Clone, Debug, Group)]
 pub struct Test {
     /// Only scenarios whose names contain this text, or one of several texts separated by commas. A whole name selects
-    /// only that scenario, or a check such as `compatibility`.
+    /// only that scenario, or a check such as `compatibility` or `mariadb-tests`.
     #[arg(env = "QUARTET_FILTER")]
     pub filter: Option<String>,
     /// All scenarios, and more seeds in the other tests. Takes hours.
@@ -71,6 +71,10 @@ pub struct Test {
     #[arg(long, value_name = "K/N", env = "QUARTET_PART", requires = "all", value_parser = part)]
     #[arg(conflicts_with = "filter", allow_hyphen_values = true)]
     pub part: Option<Part>,
+    /// Format, lints, and the tests whose turn it is at this commit. Default: HEAD.
+    #[arg(long, value_name = "COMMIT", env = "QUARTET_TURN", num_args = 0..=1, default_missing_value = "HEAD")]
+    #[arg(conflicts_with_all = ["filter", "all"])]
+    pub turn: Option<String>,
     /// List the chosen checks and scenarios with their expected duration, and run nothing.
     #[arg(long, env = "QUARTET_LIST", value_parser = FalseyValueParser::new())]
     pub list: bool,
@@ -82,6 +86,13 @@ pub struct Test {
     /// Number of seeds of the simulation; 200, or 1000 with `--all`.
     #[arg(long, env = "QUARTET_SEEDS")]
     pub seeds: Option<u64>,
+}
+
+impl Test {
+    /// Whether this is the command of the README, which chooses no tests.
+    pub fn is_default(&self) -> bool {
+        self.filter.is_none() && self.turn.is_none() && !self.all
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+pub use quartet_start::in_path;
+use quartet_start::is_cargo_package_variable;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -49,12 +51,6 @@ pub struct Command {
     words: Vec<OsString>,
     deadline: Duration,
     temporary: Option<TempDir>,
-}
-
-/// Cargo sets them for the harness's own package. A nested cargo would rebuild ring and all that uses TLS.
-fn is_cargo_package_variable(name: &OsStr) -> bool {
-    let name = name.to_string_lossy();
-    name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
 }
 
 impl Command {
@@ -210,11 +206,6 @@ impl Drop for Group {
             kill_process_group(group, Signal::KILL).ok();
         }
     }
-}
-
-pub fn in_path(program: &str) -> bool {
-    std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).is_file()))
 }
 
 /// Also returns the position at which the output of this command begins.

@@ -8,11 +8,12 @@ use anyhow::{Context, Result, ensure};
 
 use crate::args::Test;
 use crate::machine::{self, packages, stamp};
+use crate::needs::ForTests;
 use crate::paths::Paths;
 
 /// Asks once, and again for further packages or after [`forget`].
-pub async fn ask(paths: &Paths, options: &Test, with_checks: bool) -> Result<()> {
-    let packages = to_install(options, with_checks);
+pub async fn ask(paths: &Paths, options: &Test, tests: &ForTests) -> Result<()> {
+    let packages = to_install(options, tests);
     let names = packages.iter().copied().collect::<Vec<_>>().join(" ");
     println!("==> changes to this machine");
     if !packages.is_empty() {
@@ -52,14 +53,8 @@ fn accepted(paths: &Paths) -> PathBuf {
     paths.cache().join("accepted-changes")
 }
 
-fn to_install(options: &Test, with_checks: bool) -> BTreeSet<&'static str> {
-    let mut groups = vec![packages::COMPILERS, packages::BROWSER];
-    if with_checks {
-        groups.extend(packages::UNIT_TESTS);
-    }
-    if options.filter.is_some() || options.all {
-        groups.extend(packages::LONG_SCENARIOS);
-    }
+fn to_install(options: &Test, tests: &ForTests) -> BTreeSet<&'static str> {
+    let mut groups = vec![&tests.packages[..]];
     if !options.up.existing {
         groups.extend([packages::ROUTES, packages::NODE_IMAGE, packages::ENGINE]);
     }

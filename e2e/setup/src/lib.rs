@@ -1,5 +1,5 @@
 //! Prepares the machine and the kind cluster: `cargo e2e up`, `down` and `sim`. Contains no tests of Quartet and uses none
-//! of its crates, so that it compiles quickly.
+//! of the product's crates, so that it compiles quickly.
 #![allow(unreachable_pub, reason = "some modules are private, so that the compiler finds unused code")]
 
 pub mod args;
@@ -32,9 +32,13 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Action::Down => down::run(&paths, &progress).await.map(|()| ExitCode::SUCCESS),
         Action::Sim(options) => sim::run(&paths, &options).await,
-        Action::Test(_) | Action::Bench(_) => {
-            let harness = machine::rust::cargo(&paths).args(["run", "--bin", "quartet-e2e", "--"]);
-            Err(harness.args(std::env::args_os().skip(1)).exec().into())
-        }
+        Action::Test(options) if options.is_default() => Err(become_harness(&paths, &[])),
+        Action::Test(_) | Action::Bench(_) => Err(become_harness(&paths, &["--features=quartet-e2e/long"])),
     }
+}
+
+/// Returns only if that fails.
+fn become_harness(paths: &Paths, cargo_options: &[&str]) -> anyhow::Error {
+    let harness = machine::rust::cargo(paths).args(["run", "--bin", "quartet-e2e"]).args(cargo_options);
+    harness.arg("--").args(std::env::args_os().skip(1)).exec().into()
 }

@@ -1,4 +1,4 @@
-//! Entry point of `cargo e2e`.
+//! `cargo e2e` continues here after `quartet-start`.
 
 use clap::Parser;
 

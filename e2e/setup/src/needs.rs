@@ -1,14 +1,15 @@
-//! Names in one message everything that a command needs and cannot install itself, before it compiles or creates
-//! anything.
+//! Names in one message everything that a command needs and cannot install itself, before it compiles the programs or
+//! creates anything. `quartet-start` has named before what shows without a Docker engine.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use quartet_start::Missing;
 
-use crate::args::{Test, Up};
+use crate::args::Up;
 use crate::cluster::kind;
 use crate::command::in_path;
+use crate::machine::packages::Program;
 use crate::machine::tools::{self, Need};
 use crate::machine::{self, engine, packages, rust};
 use crate::paths::Paths;
@@ -21,116 +22,95 @@ pub enum Work {
     Scenarios,
 }
 
+/// What the chosen tests need besides a cluster.
 #[derive(Debug, Default)]
-struct Missing {
-    /// Whole sentences.
-    others: Vec<String>,
-    packages: BTreeSet<&'static str>,
-    /// The missing tools, by the program that would install them.
-    tools: BTreeMap<&'static str, BTreeSet<&'static str>>,
+pub struct ForTests {
+    pub packages: Vec<Program>,
+    pub tools: Vec<Need>,
 }
 
 /// Also starts the Docker engine, which is needed to find out the rest.
 pub async fn check(paths: &Paths, progress: &Progress, work: Work, options: &Up) -> Result<()> {
     let mut missing = Missing::default();
-    missing.add_for_cluster(paths, progress, work, options).await;
-    missing.into_result()
+    add_for_cluster(&mut missing, paths, progress, work, options).await;
+    ensure!(missing.is_empty(), "{missing}");
+    Ok(())
 }
 
-/// For `test` without a filter. Fails if the checks cannot run. If only the scenarios cannot, it returns the reason.
+/// For a run of checks and scenarios. Fails if the checks cannot run. If only the scenarios cannot, it returns the reason.
 pub async fn check_tests(
     paths: &Paths,
     progress: &Progress,
-    options: &Test,
+    tests: &ForTests,
+    options: &Up,
 ) -> Result<Option<anyhow::Error>> {
     let mut missing = Missing::default();
-    missing.add_for_checks(paths);
-    let can_check = missing.others.is_empty() && missing.packages.is_empty() && missing.tools.is_empty();
-    missing.add_for_cluster(paths, progress, Work::Scenarios, &options.up).await;
-    if options.all {
-        missing.packages.extend(packages::unavailable(&packages::LONG_SCENARIOS.concat()));
+    add_for_tests(&mut missing, paths, tests);
+    let can_check = missing.is_empty();
+
+    add_for_cluster(&mut missing, paths, progress, Work::Scenarios, options).await;
+    ensure!(can_check, "{missing}");
+    Ok((!missing.is_empty()).then(|| anyhow::anyhow!("{missing}")))
+}
+
+fn add_for_tests(missing: &mut Missing, paths: &Paths, tests: &ForTests) {
+    if !rust::IS_TARGET {
+        missing.others.push("Linux on x86-64: the tests run the programs of the images".into());
     }
-    match missing.into_result() {
-        Err(error) if !can_check => Err(error),
-        cluster => Ok(cluster.err()),
+    if !in_path("rustup") {
+        missing.others.push("rustup".into());
+    }
+    for need in &tests.tools {
+        add_tools(missing, paths, *need);
+    }
+    missing.packages.extend(packages::unavailable(&tests.packages));
+}
+
+async fn add_for_cluster(
+    missing: &mut Missing,
+    paths: &Paths,
+    progress: &Progress,
+    work: Work,
+    options: &Up,
+) {
+    if options.existing {
+        return add_tools(missing, paths, Need::Only("kubectl"));
+    }
+    add_tools(missing, paths, Need::Client);
+
+    println!("==> Docker engine");
+    let started = Instant::now();
+    let must_build = async {
+        progress.took(started, &engine::ensure(paths).await?);
+        kind::must_build_node_image(paths, options.node_image.as_deref()).await
+    };
+    let mut root_for = Vec::new();
+    match must_build.await {
+        Err(error) => missing.others.push(format!("a Docker engine: {error:#}")),
+        Ok(true) => {
+            progress
+                .note("kind's node image cannot be used here; one must be built, or given with --node-image");
+            add_tools(missing, paths, Need::Everything);
+            missing.packages.extend(packages::unavailable(packages::NODE_IMAGE));
+            if !in_path("go") {
+                missing.others.push("Go, to download kind's files for its node image".into());
+            }
+            root_for.push("to build kind's node image");
+        }
+        Ok(false) => {}
+    }
+
+    if work >= Work::Scenarios {
+        missing.packages.extend(packages::unavailable(packages::ROUTES));
+        root_for.push("to add routes to pods and Services");
+    }
+    if !root_for.is_empty() && !machine::is_root() {
+        missing.others.push(format!("root on Linux, {}", root_for.join(" and ")));
     }
 }
 
-impl Missing {
-    fn add_for_checks(&mut self, paths: &Paths) {
-        if !rust::IS_TARGET {
-            self.others.push("Linux on x86-64: the tests run the programs of the images".into());
-        }
-        if !in_path("rustup") {
-            self.others.push("rustup".into());
-        }
-        self.add_tools(paths, Need::Only("helm"));
-        self.add_tools(paths, Need::Clients);
-        for needed in [packages::COMPILERS, packages::BROWSER].iter().chain(packages::UNIT_TESTS) {
-            self.packages.extend(packages::unavailable(needed));
-        }
-    }
-
-    async fn add_for_cluster(&mut self, paths: &Paths, progress: &Progress, work: Work, options: &Up) {
-        if options.existing {
-            return self.add_tools(paths, Need::Only("kubectl"));
-        }
-        self.add_tools(paths, Need::Client);
-        let mut root_for = Vec::new();
-        println!("==> Docker engine");
-        let started = Instant::now();
-        let must_build = async {
-            progress.took(started, &engine::ensure(paths).await?);
-            kind::must_build_node_image(paths, options.node_image.as_deref()).await
-        };
-        match must_build.await {
-            Err(error) => self.others.push(format!("a Docker engine: {error:#}")),
-            Ok(true) => {
-                progress.note(
-                    "kind's node image cannot be used here; one must be built, or given with --node-image",
-                );
-                self.add_tools(paths, Need::Everything);
-                self.packages.extend(packages::unavailable(packages::NODE_IMAGE));
-                if !in_path("go") {
-                    self.others.push("Go, to download kind's files for its node image".into());
-                }
-                root_for.push("to build kind's node image");
-            }
-            Ok(false) => {}
-        }
-        if work >= Work::Scenarios {
-            self.packages.extend(packages::unavailable(packages::ROUTES));
-            root_for.push("to add routes to pods and Services");
-        }
-        let may_be_root = cfg!(target_os = "linux") && machine::is_root();
-        if !root_for.is_empty() && !may_be_root {
-            self.others.push(format!("root on Linux, {}", root_for.join(" and ")));
-        }
-    }
-
-    fn add_tools(&mut self, paths: &Paths, need: Need) {
-        for (tool, installer) in tools::unavailable(paths, need) {
-            self.tools.entry(installer).or_default().insert(tool);
-        }
-    }
-
-    fn into_result(self) -> Result<()> {
-        let list = |names: BTreeSet<&str>| Vec::from_iter(names).join(", ");
-        let mut lines = self.others;
-        for (installer, tools) in self.tools {
-            lines.push(format!(
-                "in PATH: {} (with {installer} in PATH, this command installs them)",
-                list(tools)
-            ));
-        }
-        if !self.packages.is_empty() {
-            lines.push(format!("packages, by their names in Debian: {}", list(self.packages)));
-        }
-        ensure!(
-            lines.is_empty(),
-            "this command needs what this machine lacks:\n  - {}",
-            lines.join("\n  - ")
-        );
-        Ok(())
+fn add_tools(missing: &mut Missing, paths: &Paths, need: Need) {
+    for (tool, installer) in tools::unavailable(paths, need) {
+        missing.tools.entry(installer).or_default().insert(tool);
     }
 }

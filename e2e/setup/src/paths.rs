@@ -17,10 +17,7 @@ impl Paths {
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
         let checkout = package.ancestors().find(|folder| folder.join("kind-config.yaml").is_file());
         let checkout = checkout.context("the package is not in a checkout of Quartet")?.to_path_buf();
-        let cache = match std::env::var_os("QUARTET_CACHE") {
-            Some(dir) => PathBuf::from(dir),
-            None => std::env::home_dir().context("no home directory")?.join(".cache/quartet"),
-        };
+        let cache = quartet_start::cache().context("no home directory")?;
         Ok(Self { checkout, cache })
     }
 

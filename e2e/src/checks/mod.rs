@@ -1,6 +1,7 @@
 //! The checks that need no cluster. All run, even if one fails.
 
 mod compatibility;
+pub mod groups;
 mod unit;
 
 use std::time::{Duration, Instant};
@@ -9,11 +10,12 @@ use anyhow::{Result, bail};
 
 use crate::args::Test;
 use crate::command::{Command, in_path};
-use crate::machine::{rust, tools};
+use crate::machine::{packages, rust, tools};
+use crate::needs::ForTests;
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::Outcome;
-use crate::{clients, console, readme};
+use crate::{clients, readme};
 
 const DEADLINE: Duration = Duration::from_hours(1);
 /// Seeds of the simulation. 200 take half a minute on 2 cores.
@@ -25,11 +27,31 @@ const FIRST: &[&str] = &["format", "licences", "chart", "workflows"];
 pub const LOCAL: &[&str] = &["readme", "clients", "console-pages"];
 /// The checks that only compute. They use the time in which other checks and the scenarios wait.
 pub const BACKGROUND: &[&str] = &["crds-up-to-date", "lints", "simulation", "compatibility"];
-/// The checks that run only by name or with `--all`.
-pub const LONG: &[&str] = &["clients", "compatibility"];
+/// The checks that are quick enough for every turn.
+pub const EACH_TURN: &[&str] =
+    &["format", "lints", "crds-up-to-date", "licences", "chart", "workflows", "readme", "simulation"];
+/// The checks that take turns with the tests.
+pub const IN_TURN: &[&str] = &["clients", "console-pages"];
 
+/// All checks, with each group of tests in both forms.
 pub fn all() -> impl Iterator<Item = &'static str> {
-    [FIRST, &unit::GROUPS.map(|(name, _)| name), LOCAL, BACKGROUND].concat().into_iter()
+    let groups: Vec<_> = groups::all().flat_map(|group| [group.short, Some(group.long)]).flatten().collect();
+    [FIRST, &groups, LOCAL, BACKGROUND].concat().into_iter()
+}
+
+/// Adds what this check installs.
+pub fn add_needs(name: &str, needs: &mut ForTests) {
+    match name {
+        "chart" => needs.tools.push(tools::Need::Only("helm")),
+        "workflows" => needs.tools.push(tools::Need::Only("actionlint")),
+        "clients" => needs.tools.push(tools::Need::Clients),
+        "console-pages" => needs.packages.extend([packages::BROWSER, packages::POSTGRES].concat()),
+        _ if groups::WITH_SERVERS.iter().any(|group| group.long == name || group.short == Some(name)) => {
+            needs.tools.extend(unit::TOOLS);
+            needs.packages.extend(packages::SERVER_TESTS.concat());
+        }
+        _ => {}
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -43,7 +65,12 @@ pub struct Checks<'a> {
 impl Checks<'_> {
     /// Runs the quick checks and the unit tests.
     pub async fn first(self) -> Vec<Outcome> {
-        if let Err(error) = rust::ensure_components(self.paths).await {
+        if let Err(error) = packages::install(self.paths, packages::COMPILERS).await {
+            self.progress.note(&format!("{error:#}"));
+        }
+        if self.chosen.iter().any(|name| ["format", "lints"].contains(name))
+            && let Err(error) = rust::ensure_components(self.paths).await
+        {
             self.progress.note(&format!("rustup: {error:#}"));
         }
         [self.run(FIRST).await, Box::pin(unit::run(self)).await].concat()
@@ -72,7 +99,11 @@ impl Checks<'_> {
         let (program, arguments) = match name {
             "readme" => return readme::check(paths, profile).await,
             "clients" => return clients::check(paths, progress, profile).await,
-            "console-pages" => return Box::pin(console::check(paths, profile)).await,
+            #[cfg(feature = "long")]
+            "console-pages" => {
+                packages::install(paths, packages::POSTGRES).await?;
+                return Box::pin(crate::console::check(paths, profile)).await;
+            }
             "workflows" => return workflows(paths, progress).await,
             "compatibility" => return compatibility::check(paths, profile).await,
             "format" => (cargo, "fmt --all --check"),

@@ -1,29 +1,21 @@
-//! Builds the test programs of the workspace, and runs two at a time. `cargo test` would run one after the other.
+//! Builds the test programs of the workspace, and runs the chosen [groups](super::groups) of their tests.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
+use futures::{StreamExt, stream};
 use serde_json::Value;
 
+use super::groups::{self, Group};
 use super::{Checks, DEADLINE, one};
 use crate::command::Command;
 use crate::machine::{packages, rust, tools};
 use crate::report::Outcome;
 
-/// Its tests with servers mostly wait for them. They run beside all other tests, but not beside each other: on an
-/// overloaded machine, leases expire.
-const WAITING: &str = "node/app";
-/// The names of the checks. The first one has all other programs. A test of a waiting program belongs to the last check
-/// whose prefix its name has.
-pub(super) const GROUPS: [(&str, &str); 6] = [
-    ("unit-tests", ""),
-    ("server-tests", ""),
-    ("mariadb-tests", "galera::"),
-    ("postgres-tests", "shard::"),
-    ("postgres-backup-tests", "shard::backups::"),
-    ("move-tests", "shard::moves::"),
-];
+/// The tools that tests with servers call.
+pub(super) const TOOLS: &[tools::Need] = &[tools::Need::Only("helm")];
 /// Faster test programs are not shown.
 const SLOW_SECONDS: u64 = 20;
 const PANIC_LINES: usize = 60;
@@ -32,49 +24,71 @@ struct TestProgram {
     path: PathBuf,
     /// The folder of its package.
     package: PathBuf,
-    is_waiting: bool,
+    target: String,
+    /// Whether `cargo test` runs it.
+    is_unit: bool,
 }
 
-/// Runs the chosen groups.
+/// Runs one group after the other: on an overloaded machine, leases expire.
 pub(super) async fn run(checks: Checks<'_>) -> Vec<Outcome> {
-    let groups = GROUPS.map(|(name, _)| name);
-    if !groups.iter().any(|name| checks.chosen.contains(name)) {
-        return Vec::new();
-    }
-    let mut programs = Vec::new();
-    let built = one("programs", async { Box::pin(build(checks)).await.map(|built| programs = built) }).await;
-    let lane = async |groups: &[&'static str]| {
-        let mut outcomes = Vec::new();
-        for group in groups.iter().filter(|name| checks.chosen.contains(name)) {
-            outcomes.push(one(group, Box::pin(run_group(checks, group, &programs))).await);
+    let mut outcomes = Vec::new();
+    for (is_long, build_name) in [(false, "programs"), (true, "programs-long")] {
+        let named = groups::all().filter_map(|group| Some((group.name(is_long)?, group)));
+        let chosen: Vec<_> = named.filter(|(name, _)| checks.chosen.contains(name)).collect();
+        if chosen.is_empty() {
+            continue;
         }
-        outcomes
-    };
-    let (computing, waiting) = tokio::join!(lane(&groups[..1]), lane(&groups[1..]));
-    [vec![built], computing, waiting].concat()
+
+        let mut programs = Vec::new();
+        let built = async { Box::pin(build(checks, &chosen, is_long)).await.map(|built| programs = built) };
+        outcomes.push(one(build_name, built).await);
+        for (name, group) in chosen {
+            outcomes.push(one(name, Box::pin(run_group(checks, name, group, &programs))).await);
+        }
+    }
+    outcomes
 }
 
-/// Also builds the programs of the workspace, and installs what the tests need. There are no doc tests.
-async fn build(Checks { paths, progress, options, .. }: Checks<'_>) -> Result<Vec<TestProgram>> {
-    tools::ensure(paths, progress, tools::Need::Only("helm")).await?;
-    for programs in packages::UNIT_TESTS {
+/// Builds only what these groups need, and installs their servers. There are no doc tests.
+async fn build(checks: Checks<'_>, chosen: &[(&str, &Group)], is_long: bool) -> Result<Vec<TestProgram>> {
+    let paths = checks.paths;
+    let targets = chosen.iter().flat_map(|(_, group)| group.targets());
+    let mut selection: BTreeSet<_> = targets.map(|target| format!("--test={target}")).collect();
+    if !selection.is_empty() {
+        install_servers(checks).await?;
+    }
+    if chosen.iter().any(|(_, group)| group.is_unit()) {
+        selection.insert("--tests".to_owned());
+    }
+
+    let arguments = ["test", "--workspace", "--no-run"];
+    let cargo =
+        || rust::cargo(paths).args(arguments).args(&selection).args(is_long.then_some("--features=long"));
+    cargo().with_progress(&paths.logs().join("check-programs.log")).await?;
+    Ok(test_programs(&cargo().arg("--message-format=json").text().await?))
+}
+
+async fn install_servers(Checks { paths, progress, .. }: Checks<'_>) -> Result<()> {
+    for tool in TOOLS {
+        tools::ensure(paths, progress, *tool).await?;
+    }
+    for programs in packages::SERVER_TESTS {
         if let Err(error) = packages::install(paths, programs).await {
             progress.note(&format!("{error:#}"));
         }
     }
-    // The pattern also selects the targets with `test = false`.
-    let arguments = ["test", "--workspace", "--lib", "--bins", "--test=*", "--no-run"];
-    let cargo = || rust::cargo(paths).args(arguments).args(options.all.then_some("--features=long"));
-    cargo().with_progress(&paths.logs().join("check-programs.log")).await?;
-    Ok(test_programs(&cargo().arg("--message-format=json").text().await?))
+    Ok(())
 }
 
 fn test_programs(messages: &str) -> Vec<TestProgram> {
     let program = |line: &str| {
         let message = serde_json::from_str::<Value>(line).ok().filter(|it| it["profile"]["test"] == true)?;
-        let package = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
-        let is_waiting = package.ends_with(WAITING) && message["target"]["test"] == false;
-        Some(TestProgram { path: message["executable"].as_str()?.into(), package, is_waiting })
+        Some(TestProgram {
+            path: message["executable"].as_str()?.into(),
+            package: Path::new(message["manifest_path"].as_str()?).parent()?.to_owned(),
+            target: message["target"]["name"].as_str()?.to_owned(),
+            is_unit: message["target"]["test"] == true,
+        })
     };
     let mut programs: Vec<_> = messages.lines().filter_map(program).collect();
     programs.sort_by(|one, other| one.path.cmp(&other.path));
@@ -82,38 +96,57 @@ fn test_programs(messages: &str) -> Vec<TestProgram> {
 }
 
 /// All programs run, even if one fails.
-async fn run_group(checks: Checks<'_>, group: &str, programs: &[TestProgram]) -> Result<()> {
-    let (mut failures, mut count) = (Vec::new(), 0);
-    for program in programs.iter().filter(|it| it.is_waiting != (group == GROUPS[0].0)) {
+async fn run_group(checks: Checks<'_>, name: &str, group: &Group, programs: &[TestProgram]) -> Result<()> {
+    let mut chosen = Vec::new();
+    for program in programs.iter().filter(|program| program.is_unit == group.is_unit()) {
         let listed = Command::new(&program.path).arg("--list").text().await?;
-        let tests = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-        let tests: Vec<_> = tests.filter(|test| !program.is_waiting || group_of(test) == group).collect();
-        if tests.is_empty() {
-            continue;
-        }
-        count += tests.len();
-        let (name, began) = (program.path.file_name().unwrap_or_default().to_string_lossy(), Instant::now());
-        let log = checks.paths.logs().join(format!("check-{group}/{name}.log"));
-        let test =
-            Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
-        // Only the end of the log is shown, and a backtrace would push the message out of it.
-        let test = test.arg("--exact").args(tests).env("RUST_BACKTRACE", "0").without_leftovers()?;
-        let _ = std::fs::remove_file(&log);
-        if let Err(error) = test.deadline(DEADLINE).with_progress(&log).await {
-            let output = std::fs::read(&log).unwrap_or_default();
-            failures.push(format!("{error}{}", first_panic(&String::from_utf8_lossy(&output))));
-        }
-        if began.elapsed().as_secs() >= SLOW_SECONDS {
-            checks.progress.took(began, &name);
+        let tests: Vec<_> = listed
+            .lines()
+            .filter_map(|line| line.strip_suffix(": test"))
+            .filter(|test| program.is_unit || group.contains(&format!("{}::{test}", program.target)))
+            .map(str::to_owned)
+            .collect();
+        if !tests.is_empty() {
+            chosen.push((program, tests));
         }
     }
-    ensure!(count > 0, "no tests were built");
+    ensure!(!chosen.is_empty(), "no tests were built");
+
+    // Some unit tests mostly wait, so a second program keeps the cores busy.
+    let at_once = if group.is_unit() { 2 } else { 1 };
+    let runs = stream::iter(chosen).map(|(program, tests)| run_program(checks, name, program, tests));
+    let results: Vec<_> = runs.buffer_unordered(at_once).collect().await;
+
+    let failures: Vec<_> =
+        results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
-fn group_of(waiting_test: &str) -> &'static str {
-    GROUPS.iter().rfind(|(_, prefix)| waiting_test.starts_with(prefix)).unwrap_or(&GROUPS[1]).0
+async fn run_program(
+    checks: Checks<'_>,
+    check: &str,
+    program: &TestProgram,
+    tests: Vec<String>,
+) -> Result<()> {
+    let file = program.path.file_name().unwrap_or_default().to_string_lossy();
+    let log = checks.paths.logs().join(format!("check-{check}/{file}.log"));
+    let _ = std::fs::remove_file(&log);
+
+    let test = Command::new(&program.path).dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
+    // Only the end of the log is shown, and a backtrace would push the message out of it.
+    let test = test.arg("--exact").args(tests).env("RUST_BACKTRACE", "0").without_leftovers()?;
+
+    let began = Instant::now();
+    let result = test.deadline(DEADLINE).with_progress(&log).await;
+    if began.elapsed().as_secs() >= SLOW_SECONDS {
+        checks.progress.took(began, &file);
+    }
+
+    result.map_err(|error| {
+        let output = std::fs::read(&log).unwrap_or_default();
+        anyhow!("{error}{}", first_panic(&String::from_utf8_lossy(&output)))
+    })
 }
 
 /// The end of a log often shows only what followed from it.
@@ -139,15 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn each_test_with_servers_has_a_group() {
-        let groups = ["shard::moves::a", "shard::a", "new::a"].map(group_of);
-        assert_eq!(groups, ["move-tests", "postgres-tests", "server-tests"]);
-    }
-
-    #[test]
     fn only_test_programs_are_run() {
         let messages = r#"{"manifest_path": "/a/Cargo.toml", "profile": {"test": false}, "executable": "/t/program"}
-            {"manifest_path": "/a/Cargo.toml", "profile": {"test": true}, "executable": "/t/a-1"}
+            {"manifest_path": "/a/Cargo.toml", "profile": {"test": true}, "target": {"name": "a"}, "executable": "/t/a-1"}
             {"reason": "build-finished"}"#;
         let found: Vec<_> = test_programs(messages).into_iter().map(|it| (it.path, it.package)).collect();
         assert_eq!(found, [("/t/a-1".into(), "/a".into())]);

@@ -81,7 +81,7 @@ impl LoadedCluster {
     pub async fn writable(&self, what: &str, since: Instant, within: Duration) -> Result<Duration> {
         let took = self.load.writable(since, RECOVERY_DEADLINE).await.with_context(|| what.to_owned())?;
         println!("    {what}: writable after {took:.1?}");
-        ensure!(took <= within, "{what}: writable only after {took:?}");
+        ensure!(took <= self.cluster.stage.speed_limit(within), "{what}: writable only after {took:?}");
         Ok(took)
     }
 

@@ -1,13 +1,12 @@
 //! The scenarios: a folder for each kind and for each topic that all kinds share, with one file for each subject.
 //!
 //! To add one, write a file with `pub(super) async fn run(stage: Stage) -> Result<()>`, and add an entry to the list in
-//! its folder. `by_default` makes it part of every test run: for each kind, its whole life and the two or three worst
-//! failures.
+//! its folder. It then takes its turn with the others.
 
 /// Defines a list of scenarios: name, function, options, description.
 macro_rules! scenarios {
-    ($($name:literal = $run:path $(, $how:ident $(($value:expr))?)*: $description:literal;)*) => {
-        &[$(Scenario {
+    ($($(#[$only:meta])? $name:literal = $run:path $(, $how:ident $(($value:expr))?)*: $description:literal;)*) => {
+        &[$($(#[$only])? Scenario {
             name: $name,
             description: $description,
             series: None,
@@ -15,6 +14,9 @@ macro_rules! scenarios {
             on_kind: false,
             deadline: Duration::from_mins(15),
             by_default: false,
+            core: false,
+            never_in_turn: false,
+            path: concat!(module_path!(), "::", stringify!($run)),
             server: None,
             run: |stage| Box::pin($run(stage)),
         }$(.$how($($value)?))*),*]
@@ -39,6 +41,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
+use crate::area::Area;
 use crate::cluster::servers::Server;
 use crate::stage::Stage;
 
@@ -57,14 +60,24 @@ pub struct Scenario {
     /// Needs a kind cluster on this machine: for faults, the audit log, or locally built images.
     pub on_kind: bool,
     pub deadline: Duration,
-    /// Part of `cargo e2e test`. Others run by name or with `--all`.
+    /// Part of `cargo e2e test`: one short scenario for each kind.
     pub by_default: bool,
+    /// Tests kills or access, so its turn comes first after a change of its kind.
+    pub core: bool,
+    /// Needs optimized images for its sizes or times, or compiles other programs for minutes. Runs only by name or with `--all`.
+    pub never_in_turn: bool,
+    /// The module and the function.
+    path: &'static str,
     /// Its image is provided, and resources of its kind that name no version get this one.
     pub server: Option<Server>,
     pub run: fn(Stage) -> LocalBoxFuture<'static, Result<()>>,
 }
 
 impl Scenario {
+    pub fn area(&self) -> Area {
+        Area::of(self.path)
+    }
+
     const fn series(mut self, name: &'static str) -> Self {
         self.series = Some(name);
         self
@@ -90,13 +103,23 @@ impl Scenario {
         self
     }
 
+    const fn core(mut self) -> Self {
+        self.core = true;
+        self
+    }
+
+    const fn never_in_turn(mut self) -> Self {
+        self.never_in_turn = true;
+        self
+    }
+
     const fn within_mins(mut self, minutes: u64) -> Self {
         self.deadline = Duration::from_mins(minutes);
         self
     }
 }
 
-/// All scenarios. They start in this order, so the longest default scenario comes first.
+/// All scenarios. They start in this order.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     [
         galera_cluster::SCENARIOS,

@@ -11,6 +11,4 @@ mod services;
 pub mod stamp;
 pub mod tools;
 
-pub fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
-}
+pub use quartet_start::is_root;

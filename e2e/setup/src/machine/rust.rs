@@ -13,7 +13,7 @@ use crate::paths::Paths;
 
 const TARGET: &str = "x86_64-unknown-linux-musl";
 
-/// Cargo profile for the samples and the default tests. It is that of `cargo run` and `cargo test`.
+/// Cargo profile for the samples, the default tests and the turns. It is that of `cargo run` and `cargo test`.
 pub const DEV: &str = "dev";
 /// Cargo profile for the long tests, which have large data and time limits.
 pub const QUICK: &str = "quick";
@@ -77,9 +77,8 @@ fn take_over(target: &Path, checkout: &Path, own: &Range<Option<SystemTime>>) ->
     stamp::write(&owner, &checkout)
 }
 
-/// Installs what checks need: clippy and rustfmt, which some toolchains lack, and C compilers.
+/// Installs clippy and rustfmt, which some toolchains lack.
 pub async fn ensure_components(paths: &Paths) -> Result<()> {
-    packages::install(paths, packages::COMPILERS).await?;
     ensure_installed(paths, "component", &["clippy", "rustfmt"]).await
 }
 

@@ -12,8 +12,12 @@ pub const NO_START: &str = "QUARTET_NO_SERVICES";
 /// Debian's packages ask this program before they start a service. The exit code 101 forbids it.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// Packages and their services.
-const SERVERS: [(&str, &str); 3] =
-    [("postgresql", "postgresql"), ("pgbackrest", "pgbackrest"), ("mariadb-server", "mariadb")];
+const SERVERS: [(&str, &str); 4] = [
+    ("postgresql", "postgresql"),
+    ("pgbackrest", "pgbackrest"),
+    ("mariadb-server", "mariadb"),
+    ("prometheus", "prometheus"),
+];
 
 /// Runs the installation of `packages`. Services that the machine has already are left alone.
 pub async fn without_starting<T>(packages: &[&str], install: impl Future<Output = T>) -> T {

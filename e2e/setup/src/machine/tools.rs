@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quartet_start::INSTALLERS;
 
 use crate::command::{Command, in_path};
 use crate::machine::stamp;
@@ -18,8 +19,6 @@ pub(crate) const KIND_MODULE: &str = "sigs.k8s.io/kind@v0.31.0";
 /// Needed by one scenario only, because it takes minutes to compile.
 pub const POLICIES: &str = "kube-network-policies";
 const INSTALL_DEADLINE: Duration = Duration::from_mins(30);
-/// Any of them can install conda packages.
-const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
 
 /// A set of tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

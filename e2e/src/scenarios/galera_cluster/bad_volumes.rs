@@ -197,7 +197,7 @@ async fn refused(test: &LoadedCluster, parts: &[&str]) -> Result<()> {
     let since = Instant::now();
     test.cluster.condition_message("Recovering", "True", "DataLost", parts, RECOVERY_DEADLINE).await?;
     let delay = since.elapsed();
-    ensure!(delay <= REPORT_DELAY_MAX, "reported only after {delay:?}");
+    ensure!(delay <= test.cluster.stage.speed_limit(REPORT_DELAY_MAX), "reported only after {delay:?}");
     throughout("no member bootstraps", OBSERVED, async || {
         let status = test.cluster.status().await?;
         is(&status, "Quorate", "False", "PrimaryMissing").map(drop)

@@ -97,7 +97,7 @@ pub(super) async fn joiner_killed(stage: Stage) -> Result<()> {
         println!(
             "    member {joiner} killed during an SST: Synced after {took:.1?}, a client waited at most {waited:.1?}"
         );
-        ensure!(waited <= WAIT_MAX, "a client waited for {waited:?}");
+        ensure!(waited <= stage.speed_limit(WAIT_MAX), "a client waited for {waited:?}");
     }
     test.finish().await.map(drop)
 }

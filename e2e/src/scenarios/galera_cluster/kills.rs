@@ -22,6 +22,17 @@ const APART_MS: [u64; 6] = [100, 250, 500, 1000, 2000, 4000];
 /// Long enough for messages of the other members to queue, too short for them to consider the member dead.
 const HANG: Duration = Duration::from_millis(300);
 
+pub(super) async fn writer(stage: Stage) -> Result<()> {
+    let test = LoadedCluster::create(&stage).await?;
+    let pod = test.cluster.status().await?.primary.context("the status has no writer")?;
+    let writer = (0..MEMBERS).find(|member| test.cluster.pod(*member) == pod).context(pod)?;
+
+    let since = test.kill(Victims::Containers, [writer]).await?;
+    test.writable("the writer killed", since, WRITABLE_WITHIN).await?;
+    test.wait_recovered().await?;
+    test.finish().await.map(drop)
+}
+
 pub(super) async fn one_and_two(stage: Stage) -> Result<()> {
     let test = LoadedCluster::create(&stage).await?;
     for victims in [Victims::Servers, Victims::Containers] {
@@ -94,7 +105,7 @@ async fn one_killed(test: &LoadedCluster, victim: u16, victims: Victims, what: &
     let waited = slowest.took();
     let transfer = test.cluster.state_transfer(victim, log_since).await?;
     println!("    {what}: a client waited at most {waited:.2?}; state transfer: {transfer:?}");
-    ensure!(waited <= GAP_MAX, "a client waited for {waited:?}: {slowest}");
+    ensure!(waited <= test.cluster.stage.speed_limit(GAP_MAX), "a client waited for {waited:?}: {slowest}");
     ensure!(transfer != StateTransfer::Sst, "the member got an SST instead of an IST");
     Ok(())
 }

@@ -30,7 +30,9 @@ use crate::galera_cluster::stand;
 /// Scenarios that have tight time limits, or break hosts, are exclusive. Those that change the spec or leave
 /// much data come last in their series.
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "galera-life" = life::whole, on_kind, by_default:
+    "galera-writer-killed" = kills::writer, on_kind, by_default:
+        "the writer killed under load: the others serve, it joins again, and no acknowledged write is lost";
+    "galera-life" = life::whole, on_kind, core:
         "scaled from one to three members, killed, deleted: no acknowledged write is lost, the volumes are kept";
     "galera-life-11-8" = life::whole, server(MARIADB_11_8), on_kind:
         "the same with MariaDB 11.8: TLS, state transfers, and a crash of all members";
@@ -88,7 +90,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "one member killed: clients wait at most 2 s; any two of three servers or pods killed: writable within 30 s";
     "galera-killed-while-hung" = kills::while_one_hangs, series("galera-timed"), on_kind, exclusive:
         "two of three members killed while one of them hangs: writable within 30 s";
-    "galera-hung" = hung_server::clients_do_not_wait, series("galera-timed"), on_kind, exclusive, within_mins(20):
+    "galera-hung" = hung_server::clients_do_not_wait, series("galera-timed"), on_kind, exclusive, never_in_turn, within_mins(20):
         "a server hangs: it gets no clients after 1 s, the others serve, and it recovers without help";
     "galera-catch-up-cut-off" = catch_up::incremental_transfer_fails, series("galera-timed"), on_kind, exclusive, within_mins(20):
         "an IST is refused or interrupted, or its donor is killed: another donor sends an IST, not an SST";
@@ -104,7 +106,7 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "hosts drained one by one under load: one member at a time, no operation loses more than one connection";
     "galera-writer" = writer::one_at_a_time, series("galera-timed"), on_kind, exclusive:
         "the writer restarted and killed: never two writers, the next one serves within 10 s and stays the writer";
-    "galera-proxy" = proxy::no_query_reaches_an_unusable_member, series("galera-timed"), on_kind, exclusive:
+    "galera-proxy" = proxy::no_query_reaches_an_unusable_member, series("galera-timed"), on_kind, exclusive, never_in_turn:
         "no query reaches a member more than 1 s after it stopped being Primary and Synced";
     "galera-data-lost" = bad_volumes::acknowledged_data_lost, series("galera-timed"), on_kind, exclusive, within_mins(20):
         "only an outdated member is left: it bootstraps only with the user's consent, and the status explains how";

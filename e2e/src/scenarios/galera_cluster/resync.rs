@@ -9,8 +9,9 @@ use crate::stage::Stage;
 
 const ANNOTATION: &str = "quartet.dev/resync-from";
 const SOURCE: u16 = 1;
+/// The other members do not get the precision, so they divide in another way.
 const MIGRATION: &str = "CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY); INSERT INTO d.t VALUES (1); \
-    ALTER TABLE d.t ADD token UUID DEFAULT UUID()";
+    SET div_precision_increment = 0; ALTER TABLE d.t ADD token TEXT DEFAULT (id / 7)";
 const READ: &str = "SELECT token FROM d.t";
 
 pub(super) async fn from_one_member(stage: Stage) -> Result<()> {

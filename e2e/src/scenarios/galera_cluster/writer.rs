@@ -79,7 +79,7 @@ pub(super) async fn one_at_a_time(stage: Stage) -> Result<()> {
         let (last, first) = (pair[0].2, pair[1].1);
         println!("    no writer for {:.2?}", first.saturating_duration_since(last));
         ensure!(first >= last, "two writers for {:?}", last - first);
-        ensure!(first - last <= WAIT_MAX, "no writer for {:?}", first - last);
+        ensure!(first - last <= stage.speed_limit(WAIT_MAX), "no writer for {:?}", first - last);
     }
     Ok(())
 }

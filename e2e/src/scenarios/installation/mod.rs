@@ -2,6 +2,7 @@
 
 mod admission;
 mod chart;
+#[cfg(feature = "long")]
 mod console;
 mod examples;
 mod quickstart;
@@ -11,15 +12,16 @@ use std::time::Duration;
 use super::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
+    #[cfg(feature = "long")]
     "console" = console::used, on_kind:
         "two users with separate browsers change the same table and see a member hang";
-    "quickstart" = quickstart::first_kind, by_default:
+    "quickstart" = quickstart::first_kind:
         "the commands for a SyncCluster in docs/quickstart.md print what the page shows";
     "quickstart-other-kinds" = quickstart::other_kinds:
         "the same for the other three kinds";
     "tutorial" = quickstart::tutorial, exclusive, within_mins(20):
         "with the commands of docs/tutorial.md, Wagtail keeps its documents through a failover and a restore";
-    "admission-rules" = admission::rules, by_default:
+    "admission-rules" = admission::rules:
         "each validation rule of the CRDs rejects what it should, and nothing else";
     "examples" = examples::accepted:
         "the API server and the operator accept every manifest in examples/";

@@ -26,13 +26,13 @@ use crate::subject::{Kind, Subject};
 use crate::wait::until;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "limits-sharded" = run::<sharded_database::Rows>, on_kind, exclusive, within_mins(30):
+    "limits-sharded" = run::<sharded_database::Rows>, on_kind, exclusive, within_mins(30), never_in_turn:
         "a default ShardedDatabase filled until it refuses, then killed: all rows are read, deleting makes room";
-    "limits-sync" = run::<sync_cluster::Backlog>, on_kind, exclusive, within_mins(30):
+    "limits-sync" = run::<sync_cluster::Backlog>, on_kind, exclusive, within_mins(30), never_in_turn:
         "a default SyncCluster filled until it refuses, then killed: locks work, every message is delivered";
-    "limits-galera" = run::<galera_cluster::Rows>, on_kind, exclusive, within_mins(30):
+    "limits-galera" = run::<galera_cluster::Rows>, on_kind, exclusive, within_mins(30), never_in_turn:
         "a default GaleraCluster filled until it is read-only, then killed: all rows are there, a drop frees space";
-    "limits-storage" = run::<storage_cluster::Files>, on_kind, exclusive, within_mins(30):
+    "limits-storage" = run::<storage_cluster::Files>, on_kind, exclusive, within_mins(30), never_in_turn:
         "a default StorageCluster filled until memory and volumes refuse, then killed; needs 15 GiB of disk";
 };
 

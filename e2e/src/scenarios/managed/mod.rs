@@ -30,6 +30,6 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "members are spread over hosts without zones, and over zones of different sizes";
     "managed-tls" = tls::turned_on, on_kind, exclusive, within_mins(40):
         "all kinds get TLS and a new CA under load; then a capture of transfers has no data, and plain clients are refused";
-    "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120):
+    "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120), never_in_turn:
         "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write";
 };

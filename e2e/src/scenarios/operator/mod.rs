@@ -17,13 +17,13 @@ use std::time::Duration;
 use super::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "operator-takeover" = takeover::takeover, on_kind, exclusive, by_default:
+    "operator-takeover" = takeover::takeover, on_kind, exclusive, core:
         "when the operator's leader hangs or crashes, another replica leads within 20 s";
     "specs-refused" = invalid_specs::refused:
         "a spec that cannot take effect is refused with the name of its field";
     "specs-last-accepted" = invalid_specs::last_accepted:
         "a bad spec does not stop repairs, a failing rollout affects only one member, both can be reverted";
-    "policies-enforced" = network_policies::enforced, on_kind, exclusive:
+    "policies-enforced" = network_policies::enforced, on_kind, exclusive, never_in_turn:
         "other pods reach only the client ports of members and proxies, and only if the spec allows it";
     "name-taken" = name_taken::left_alone:
         "a user's object with the name of a child is never changed";

@@ -100,37 +100,52 @@ async fn all_rows(client: &mut Client, count: usize) -> Result<()> {
     .await
 }
 
-/// Kills a primary's server, pod and host while a client writes. All confirmed rows must exist at the end.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    Server,
+    Pod,
+    Host,
+}
+
+pub(super) async fn primary_killed(stage: Stage) -> Result<()> {
+    lose_primaries(stage, &[Loss::Pod]).await
+}
+
 pub(super) async fn primaries_lost(stage: Stage) -> Result<()> {
+    lose_primaries(stage, &[Loss::Server, Loss::Pod, Loss::Host]).await
+}
+
+/// Kills one primary after the other while a client writes. All confirmed rows must exist at the end.
+async fn lose_primaries(stage: Stage, losses: &[Loss]) -> Result<()> {
     let hash = json!({"table": "data", "column": "id", "hash": {}});
     let cluster = Cluster::create(&stage, "store", spec(1, &hash, 2, &json!({"mode": "sync"}))).await?;
     let mut client = cluster.client("store").await?;
     let (mut confirmed, mut next) = (Vec::new(), 1);
     client.write_on(&mut confirmed, &mut next, Instant::now(), WRITABLE).await?;
-    for fault in ["postgres killed", "pod killed", "host powered off"] {
+    for loss in losses {
         let primary = cluster.primary(0).await?;
         let began = Instant::now();
-        let lost_host = match fault {
-            "postgres killed" => {
+        let lost_host = match loss {
+            Loss::Server => {
                 process::kill_named(&primary, "postgres").await?;
                 None
             }
-            "pod killed" => {
+            Loss::Pod => {
                 process::kill(&primary).await?;
                 None
             }
-            _ => Some(hosts::power_off(&primary.host).await?),
+            Loss::Host => Some(hosts::power_off(&primary.host).await?),
         };
         let failed = Instant::now();
         let took = client.write_on(&mut confirmed, &mut next, failed, WRITABLE).await?;
-        println!("    {fault}: the next write was confirmed after {took:.1?}");
+        println!("    {loss:?} lost: the next write was confirmed after {took:.1?}");
         for _ in 0..50 {
             client.write_on(&mut confirmed, &mut next, began, WRITABLE).await?;
         }
         if let Some(fault) = lost_host {
             fault.heal().await?;
         }
-        cluster.ready(RECOVERY_DEADLINE).await.with_context(|| format!("after {fault}"))?;
+        cluster.ready(RECOVERY_DEADLINE).await.with_context(|| format!("{loss:?} lost"))?;
     }
     // Retry, because the Service may still use the router on the restarted host before that is ready.
     let rows = until("the shard's rows to be read", WRITABLE, async || {

@@ -21,6 +21,18 @@ const SIZES: [usize; 3] = [0, 1000, 5 << 20];
 const OBJECT: &str = "/backups/first.txt";
 const CONTENT: &str = "stored through S3";
 
+pub(super) async fn leader_killed(stage: Stage) -> Result<()> {
+    let cluster = Cluster::create(&stage, "files", spec(3)).await?;
+    let client = cluster.client().await?;
+    let mut files = Files::default();
+    files.upload(&client, "first").await?;
+
+    let pod = cluster.status().await?.leader.context("the status has no leader")?;
+    let leader = (0..3).find(|member| cluster.pod(*member) == pod).context(pod)?;
+    killed(&cluster, leader, &client, &mut files).await?;
+    files.read_back(&client).await
+}
+
 pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     let cluster = Cluster::create(&stage, "files", spec(3)).await?;
     let client = cluster.client().await?;
@@ -33,7 +45,7 @@ pub(super) async fn whole_life(stage: Stage) -> Result<()> {
     let sync = backup::short::create(&stage, &s3).await?;
     monitoring::exported(&stage, "storagecluster").await?;
 
-    killed(&cluster, &client, &mut files).await.context("a member killed")?;
+    killed(&cluster, 1, &client, &mut files).await.context("a member killed")?;
     wiped(&cluster, &client, &files).await.context("a volume wiped")?;
 
     let restored = Box::pin(backup::short::back_up_and_restore(&sync, &s3));
@@ -83,15 +95,15 @@ impl Files {
 }
 
 /// Files that are uploaded without the member must soon have all copies after its return.
-async fn killed(cluster: &Cluster, client: &StorageClient, files: &mut Files) -> Result<()> {
-    let target = cluster.target(1).await?;
+async fn killed(cluster: &Cluster, member: u16, client: &StorageClient, files: &mut Files) -> Result<()> {
+    let target = cluster.target(member).await?;
     process::kill(&target).await?;
     // Retry, because existing connections end with the member.
     until("uploads without the member", SOON, async || {
         Uploaded::upload(client, "meanwhile", 1000).await.map(drop)
     })
     .await?;
-    files.upload(client, "without-1").await?;
+    files.upload(client, "without-it").await?;
     files.read_back(client).await?;
     cluster.stage.wait_pod(&target.pod, Some(&target), SOON).await?;
     cluster.ready(SOON).await?;

@@ -11,9 +11,11 @@ use std::time::Duration;
 use super::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario] = scenarios! {
-    "files-faults" = faults::killed_and_flipped, on_kind:
+    "files-leader-killed" = life::leader_killed, on_kind, by_default:
+        "the leader of the naming service killed: uploads continue, and all files get all their copies";
+    "files-faults" = faults::killed_and_flipped, on_kind, core:
         "each member killed during uploads, a byte flipped in a copy: every member returns all acknowledged files";
-    "files-whole-life" = life::whole_life, on_kind, by_default:
+    "files-whole-life" = life::whole_life, on_kind, core:
         "files and an object survive a killed member, a wiped volume, growth and recreation; a SyncCluster is restored from it";
     "files-come-and-go" = placement::come_and_go:
         "3→5→3 members under load: new members take their share, and every acknowledged file has three copies";

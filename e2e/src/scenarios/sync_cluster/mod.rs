@@ -23,13 +23,13 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
         "the leader's host isolated or powered off: others serve within 5 s, no lock is granted twice, TTLs are kept";
     "cache-coherent" = cache_and_queues::cache, on_kind:
         "a key's home killed, a member paused for 6 s: no stale reads, and writes succeed again within 10 s";
-    "queues-killed-leader" = cache_and_queues::queues, on_kind:
+    "queues-killed-leader" = cache_and_queues::queues, on_kind, core:
         "the main leader killed twice under load: no message is lost, or delivered to two consumers at once";
     "members-come-and-go" = scaling::members, exclusive:
         "3→5→3→1→3 members under load: only retryable 503s, no data is lost, removed volumes are deleted";
     "image-change" = image_change::rolled, on_kind, exclusive:
         "a rolling image change under load: one member at a time, the main leaders last, only retryable 503s";
-    "killed-and-wiped" = recovery::killed_and_wiped, on_kind, by_default:
+    "killed-and-wiped" = recovery::killed_and_wiped, on_kind, core:
         "all killed: no data is lost; one volume wiped: repaired; two of three: no member serves, the status says why";
     "damaged-log" = damaged_log::one_of_three, on_kind:
         "a flipped bit in the middle of a member's log: the member is reset and joins again without help";

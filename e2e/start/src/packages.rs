@@ -1,0 +1,76 @@
+//! The packages of the distribution that the tests need, and which of them are missing.
+
+use crate::{in_path, is_root};
+
+/// A program, or the absolute path of a file, and the package that contains it.
+pub type Program = (&'static str, &'static str);
+
+/// For crates with C code: PostgreSQL's parser needs libclang, and static binaries need musl.
+pub const COMPILERS: &[Program] = &[("clang", "clang"), ("musl-gcc", "musl-tools")];
+/// For routes from this machine to the pods.
+pub const ROUTES: &[Program] = &[("ip", "iproute2")];
+pub const ENGINE: &[Program] = &[
+    ("dockerd", "docker.io"),
+    ("containerd", "containerd"),
+    ("runc", "runc"),
+    ("iptables", "iptables"),
+    ("jq", "jq"),
+];
+pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "chromium-driver")];
+/// For the tests of ShardedDatabase that run as local processes, and the archive of released volumes.
+pub const POSTGRES: &[Program] =
+    &[("pg_lsclusters", "postgresql"), ("pgbackrest", "pgbackrest"), ("xz", "xz-utils")];
+/// The reference for splitting `initSql`.
+pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
+/// For the tests of GaleraCluster that run as local processes.
+pub const GALERA: &[Program] =
+    &[("wsrep_sst_rsync", "mariadb-server"), ("mariadb-backup", "mariadb-backup"), ("unshare", "util-linux")];
+/// MariaDB's own tests, whose DDL is replayed on a GaleraCluster.
+pub const MARIADB_TESTS: &[Program] = &[("/usr/share/mysql/mysql-test/main/view.test", "mariadb-test-data")];
+/// For the tests of the chart's alerts.
+pub const PROMETHEUS: &[Program] = &[("promtool", "prometheus")];
+/// The packages for the client programs in node/app/tests/sql_tools.
+pub const SQL_TOOLS: &[Program] =
+    &[("python3", "python3-venv"), ("npm", "npm"), ("javac", "default-jdk-headless"), ("mvn", "maven")];
+/// For the tests of StorageCluster: clients of S3, and a server for the copy of the metadata.
+pub const STORAGE_TOOLS: &[Program] =
+    &[("rclone", "rclone"), ("restic", "restic"), ("mariadbd", "mariadb-server-core")];
+/// `redis-cli`, and the server without its service.
+pub const REDIS_TOOLS: &[Program] = &[("redis-check-rdb", "redis-tools")];
+/// Clients with TLS, and a capture of what they and the members send.
+pub const TLS_TOOLS: &[Program] =
+    &[("curl", "curl"), ("psql", "postgresql-client"), ("tcpdump", "tcpdump"), ("nsenter", "util-linux")];
+/// The packages for building the node image.
+pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq")];
+/// For the later sections of the quickstart.
+pub const QUICKSTART: &[Program] = &[("jq", "jq"), ("psql", "postgresql-client")];
+
+/// All that the tests with servers need.
+pub const SERVER_TESTS: &[&[Program]] =
+    &[POSTGRES, SQL_TOOLS, STORAGE_TOOLS, MARIADB_CLIENT, REDIS_TOOLS, GALERA, MARIADB_TESTS, PROMETHEUS];
+/// All that scenarios outside of the default run install.
+pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS];
+
+/// The packages that would be installed.
+pub fn installable(programs: &[Program]) -> Vec<&'static str> {
+    if can_install() { missing(programs) } else { Vec::new() }
+}
+
+/// The packages that are missing and cannot be installed.
+pub fn unavailable(programs: &[Program]) -> Vec<&'static str> {
+    if can_install() { Vec::new() } else { missing(programs) }
+}
+
+pub fn missing(programs: &[Program]) -> Vec<&'static str> {
+    programs.iter().filter(|(name, _)| !present(name)).map(|(_, package)| *package).collect()
+}
+
+pub fn can_install() -> bool {
+    is_root() && in_path("apt-get")
+}
+
+/// A user's PATH may lack the sbin directories.
+fn present(program: &str) -> bool {
+    in_path(program)
+        || ["/usr/sbin", "/sbin"].iter().any(|dir| std::path::Path::new(dir).join(program).is_file())
+}
