@@ -226,6 +226,10 @@ pub struct Table {
     pub column: String,
 }
 
+/// The console's second user in a ShardedDatabase, with the same password. It sees the queries of all users, so it reads no
+/// table: that could run the code of its owner.
+pub const ACTIVITY_USER: &str = "quartet-console-activity";
+
 /// The console's login for a database.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Database {

@@ -22,11 +22,13 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 use crate::api::{Api, Failure, Shared, TIMEOUT, chain, detail};
 use crate::backups::WithBackups;
-use crate::fleet::{Database, Detail, Resource, Shard, Sharded, Table};
+use crate::fleet::{ACTIVITY_USER, Database, Detail, Resource, Shard, Sharded, Table};
 use crate::live::Search;
 use crate::page::{Frame, TableRow, bytes, state, table};
 use crate::statistics::{self, Listed, RunningQuery, TableSize};
 
+/// On Kubernetes, this is also the name of the console's user.
+const APPLICATION: &str = "quartet-console";
 /// Number of rows to show.
 const ROWS: u32 = 200;
 /// After this time, the page shows its shards and routers without what needs SQL.
@@ -86,7 +88,7 @@ async fn load(api: &Api, resource: Resource, search: &Search) -> Result<PageData
         login.name.clone_from(name);
     }
     let statistics = async {
-        let client = connect(&chosen).await?;
+        let client = connect_for_statistics(chosen).await?;
         Ok((activity::tables(&client).await.into(), activity::queries(&client).await.into()))
     };
     let (routers, read, statistics) =
@@ -184,15 +186,33 @@ async fn columns(client: &Client, sharded: &Sharded) -> Result<Columns, Failure>
     Ok(Columns { table, id: escape_identifier(column), value: escape_identifier(value.ok_or_else(unfit)?) })
 }
 
+/// A session in which no user's code runs.
+async fn connect_for_statistics(sharded: Sharded) -> Result<Client, Failure> {
+    let options = "-c search_path=pg_catalog,pg_temp -c role=none";
+    let mut observer = sharded.clone();
+    if let Some(login) = observer.database.as_mut().filter(|login| login.user == APPLICATION) {
+        ACTIVITY_USER.clone_into(&mut login.user);
+        // A paused resource may not have this user yet.
+        if let Ok(client) = connect_with(&observer, options).await {
+            return Ok(client);
+        }
+    }
+    connect_with(&sharded, options).await
+}
+
 async fn connect(sharded: &Sharded) -> Result<Client, Failure> {
+    connect_with(sharded, "").await
+}
+
+async fn connect_with(sharded: &Sharded, options: &str) -> Result<Client, Failure> {
     let Some(Database { host, port, user, password, name, ca }) = &sharded.database else {
         return Err(Failure::Unavailable("The console has no user in this database yet.".into()));
     };
     let mut config = Config::new();
     config.user(user).password(password).dbname(name);
     config
-        .application_name("quartet-console")
-        .options("-c statement_timeout=10s -c lock_timeout=2s -c idle_session_timeout=0");
+        .application_name(APPLICATION)
+        .options(format!("-c statement_timeout=10s -c lock_timeout=2s -c idle_session_timeout=0 {options}"));
     let connecting = async {
         let stream = quartet_security::connect_to_postgres(host, *port, ca.as_deref()).await;
         let stream = stream

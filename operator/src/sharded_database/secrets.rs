@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use quartet_client::{database::INTERNAL_USER, rights};
+use quartet_console::fleet::ACTIVITY_USER;
 use quartet_crds::sharded_database::User;
 
 use super::{Observed, POSTGRES_PORT, validate::Valid};
@@ -30,7 +31,10 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
         .filter_map(|user| Some((user.name.clone(), of_user(valid, seen, user, fresh)?)));
     let special = Some(super::users::rights(&valid.spec)).filter(|all| !all.is_empty());
     let special = special.map(|all| (rights::FILE.to_owned(), text(&serde_json::json!(all).to_string())));
-    let console = valid.console.as_ref().map(|user| (USER.to_owned(), text(&user.password)));
+    let console = valid
+        .console
+        .iter()
+        .flat_map(|user| [USER, ACTIVITY_USER].map(|name| (name.to_owned(), text(&user.password))));
     let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(special);
     let data: BTreeMap<String, ByteString> =
         users.chain(own).chain(super::import::file(valid, seen)).collect();

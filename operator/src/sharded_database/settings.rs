@@ -7,6 +7,7 @@ use quartet_client::{
     preview::MoveOptions,
     sharding,
 };
+use quartet_console::fleet::ACTIVITY_USER;
 use quartet_crds::{
     quantity,
     sharded_database::{MoveStatus, ReplicationMode},
@@ -43,7 +44,7 @@ pub(super) fn with_options(valid: &Valid, next: Option<&MoveStatus>, options: Mo
     // Plain data can always be serialized.
     let instances = serde_json::to_string_pretty(&instances(valid)).unwrap_or_default();
     let mut routers = sharding::Settings { topology: topology(valid), ..valid.sharding.clone() };
-    routers.users.extend(valid.console.is_some().then(|| USER.to_owned()));
+    routers.users.extend(console(valid).into_iter().map(|user| user.name));
     let bytes =
         quantity::milli(valid.spec.storage.size.as_str()).and_then(|it| u64::try_from(it / 1000).ok());
     let generations = Generations {
@@ -103,12 +104,16 @@ fn instances(valid: &Valid) -> Settings {
     }
 }
 
-/// The console reads and writes rows of the first database. Its rows belong to the database's first owner.
-fn console(valid: &Valid) -> Option<User> {
-    let own = valid.console.as_ref()?;
+/// The console reads and writes rows of the first database. Its rows belong to the database's first owner. A reader
+/// without a database sees the running queries.
+fn console(valid: &Valid) -> Vec<User> {
+    let Some(own) = &valid.console else { return Vec::new() };
     let database = valid.spec.databases.first().map(|database| database.name.clone());
     let has_owner = owners(&valid.spec).any(|user| Some(&user.database) == database.as_ref());
-    Some(User { name: USER.to_owned(), database, reads_only: !(own.write && has_owner) })
+    vec![
+        User { name: ACTIVITY_USER.to_owned(), database: None, reads_only: true },
+        User { name: USER.to_owned(), database, reads_only: !(own.write && has_owner) },
+    ]
 }
 
 /// Addresses of the topology's members.

@@ -249,6 +249,8 @@ fn invalid_specs_are_rejected_with_the_field() {
         json!([{"table": "data", "column": "id", "range": [{"shard": 0, "to": 7}, {"shard": 1, "from": 6}]}]);
     for (spec, field) in [
         (json!({"users": named}), "spec.users[0].passwordSecretRef"),
+        (json!({"users": [{"name": "none", "database": "app"}]}), "spec.users[0].name"),
+        (json!({"users": [{"name": "quartet-console", "database": "app"}]}), "spec.users[0].name"),
         (json!({"sharding": overlap}), "spec.sharding"),
         (json!({"image": "a b"}), "spec.image"),
         (json!({"parameters": {"work_mem": "8MB", "Fsync": false}}), "spec.parameters.Fsync"),
@@ -417,7 +419,8 @@ fn the_console_can_write_only_if_allowed_and_if_the_database_has_a_user() {
         inputs.settings.console_write = write;
         let valid = ShardedDatabases::restore(&store(spec), &inputs).unwrap();
         let files = super::settings::config_map(&valid, None).data.unwrap();
-        assert!(files["router.json"].contains("quartet-console"), "routers accept its user");
+        assert!(files["router.json"].contains("\"quartet-console\""), "routers accept its user");
+        assert!(files["router.json"].contains("quartet-console-activity"));
         let settings: quartet_client::database::Settings =
             serde_json::from_str(&files["settings.json"]).unwrap();
         settings.users.last().map(|user| (user.name.clone(), user.reads_only)).unwrap()

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quartet_client::{database::VERSIONS, parameters, sharding};
-use quartet_console::fleet::Kind;
+use quartet_console::fleet::{ACTIVITY_USER, Kind};
 use quartet_crds::{
     conditions::Reason,
     duration::Duration,
@@ -15,7 +15,7 @@ use quartet_crds::{
 use super::{LABEL, Observed, routers, survey};
 use crate::{
     children::{Parent, Set},
-    console::access::User,
+    console::access::{USER, User},
     names,
     raft::Desired,
     reconcile::{Fault, Inputs},
@@ -81,6 +81,7 @@ pub fn validate(obj: &ShardedDatabase, seen: &Observed, inputs: &Inputs) -> Resu
     all.extend(faults::of_resources("spec.router.resources", &spec.router.resources));
     all.extend(faults::of_image("spec.router.image", spec.router.image.as_deref()));
     all.extend(faults::of_service("spec.service", spec.service.as_ref()));
+    all.extend(of_reserved_names(spec));
     all.extend(of_users(spec));
     all.extend(seen.moves.fault(spec));
     all.extend(seen.moves.import.fault(spec));
@@ -119,6 +120,19 @@ fn of_router_storage(spec: &ShardedDatabaseSpec, seen: &Observed, found: &mut Ve
         let message = format!("must be \"{class}\", the class of the routers' volumes");
         found.push(fault("spec.router.storage.storageClassName", Reason::SpecInvalid, message));
     }
+}
+
+/// The CRD refuses the other reserved names.
+fn of_reserved_names(spec: &ShardedDatabaseSpec) -> impl Iterator<Item = Fault> {
+    spec.users.iter().enumerate().filter_map(|(index, user)| {
+        let holder = match user.name.as_str() {
+            "none" => "PostgreSQL",
+            USER | ACTIVITY_USER => "the console",
+            _ => return None,
+        };
+        let message = format!("\"{}\" is reserved by {holder}; choose another name", user.name);
+        Some(fault(format!("spec.users[{index}].name"), Reason::SpecInvalid, message))
+    })
 }
 
 /// The generated Secret is named after the user, with `-` instead of `_`.
