@@ -71,24 +71,6 @@ pub(crate) async fn create_role(
     Ok(name)
 }
 
-/// A connection to the shard's primary that reads all rows, and changes all that no superuser owns.
-pub(crate) async fn connect(
-    shards: &Shards,
-    job: &str,
-    database: &str,
-    shard: u16,
-) -> Result<Instance, QueryError> {
-    // The lock ends with this connection.
-    let admin = &mut shards.admin(database, shard).await?.detach();
-    admin.query(&format!("SET synchronous_commit = local; SELECT pg_advisory_lock({LOCK})")).await?;
-    let roles = [owners(admin).await?, vec!["pg_read_all_data".into()]].concat();
-    let name = create_role(admin, job, "BYPASSRLS", &roles).await?;
-    let unprivileged = shards.log_in(&name, database, &admin.target).await;
-    // Code that runs as the unprivileged role can change its password.
-    admin.query(&format!("ALTER ROLE {} NOLOGIN", escape_identifier(&name))).await?;
-    unprivileged
-}
-
 /// A connection to the shard's primary with the rights of one owner, whose name is quoted.
 pub(crate) async fn connect_for(
     shards: &Shards,
