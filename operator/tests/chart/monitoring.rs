@@ -1,4 +1,6 @@
-//! Alerts and dashboards are optional, and every alert is documented.
+//! Alerts and dashboards are optional. Every alert is documented, and the operator's fire for the right states.
+
+use std::{fs, path::Path, process::Command};
 
 use serde_json::Value;
 
@@ -20,12 +22,25 @@ fn monitoring_is_created_only_if_enabled() {
     }
 }
 
+/// The files have the metrics that the operator exports during long operations, both healthy and stuck.
+#[test]
+fn alerts_fire_only_for_operations_that_are_stuck() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chart/alerts");
+    let files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
+
+    let output = Command::new("promtool").args(["test", "rules"]).args(files).output();
+    let output =
+        output.unwrap_or_else(|error| panic!("promtool cannot be run ({error}): install Prometheus"));
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}");
+}
+
 #[test]
 fn every_alert_has_a_runbook() {
     let set = ["metrics.alerts.enabled=true", r#"metrics.alerts.runbooks="https://docs.example/alerts""#];
     let chart_with_alerts = render(&set);
     let rules = chart_with_alerts.of_kind("PrometheusRule")[0]["spec"]["groups"].as_array().unwrap();
-    let page = std::fs::read_to_string(chart().join("../../docs/alerts.md")).unwrap();
+    let page = fs::read_to_string(chart().join("../../docs/alerts.md")).unwrap();
     let sections: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let rules = rules.iter().flat_map(|group| group["rules"].as_array().unwrap());
     let alerts: Vec<_> = rules.map(|rule| rule["alert"].as_str().unwrap()).collect();

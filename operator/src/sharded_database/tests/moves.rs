@@ -1,5 +1,7 @@
 //! The operator's part in a move.
 
+mod alerts;
+
 use quartet_client::moves::{Phase, Progress, Report, Tables};
 use quartet_client::{import, preview};
 use serde_json::{Value, json};
