@@ -7,9 +7,9 @@ mod schema;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode};
+use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode, VERSIONS};
 use quartet_client::moves::Layout;
 use quartet_client::parameters;
 use quartet_client::rights::{self, Level, Rights, UserRights};
@@ -25,6 +25,8 @@ use self::requests::{ImportSpec, MovesSpec};
 use crate::stdin;
 use crate::values::{duration, millis};
 
+const SHARDS_MAX: u16 = 16;
+const REPLICAS_MAX: u16 = 4;
 const SAMPLE: &str = r#"
 kind: ShardedDatabase
 metadata: {name: store}
@@ -56,6 +58,9 @@ pub(in crate::dev) struct Spec {
     pub(super) import: Option<ImportSpec>,
     #[serde(skip)]
     pub(super) requests: Requests,
+    /// Why Kubernetes would refuse the manifest.
+    #[serde(skip)]
+    warnings: Vec<String>,
 }
 
 impl Default for Spec {
@@ -76,6 +81,7 @@ impl Default for Spec {
             moves: MovesSpec::default(),
             import: None,
             requests: Requests::default(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -168,19 +174,33 @@ impl Spec {
 
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
         let bytes = if file.as_os_str() == stdin::NAME { stdin::whole()? } else { std::fs::read(file)? };
-        Self::parse(&text::decode(&bytes).map_err(anyhow::Error::msg)?)
+        let spec = Self::parse(&text::decode(&bytes).map_err(anyhow::Error::msg)?)?;
+
+        for warning in &spec.warnings {
+            eprintln!("Warning: Kubernetes would refuse {}: {warning}", file.display());
+        }
+        Ok(spec)
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut documents = Vec::new();
+        let (mut objects, mut refusals) = (Vec::new(), Vec::new());
         for document in serde_norway::Deserializer::from_str(text) {
             // Other objects of the manifest are ignored.
             let mut value = serde_norway::Value::deserialize(document)?;
             value.apply_merge()?;
-            if let Some(value) = fields::accept(&value)? {
-                documents.push(serde_norway::from_value::<Document>(value)?);
-            }
+            objects.extend(fields::accept(&value, &mut refusals)?);
         }
+
+        match Self::from_objects(objects) {
+            Ok(spec) => Ok(Self { warnings: refusals, ..spec }),
+            Err(error) if refusals.is_empty() => Err(error),
+            Err(error) => bail!("{error:#}. Kubernetes would refuse it, too: {}", refusals.join("; ")),
+        }
+    }
+
+    fn from_objects(objects: Vec<serde_norway::Value>) -> anyhow::Result<Self> {
+        let documents: Vec<Document> =
+            objects.into_iter().map(serde_norway::from_value).collect::<Result<_, _>>()?;
         let mut resources = documents.iter().filter(|document| document.kind == "ShardedDatabase");
         let (Some(found), None) = (resources.next(), resources.next()) else {
             bail!(
@@ -194,22 +214,39 @@ impl Spec {
         for sql in spec.databases.iter_mut().filter_map(|database| database.init_sql.as_mut()) {
             *sql = text::unmarked(sql).to_owned();
         }
-        for (index, user) in spec.users.iter_mut().enumerate() {
-            // The CRD refuses the other reserved names.
-            if user.name == "none" {
-                bail!("spec.users[{index}].name: \"none\" is reserved by PostgreSQL; choose another name");
-            }
+        for user in &mut spec.users {
             user.password = match &user.password_secret_ref {
                 Some(secret) => secret_value(&documents, secret)
                     .with_context(|| format!("password of user {}", user.name))?,
                 None => user.name.clone(),
             };
         }
+
+        spec.check_limits()?;
         spec.settings().check().map_err(|why| anyhow::anyhow!("spec.{why}"))?;
         parameters::read(&spec.parameters)
             .map_err(|(name, why)| anyhow::anyhow!("spec.parameters.{name} {why}"))?;
         spec.requests = spec.read_requests(&documents)?;
         Ok(spec)
+    }
+
+    /// The limits of a resource that also hold without Kubernetes.
+    fn check_limits(&self) -> anyhow::Result<()> {
+        ensure!(self.shards <= SHARDS_MAX, "spec.shards: must be at most {SHARDS_MAX}");
+        ensure!(
+            self.replicas_per_shard <= REPLICAS_MAX,
+            "spec.replicasPerShard: must be at most {REPLICAS_MAX}"
+        );
+
+        let is_known = self.version.as_deref().is_none_or(|version| VERSIONS.contains(&version));
+        ensure!(is_known, "spec.version: must be one of {}", VERSIONS.join(", "));
+
+        for (index, User { name, .. }) in self.users.iter().enumerate() {
+            let is_reserved =
+                ["none", "public", INTERNAL_USER].contains(&name.as_str()) || name.starts_with("pg_");
+            ensure!(!is_reserved, "spec.users[{index}].name: {name:?} is reserved; choose another name");
+        }
+        Ok(())
     }
 
     /// Number of instances of each shard.
