@@ -15,6 +15,8 @@ use super::oracle::{SCHEMA, rows, send};
 use super::{Cluster, Layout};
 use crate::shard::cluster::connect;
 
+/// The password of the source's superuser, `postgres`.
+pub(crate) const ADMIN_PASSWORD: &str = "password-of-the-source";
 const DATA: &str = "CREATE TABLE data (id int PRIMARY KEY, value text); INSERT INTO data VALUES (0, 'a')";
 /// What the import may have on the source.
 const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication \
@@ -43,9 +45,19 @@ pub(crate) struct Import {
 impl Import {
     /// The source's user is no superuser.
     pub(crate) async fn start(schema: &str, instances: usize) -> Self {
-        let setup = "CREATE ROLE app LOGIN REPLICATION PASSWORD 'secret'\nCREATE DATABASE app OWNER app\n";
+        let mut import = Self::new(schema, instances).await;
+        import.cluster.start_all().await;
+        import
+    }
+
+    /// Starts only the source.
+    pub(crate) async fn new(schema: &str, instances: usize) -> Self {
+        let setup = format!(
+            "CREATE ROLE app LOGIN REPLICATION PASSWORD 'secret'\nCREATE DATABASE app OWNER app\n\
+             ALTER ROLE postgres PASSWORD '{ADMIN_PASSWORD}'\n"
+        );
         let options = ["-U", "postgres", "--auth-host=scram-sha-256", "--locale=C"];
-        let source = Postgres::create(&options, setup).start(&["wal_level=logical"]);
+        let source = Postgres::create(&options, &setup).start(&["wal_level=logical"]);
         connect(&[source.port]).await.unwrap().batch_execute(schema).await.unwrap();
         let uri = format!("postgres://app:secret@127.0.0.1:{}", source.port);
         let request = Request {
@@ -63,7 +75,6 @@ impl Import {
         });
         let mut import = Self { source, cluster, request };
         import.ask(|_| {});
-        import.cluster.start_all().await;
         import
     }
 
@@ -86,11 +97,11 @@ impl Import {
         found.await.unwrap_or_else(|| panic!("{last:?}"))
     }
 
-    async fn on_source(&self) -> Client {
+    pub(crate) async fn on_source(&self) -> Client {
         until("the source accepts a connection", async || connect(&[self.source.port]).await).await
     }
 
-    async fn leaves_nothing(&self) {
+    pub(crate) async fn leaves_nothing(&self) {
         let source = self.on_source().await;
         until("the source has no trace", async || rows(&source, TRACES).await.filter(Vec::is_empty)).await;
     }

@@ -5,12 +5,14 @@ mod faults;
 pub(super) mod import;
 pub(super) mod operator;
 mod oracle;
+mod rights;
+mod stalls;
 mod surprises;
 #[cfg(feature = "long")]
 mod users;
 
 use quartet_client::moves::Phase;
-use quartet_test_support::{sized, until};
+use quartet_test_support::sized;
 use serde_json::{Value, json};
 
 use self::operator::Move;
@@ -113,39 +115,4 @@ async fn all_obstacles_are_named_before_anything_is_created() {
     asked.until(|it| it.progress.phase == Phase::Creating).await;
     asked.cancel();
     assert!(!asked.end(true).await);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_code_of_an_owner_runs_as_the_superuser() {
-    let init_sql = "RESET ROLE; CREATE TABLE public.items (id int PRIMARY KEY); GRANT ALL ON items TO app";
-    let mut cluster = Cluster::start(Layout { shards: vec![1], init_sql, ..Layout::default() }).await;
-    cluster.session().await.batch_execute(include_str!("rights.sql")).await.unwrap();
-    let check = |shards: &[Vec<super::instance::Instance>]| {
-        for log in shards.iter().flatten().map(|it| it.process.output()) {
-            let found: Vec<_> = log.lines().filter(|line| line.contains("superuser=t")).collect();
-            assert!(found.is_empty() && log.contains("superuser=f"), "{found:#?}");
-        }
-    };
-    let mut layout = shards(2);
-    for generation in 1..=sized(1, 2) {
-        let moving = Move::ask(&mut cluster, generation, layout.clone()).create();
-        moving.until(|it| !it.is_under_way() || it.progress.phase <= Phase::Blocked).await;
-        check(&moving.cluster.shards);
-        assert!(moving.end(false).await);
-        // An empty table needs no move.
-        layout["referenceTables"] = json!(["countries", "later"]);
-        operator::set(&cluster, &json!({"referenceTables": layout["referenceTables"]}));
-        let guards = "SELECT FROM pg_constraint WHERE conname = 'quartet_shard' AND conrelid IN ('later'::regclass, 'items'::regclass)";
-        until("both tables are distributed", async || {
-            cluster.shards[1][0]
-                .superuser()
-                .await?
-                .query(guards, &[])
-                .await
-                .ok()
-                .filter(|rows| rows.len() == 2)
-        })
-        .await;
-        check(&cluster.shards);
-    }
 }

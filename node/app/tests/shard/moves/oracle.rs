@@ -54,6 +54,7 @@ fn statement(rng: &mut fastrand::Rng, number: u32) -> String {
         14 => format!(
             "INSERT INTO secrets VALUES ({number}, 0); UPDATE secrets SET value = value + 1 WHERE id % 10 = {digit}"
         ),
+        15 => format!("UPDATE tickets SET number = number + 1 WHERE number % 10 = {digit}"),
         _ => format!("INSERT INTO tickets (number) VALUES ({number})"),
     }
 }
@@ -111,7 +112,12 @@ pub(super) fn schema(cluster: &Cluster) -> String {
 
 impl Oracle {
     pub(super) async fn start(cluster: &Cluster) -> Self {
-        cluster.session().await.batch_execute(SCHEMA).await.unwrap();
+        cluster
+            .session()
+            .await
+            .batch_execute(&[SCHEMA, include_str!("publications.sql")].concat())
+            .await
+            .unwrap();
         let closing = Arc::<AtomicBool>::default();
         Self {
             schema: schema(cluster),

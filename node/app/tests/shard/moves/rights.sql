@@ -1,14 +1,5 @@
--- Says so in the log if it can become a superuser. PostgreSQL calls it whenever it simplifies an expression.
-CREATE FUNCTION probe() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
-BEGIN
-    BEGIN
-        PERFORM set_config('role', 'none', true);
-    EXCEPTION WHEN insufficient_privilege THEN NULL;
-    END;
-    RAISE LOG 'probe: superuser=% in %', (SELECT rolsuper FROM pg_roles WHERE rolname = current_user), current_query();
-    RETURN 1;
-END $$;
-CREATE DOMAIN probed AS int CHECK (probe() = 1);
+-- More places for the code of `probe.sql`.
+SET search_path = public, apps;
 CREATE TABLE pairs (a int PRIMARY KEY CHECK (probe() = 1), b int GENERATED ALWAYS AS (a + probe()) STORED,
     c text DEFAULT '{1}'::probed[]::text || now(), d probed DEFAULT probe());
 CREATE INDEX ON pairs ((a + probe())) WHERE a > probe();
@@ -37,3 +28,5 @@ REVOKE ALL ON closed.journal FROM app;
 REVOKE CREATE ON SCHEMA closed FROM app;
 ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC;
 COMMENT ON DATABASE app IS 'probed';
+
+RESET search_path;
