@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 
 use crate::resource::Resource;
+use crate::terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -28,7 +29,7 @@ pub(crate) struct Dialog {
 
 impl Dialog {
     pub(crate) fn confirm(&self, consequences: &str) -> Result<()> {
-        eprintln!("{consequences}");
+        eprintln!("{}", terminal::lines(consequences));
         if self.yes {
             return Ok(());
         }
@@ -59,12 +60,14 @@ impl Dialog {
                 Err(error) => Err(error),
             };
             let progress = match step {
-                Ok(Step::Break(outcome)) => return outcome.map(|done| println!("{done}")),
+                Ok(Step::Break(outcome)) => {
+                    return outcome.map(|done| println!("{}", terminal::lines(&done)));
+                }
                 Ok(Step::Continue(progress)) => progress,
                 Err(error) => format!("{error:#}"),
             };
             if progress != shown {
-                eprintln!("[{:>4}s] {progress}", began.elapsed().as_secs());
+                eprintln!("[{:>4}s] {}", began.elapsed().as_secs(), terminal::lines(&progress));
                 shown = progress;
             }
             ensure!(began.elapsed() < self.timeout, "timed out (--timeout); the request stays in effect");

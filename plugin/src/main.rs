@@ -12,6 +12,7 @@ mod report;
 mod requests;
 mod resource;
 mod status;
+mod terminal;
 mod volume;
 
 use std::process::ExitCode;
@@ -24,7 +25,7 @@ use resource::Resource;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     run(quartet_input::flags::parse()).await.unwrap_or_else(|error| {
-        eprintln!("error: {error:#}");
+        eprintln!("error: {}", terminal::lines(&format!("{error:#}")));
         ExitCode::FAILURE
     })
 }

@@ -56,10 +56,11 @@ pub(crate) async fn write(resource: &Resource, options: &Report) -> Result<()> {
     let mut file = file.with_context(|| format!("cannot write {}", path.display()))?;
     for (heading, content) in parts {
         let content = content.unwrap_or_else(|error| {
-            eprintln!("warning: {heading} not included: {error:#}");
-            format!("Not included: {error:#}")
+            let why = crate::terminal::lines(&format!("{error:#}"));
+            eprintln!("warning: {heading} not included: {why}");
+            format!("Not included: {why}")
         });
-        writeln!(file, "==> {heading}\n{}\n", secrets.remove(content).trim_end())?;
+        writeln!(file, "==> {heading}\n{}\n", crate::terminal::lines(secrets.remove(content).trim_end()))?;
     }
     println!("Wrote {}. Read it before you share it: logs can quote statements and data.", path.display());
     Ok(())

@@ -113,7 +113,8 @@ impl Resource {
     /// The reason and the message of a condition.
     pub(crate) fn explain(&self, kind: &str) -> String {
         let condition = condition(&self.object, kind);
-        format!("{}: {}", condition["reason"].as_str().unwrap_or("Unobserved"), text(&condition["message"]))
+        let message = crate::terminal::line(text(&condition["message"]));
+        format!("{}: {message}", condition["reason"].as_str().unwrap_or("Unobserved"))
     }
 
     /// Fails if the operator would not act on a request.

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::kubectl::{list, text};
 use crate::resource::Resource;
+use crate::terminal;
 
 const MEMBER_FIELDS: [&str; 10] = [
     "name",
@@ -25,7 +26,7 @@ const DETAILS: [&str; 8] =
 const BACKUPS_SHOWN: usize = 5;
 
 pub(crate) async fn print(resource: &Resource) -> Result<()> {
-    match writeln!(std::io::stdout(), "{}", describe(resource).await?) {
+    match writeln!(std::io::stdout(), "{}", terminal::lines(&describe(resource).await?)) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         other => Ok(other?),
     }
@@ -86,7 +87,7 @@ fn table(rows: &[Value], fields: &[&str]) -> String {
             .flat_map(|it| it.is_uppercase().then_some('-').into_iter().chain(it.to_uppercase()));
         let cells = rows.iter().map(|row| match &row[field] {
             Value::Null => "-".to_owned(),
-            Value::String(text) => text.replace(char::is_control, " "),
+            Value::String(text) => terminal::line(text),
             other => other.to_string(),
         });
         let cells: Vec<String> = std::iter::once(heading.collect()).chain(cells).collect();
