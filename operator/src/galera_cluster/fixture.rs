@@ -53,6 +53,7 @@ pub(crate) struct Galera {
     pub(crate) differing_tables: BTreeSet<String>,
     /// Errors of servers that run without `spec.config`.
     pub(crate) config_errors: BTreeMap<u16, String>,
+    pub(crate) messages: BTreeMap<u16, String>,
     /// Number of Primary components that were formed with permission.
     pub(crate) bootstraps: u32,
 }
@@ -136,6 +137,7 @@ pub(crate) fn cluster() -> Cluster {
         local_tables: BTreeMap::new(),
         differing_tables: BTreeSet::new(),
         config_errors: BTreeMap::new(),
+        messages: BTreeMap::new(),
         bootstraps: 0,
     };
     Cluster::new(GaleraCluster::new(Galera::NAME, spec), galera)

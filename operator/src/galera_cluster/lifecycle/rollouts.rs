@@ -88,6 +88,26 @@ fn settings_that_the_server_rejects_reach_only_one_member() {
     assert_eq!((replaced(&cluster), cluster.is_of(3)), (3, true));
 }
 
+#[test]
+fn an_image_that_cannot_load_the_library_reaches_only_one_member() {
+    let plain = |ordinal| (ordinal, "runs plain Galera, because MariaDB cannot load it".to_owned());
+    let (mut cluster, before) = with_a_new_image(None);
+    let replaced = |cluster: &Cluster| cluster.pods.values().filter(|pod| !before.contains(&pod.uid)).count();
+    while replaced(&cluster) == 0 {
+        cluster.rounds(1);
+    }
+
+    cluster.own.messages.extend([plain(2)]);
+    cluster.rounds(100);
+    assert_eq!((replaced(&cluster), cluster.primaries().len()), (1, 3));
+    assert!(cluster.plan().message.starts_with("shop-2 runs plain Galera"), "{}", cluster.plan().message);
+
+    // Members that never had the library can be updated.
+    cluster.own.messages.extend([plain(0), plain(1)]);
+    cluster.rounds(200);
+    assert_eq!(replaced(&cluster), 3);
+}
+
 /// Also returns the UIDs of the old pods.
 fn with_a_new_image(queue_timeout: Option<Duration>) -> (Cluster, Vec<String>) {
     let mut cluster = cluster().with_spec(|spec| spec.proxy.queue_timeout = queue_timeout).settled();

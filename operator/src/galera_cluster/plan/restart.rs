@@ -22,6 +22,7 @@ use quartet_crds::{
 
 use super::{ClusterView, Plan, drain, subject, wait_for_synced};
 use crate::{
+    galera_cluster::status::PLAIN_GALERA,
     members::rollout::{self, outdated, restart as deletion},
     plan::{Deletion, list},
 };
@@ -82,6 +83,9 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
         );
         return Some(Plan::wait(Reason::RolloutWaiting, message));
     }
+    if let Some(step) = stop_at_plain_galera(view, &outdated) {
+        return Some(step);
+    }
     let unsynced = view.unsynced(members);
     let may_restart = |ordinal: u16| unsynced.iter().all(|other| *other == ordinal);
     let (under_way, writer) = (view.operation_of(OperationKind::Restart), view.writer());
@@ -102,6 +106,26 @@ pub(super) fn roll(view: &ClusterView<'_>) -> Option<Plan> {
         next.pop();
     }
     Some(restart(view, (*ordinal, pod), &next, remaining))
+}
+
+/// If the new template has cost a member its library, the others keep theirs. Those that have none lose nothing.
+fn stop_at_plain_galera(view: &ClusterView<'_>, outdated: &[(u16, &Pod)]) -> Option<Plan> {
+    let is_plain = |ordinal: u16| {
+        let message = view.seen.report(ordinal).and_then(|report| report.message.as_ref());
+        message.is_some_and(|message| message.starts_with(PLAIN_GALERA))
+    };
+    let is_updated = |ordinal: u16| outdated.iter().all(|(other, _)| *other != ordinal);
+
+    let first = (0..view.pods_wanted()).find(|ordinal| is_updated(*ordinal) && is_plain(*ordinal))?;
+    if outdated.iter().all(|(ordinal, _)| is_plain(*ordinal)) {
+        return None;
+    }
+    let message = format!(
+        "{} {PLAIN_GALERA} with the new template; its log says why. The other members are not restarted until you \
+         correct it, for example with the previous spec.version or spec.image.",
+        view.name(first)
+    );
+    Some(Plan::wait(Reason::RolloutWaiting, message))
 }
 
 /// `next`: members that restart soon after this one, and should get no new clients.
