@@ -25,7 +25,7 @@ use crate::server::config::SOCKET;
 use crate::server::installed::{Installed, Version, refusal};
 use crate::server::sql::Sql;
 use crate::server::{Children, provider};
-use crate::unreplicated::{Unreplicated, majority};
+use crate::unreplicated::{Unreplicated, ddl};
 use crate::volume::{Volume, VolumeError};
 use crate::{admin, service, statistics, streams, tls};
 
@@ -61,7 +61,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     let children = Children::default();
     children.adopt();
     let installed = fit_to_server(&children, &mut options).await?;
-    let library = majority::listen(&options.run_dir).map_err(RunError::Config)?;
+    let library = ddl::listen(&options.run_dir).map_err(RunError::Config)?;
     let peers = Peers::new(options.ordinal, security.clone()).map_err(RunError::Client)?;
     peers.watch(&inputs.borrow().settings);
     let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
@@ -92,6 +92,7 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
         volume: Arc::clone(&volume),
         client,
         published: published.clone(),
+        outcomes: ddl::outcome::Outcomes::default(),
     };
     let Unreplicated { sql, client, .. } = members.clone();
     let comparison = Comparison {

@@ -33,8 +33,8 @@ const KEYS: [(&str, &str); 11] = [
 /// Such tables are compared whole only if they are small.
 const UNORDERED: [&str; 4] = ["KEY (n)", "PRIMARY KEY (n DESC)", "PRIMARY KEY (e, n)", "PRIMARY KEY (s(8))"];
 const CHANGES: [&str; 10] = [
-    "ADD c UUID DEFAULT UUID()",
-    "ADD c DOUBLE DEFAULT RAND()",
+    "ADD c TEXT DEFAULT (n / 3)",
+    "ADD c DOUBLE DEFAULT (1 / 7)",
     "ADD c DATETIME(6) DEFAULT NOW(6)",
     "ADD c DATETIME DEFAULT NOW()",
     "ADD c TIMESTAMP DEFAULT NOW()",
@@ -57,10 +57,16 @@ async fn members_name_the_tables_whose_rows_differ_until_they_are_repaired() {
     assert_eq!(quartet_client::http().build().unwrap().post(url).send().await.unwrap().status(), 401);
     let mut members = [cluster.connect_as_manager(0).await, cluster.connect_as_manager(1).await];
     for member in &mut members {
-        member.query_drop("USE shop; SET wsrep_sync_wait = 7, time_zone = '+09:00'").await.unwrap();
+        // The other member does not get the precision, so it divides in another way.
+        member
+            .query_drop(
+                "USE shop; SET wsrep_sync_wait = 7, time_zone = '+09:00', div_precision_increment = 0",
+            )
+            .await
+            .unwrap();
     }
     let written = "INSERT INTO items SELECT seq, 0 FROM seq_1_to_3; CREATE TABLE busy LIKE items; \
-                   INSERT INTO busy SELECT * FROM items; ALTER TABLE busy ADD c UUID DEFAULT UUID()";
+                   INSERT INTO busy SELECT * FROM items; ALTER TABLE busy ADD c TEXT DEFAULT (id / 7)";
     members[0].query_drop(written).await.unwrap();
     let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
     // Rows change back and forth. `items` is equal, and compared again and again. One row of `busy` differs.
@@ -89,7 +95,7 @@ async fn change_and_repair(cluster: &Cluster, members: &mut [Conn; 2]) {
         tables.push((name, rows));
     }
     // A difference that shows when the members know all these tables.
-    let marker = "INSERT INTO t0 VALUES (1); ALTER TABLE t0 ADD c UUID DEFAULT UUID()";
+    let marker = "INSERT INTO t0 VALUES (1); ALTER TABLE t0 ADD c TEXT DEFAULT (id / 7)";
     members[0].query_drop(marker).await.unwrap();
     let marker = BTreeSet::from(["shop.t0".to_owned()]);
     reported(cluster, &BTreeSet::new(), &marker).await;

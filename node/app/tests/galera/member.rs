@@ -222,24 +222,28 @@ impl Cluster {
         assert_eq!(schema.faults, []);
     }
 
-    /// Waits until all members are Synced. If all others leave at once, the last member can need a permission.
-    #[cfg(feature = "long")]
+    /// Waits until all members are Synced. If there is no Primary component, the one with the newest data gets a permission.
     pub(super) async fn recover(&self) {
+        use MemberState::{NonPrimary, Unusable, Waiting};
         let look = async || {
-            let mut states = Vec::new();
+            let mut reports = Vec::new();
             for member in 0..self.shape.members {
-                states.push(self.report(member).await?.state);
+                reports.push(self.report(member).await?);
             }
-            if states.iter().filter(|state| **state != MemberState::Unusable).eq([&MemberState::NonPrimary]) {
-                let last = states.iter().position(|state| *state == MemberState::NonPrimary)?;
-                self.report(last).await?.position?;
-                self.grant_to(last, MemberState::NonPrimary).await;
-                until("it is Primary", async || {
-                    self.report(last).await.filter(|it| it.state != MemberState::NonPrimary)
-                })
-                .await;
+            reports.retain(|report| report.state != Unusable);
+            let is_stuck =
+                reports.iter().all(|it| [NonPrimary, Waiting].contains(&it.state) && it.position.is_some());
+            if is_stuck {
+                let rank =
+                    |it: &&MemberReport| (it.state == NonPrimary, it.position.map(|position| position.seqno));
+                let newest = reports.iter().max_by_key(rank)?;
+                self.grant_to(newest.ordinal.into(), newest.state).await;
+                let has_started =
+                    async || self.report(newest.ordinal.into()).await.filter(|it| it.state.is_primary());
+                within(START_TIMEOUT, has_started).await;
             }
-            states.iter().all(|state| *state == MemberState::Synced).then_some(())
+            let synced = reports.iter().filter(|report| report.state == MemberState::Synced).count();
+            (synced == self.shape.members).then_some(())
         };
         within(START_TIMEOUT, look).await.expect("the members do not become Synced");
     }
@@ -306,7 +310,9 @@ impl Cluster {
 
     pub(super) fn expulsions(&self) -> usize {
         let logs: String = (0..self.shape.members).map(|member| self.log(member)).collect();
-        logs.matches("Inconsistency detected").count() + logs.matches("is inconsistent with group").count()
+        let causes =
+            ["Inconsistency detected", "is inconsistent with group", "cannot apply a transaction of another"];
+        causes.iter().map(|cause| logs.matches(cause).count()).sum()
     }
 
     /// Connects with all privileges.

@@ -4,16 +4,19 @@
 
 #[cfg(feature = "long")]
 mod compared;
+mod corpus;
 mod import;
 #[cfg(feature = "long")]
 mod listed;
 mod member;
 #[cfg(feature = "long")]
 mod migrations;
+mod mtr;
 mod plain;
 mod privileges;
 #[cfg(feature = "long")]
 mod repairs;
+mod rights;
 #[cfg(feature = "long")]
 mod streams;
 #[cfg(feature = "long")]
@@ -21,6 +24,7 @@ mod to_a_time;
 mod transfers;
 #[cfg(feature = "long")]
 mod upgrade;
+mod votes;
 
 use std::collections::BTreeMap;
 

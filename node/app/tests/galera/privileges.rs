@@ -11,7 +11,7 @@ use super::member::{Cluster, Shape, Spec};
 
 const SPEC: Spec = Spec {
     init_sql: "CREATE TABLE t (id INT PRIMARY KEY, n INT); CREATE TABLE other.t LIKE t; CREATE VIEW v AS SELECT 1; \
-        CREATE SEQUENCE s NOCACHE; CREATE SEQUENCE other.s NOCACHE; \
+        CREATE SEQUENCE s INCREMENT 0 NOCACHE; CREATE SEQUENCE other.s INCREMENT 0 NOCACHE; \
         CREATE FUNCTION f() RETURNS INT RETURN 1; CREATE FUNCTION other.f() RETURNS INT RETURN 1; \
         CREATE ROLE boss, builder; GRANT ALL ON *.* TO boss; GRANT ALL ON other.* TO builder; GRANT builder TO app",
     users: &["app", "reader", "writer", "quartet-console"],

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Manager;
+use crate::server::provider;
 use crate::unreplicated::{gap, votes};
 
 impl Manager {
@@ -11,7 +12,7 @@ impl Manager {
         let new = running.server.votes();
         let split = new.split.filter(|_| new.split != self.votes.split);
         let skipped = new.skipped.filter(|_| new.skipped != self.votes.skipped);
-        if let Some(position) = skipped {
+        if let Some(position) = skipped.filter(|_| provider::is_missing(&self.options)) {
             let volume = Arc::clone(&self.volume);
             self.votes.skipped = skipped;
             tokio::task::spawn_blocking(move || {

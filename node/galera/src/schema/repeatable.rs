@@ -1,9 +1,7 @@
 //! Whether DDL gives the same rows when it runs again. The binary log has its text, not the rows. Pure.
 
-use super::split::after_comments;
+use crate::unreplicated::ddl::tokens::{Quoting, tokens};
 
-/// Stands for every string.
-const STRING: &str = "0";
 /// All that may follow `DEFAULT`, besides numbers and strings. The log has the time of the statement.
 const CONSTANT: &str = "( ) , ; + - NULL TRUE FALSE B X N _BINARY _UTF8MB4 JSON_ARRAY JSON_OBJECT NOW CURRENT_TIMESTAMP \
     CURRENT_DATE CURDATE UTC_TIMESTAMP CHARSET CHARACTER COLLATE";
@@ -17,10 +15,10 @@ const AFTER_NAME: &str =
 
 /// False if the statement may fill a column with new values, depend on the order of rows, or read a user variable.
 pub(crate) fn is_repeatable(statement: &str) -> bool {
-    let statement = statement.to_ascii_uppercase();
     // `sql_mode` decides whether a backslash escapes.
-    [true, false].into_iter().all(|escapes| {
-        let tokens = tokens(&statement, escapes);
+    [true, false].into_iter().all(|backslash_escapes| {
+        let tokens = tokens(statement.as_bytes(), Quoting { backslash_escapes, double_quotes_name: false });
+        let tokens: Vec<&str> = tokens.iter().map(|token| token.word.as_str()).collect();
         let has = |word| tokens.contains(&word);
         let differs = |at: usize| match &tokens[at..] {
             ["IGNORE", "TABLE" | "ONLINE", ..] | ["@", ..] => true,
@@ -41,7 +39,7 @@ pub(crate) fn is_repeatable(statement: &str) -> bool {
 }
 
 /// Whether this word is certainly the name of a column, key or table. MariaDB allows many keywords as names.
-fn is_name(tokens: &[&str], at: usize) -> bool {
+pub(crate) fn is_name(tokens: &[&str], at: usize) -> bool {
     let (before, rest) = tokens.split_at(at);
     match (before, rest) {
         ([.., last], _) if is_among(last, BEFORE_NAME) => true,
@@ -52,7 +50,7 @@ fn is_name(tokens: &[&str], at: usize) -> bool {
     }
 }
 
-fn is_among(token: &str, words: &str) -> bool {
+pub(crate) fn is_among(token: &str, words: &str) -> bool {
     words.split(' ').any(|word| word == token)
 }
 
@@ -71,30 +69,6 @@ fn is_constant(tokens: &[&str]) -> bool {
         }
     }
     true
-}
-
-/// Words, quoted names, strings and single signs.
-fn tokens(mut rest: &str, escapes: bool) -> Vec<&str> {
-    let is_word = |it: char| it.is_alphanumeric() || it == '_';
-    let mut tokens = Vec::new();
-    loop {
-        rest = after_comments(rest);
-        let Some(first) = rest.chars().next() else { return tokens };
-        let mut is_escaped = false;
-        let closes = |it: char| {
-            let was_escaped = is_escaped;
-            is_escaped = escapes && first != '`' && it == '\\' && !was_escaped;
-            it == first && !was_escaped
-        };
-        let length = match first {
-            '\'' | '"' | '`' => rest[1..].find(closes).map(|at| at + 2),
-            _ if is_word(first) => rest.find(|it| !is_word(it)),
-            _ => Some(first.len_utf8()),
-        };
-        let (token, after) = rest.split_at(length.unwrap_or(rest.len()));
-        tokens.push(if matches!(first, '\'' | '"') { STRING } else { token });
-        rest = after;
-    }
 }
 
 #[cfg(test)]

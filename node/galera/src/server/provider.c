@@ -1,4 +1,4 @@
-// The server's `wsrep_provider`: it passes all calls on to Galera, and corrects five faults of MariaDB 10.11 to 11.8.
+// The server's `wsrep_provider`: it passes all calls on to Galera, and corrects these faults of MariaDB 10.11 to 11.8.
 //
 // 1. MariaDB sends DDL to the other members before it has checked all privileges, and they run it without any checks.
 //    Here the statement carries its session's privileges, so all members refuse what its own member refuses.
@@ -6,8 +6,11 @@
 // 3. With `wsrep_gtid_mode`, each member counts GTIDs by itself, and the counters drift. Here a GTID is Galera's position.
 // 4. A replica passes on statements on accounts that its filter leaves out. An import must not bring the source's accounts.
 // 5. MariaDB confirms DDL that the others may still vote down. Here its answer and later writes wait for a majority.
+// 6. DDL loses much of its session on the way to the others. Here the manager corrects or refuses it: see unreplicated/ddl.
+// 7. Members that cannot apply a confirmed transaction can vote it down. Here they stop before it, and get a full copy.
 //
-// If the server lacks a symbol or has another layout, the probe at the end fails, and the manager uses plain Galera.
+// Decisions belong in the manager, and this file must use no further internals of the server. If the server lacks a
+// symbol or has another layout, the probe at the end fails, and the manager uses plain Galera.
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -15,10 +18,12 @@
 
 // The parts of wsrep_api.h, version 26, that are used here.
 
-enum { OK = 0, CONN_FAIL = 6, FLAG_ISOLATION = 4 };
+enum { OK = 0, CONN_FAIL = 6 };
+enum { FLAG_END = 1, FLAG_ROLLBACK = 2, FLAG_ISOLATION = 4, FLAG_START = 64 };
 typedef struct { const void *bytes; size_t length; } Buffer;
 typedef struct { const Buffer *parts; size_t count; } Key;
-typedef struct { uint32_t uuid[4]; int64_t seqno; } Position;
+// The beginning of wsrep_trx_meta_t. `origin` is the node on which the client has sent the statement.
+typedef struct { uint32_t uuid[4]; int64_t seqno; uint8_t origin[16]; } Position;
 typedef int Apply(void *, const void *, uint32_t, const Buffer *, const Position *, bool *);
 typedef struct { void *before[14]; Apply *apply; void *after[3]; } InitArguments;
 typedef struct {
@@ -37,7 +42,22 @@ typedef struct {
     int (*resume)(void *);
 } Provider;
 
-// What the server exports: see sql_class.h, privilege.h and wsrep_mysqld.h in its source.
+// The server's C functions for plugins and storage engines.
+
+typedef struct Session Session;
+typedef struct { uint32_t year, month, day, hour, minute, second; uint64_t unused[2]; } LocalTime;
+
+int thd_sql_command(Session *), thd_kill_level(Session *);
+char *thd_priv_user(Session *, size_t *);
+Buffer *thd_query_string(Session *);
+uint64_t thd_start_utime(Session *);
+void thd_gmt_sec_to_TIME(Session *, LocalTime *, long);
+bool wsrep_thd_is_local(Session *), wsrep_thd_is_aborting(Session *);
+void wsrep_thd_LOCK(Session *), wsrep_thd_UNLOCK(Session *);
+const char *wsrep_thd_transaction_state_str(Session *);
+void my_printf_error(unsigned, const char *, unsigned long, ...);
+
+// The server's internals: see sql_class.h, privilege.h and wsrep_mysqld.h in its source.
 
 enum { RENAME_TABLE = 61, CREATE_OR_ALTER_VIEW = 99 };
 // If the provider refuses a statement, the server replaces any other error by its own.
@@ -46,7 +66,6 @@ enum { ERROR_DURING_COMMIT = 1180 };
 static const int ACCOUNT_COMMANDS[] = {31, 34, 44, 81, 82, 83, 84, 138, 139, 140, 141, 144};
 enum { NAME_BYTES = 384, HOST_BYTES = 256 };
 static const uint64_t SUPER = 1 << 15, SET_USER = 1 << 30, READ_ONLY_ADMIN = 1ULL << 33;
-typedef struct Session Session;
 typedef struct { char user[NAME_BYTES], proxy[NAME_BYTES + HOST_BYTES + 5], host[HOST_BYTES], role[NAME_BYTES]; } Account;
 typedef struct {
     const char *host, *user, *ip;
@@ -56,20 +75,13 @@ typedef struct {
 } SecurityContext;
 
 Session *_current_thd(void);
-int thd_sql_command(Session *);
-char *thd_priv_user(Session *, size_t *);
-Buffer *thd_query_string(Session *);
 void init_context(SecurityContext *) __asm__("_ZN16Security_context4initEv");
 void allow_everything(SecurityContext *) __asm__("_ZN16Security_context11skip_grantsEv");
 bool choose_definer(Session *) __asm__("_Z18sp_process_definerP3THD");
 void *find_temporary(Session *, const char *, unsigned) __asm__("_ZN3THD31find_tmp_table_share_w_base_keyEPKcj");
 int encode_query(Session *, const char *, unsigned, const void **, size_t *) __asm__("_Z19wsrep_to_buf_helperP3THDPKcjPPhPm");
-void my_message(unsigned, const char *, unsigned long);
 uint32_t my_checksum(uint32_t, const void *, size_t);
 void my_free(const void *);
-int thd_kill_level(Session *);
-bool wsrep_thd_is_local(Session *), wsrep_thd_is_aborting(Session *);
-void wsrep_thd_LOCK(Session *), wsrep_thd_UNLOCK(Session *);
 void log_error(const char *, ...) __asm__("_Z15sql_print_errorPKcz");
 extern const char *mysqld_unix_port;
 extern bool wsrep_gtid_mode;
@@ -78,7 +90,7 @@ extern struct { uint32_t domain, server; uint64_t unused[9], seqno, committed; }
 // The C library.
 
 #define RTLD_NEXT ((void *)-1)
-enum { RTLD_DL_SYMENT = 1, EINVAL = 22, AF_UNIX = 1, SOCK_STREAM = 1, POLLIN = 1, SIGKILL = 9 };
+enum { RTLD_DL_SYMENT = 1, EINTR = 4, EINVAL = 22, AF_UNIX = 1, SOCK_STREAM = 1, POLLIN = 1, SIGKILL = 9 };
 enum { O_WRONLY = 1, O_CREAT = 0100, O_CLOEXEC = 02000000 };
 typedef struct { uint16_t family; char path[108]; } Address;
 typedef struct { int file; short wanted, found; } Poll;
@@ -92,12 +104,15 @@ int snprintf(char *, size_t, const char *, ...);
 void *dlsym(void *, const char *);
 int dladdr1(const void *, void *, const Symbol **, int);
 char *getenv(const char *);
+int *__errno_location(void);
+void *malloc(size_t), free(void *);
 void _exit(int);
 int raise(int);
 int memcmp(const void *, const void *, size_t);
 void *memcpy(void *, const void *, size_t);
 void *memmem(const void *, size_t, const void *, size_t);
 void *memset(void *, int, size_t);
+int strcmp(const char *, const char *);
 char *strncpy(char *, const char *, size_t);
 
 // Precedes each replicated statement. It is a binary log event of the type "ignorable", so a member without this
@@ -115,13 +130,68 @@ static Apply *server_apply;
 // All privileges that this version of the server has.
 static uint64_t known_privileges;
 
-// The wait for a majority. unreplicated/majority.rs is the other half.
+// Questions to the manager. unreplicated/ddl/mod.rs describes them.
+
+typedef enum { PROPOSE, APPLY, FAILED, CONFIRM } Question;
+
+static bool send_all(int file, const void *bytes, size_t length) {
+    for (size_t done = 0; done < length;) {
+        long sent = write(file, (const char *)bytes + done, length - done);
+        if (sent < 0 && *__errno_location() != EINTR) return false;
+        if (sent > 0) done += sent;
+    }
+    return true;
+}
+
+static bool receive_all(int file, void *bytes, size_t length) {
+    for (size_t done = 0; done < length;) {
+        long received = read(file, (char *)bytes + done, length - done);
+        if (!received || (received < 0 && *__errno_location() != EINTR)) return false;
+        if (received > 0) done += received;
+    }
+    return true;
+}
+
+// Waits for the answer, which the caller frees. Without an answer, its bytes are NULL.
+static Buffer ask(Question question, const Position *position, const Buffer *parts, size_t count) {
+    Address address = {.family = AF_UNIX};
+    snprintf(address.path, sizeof address.path, "%s.ask", mysqld_unix_port);
+    Poll manager = {.file = socket(AF_UNIX, SOCK_STREAM | O_CLOEXEC, 0), .wanted = POLLIN};
+    uint8_t head[] = {question, count};
+    bool is_asked = !connect(manager.file, &address, sizeof address) && send_all(manager.file, head, sizeof head) &&
+                    send_all(manager.file, position, sizeof *position);
+    for (const Buffer *part = parts; is_asked && part < parts + count; part++)
+        is_asked = send_all(manager.file, &part->length, sizeof part->length) && send_all(manager.file, part->bytes, part->length);
+
+    // During a proposal nothing has happened yet, so `KILL` can end the wait.
+    while (is_asked && poll(&manager, 1, 100) <= 0) is_asked = question != PROPOSE || !thd_kill_level(_current_thd());
+
+    size_t length = 0;
+    void *bytes = is_asked && receive_all(manager.file, &length, sizeof length) ? malloc(length + 1) : NULL;
+    bool is_answered = bytes && receive_all(manager.file, bytes, length);
+    close(manager.file);
+    if (!is_answered) free(bytes);
+    return is_answered ? (Buffer){bytes, length} : (Buffer){NULL, 0};
+}
+
+static bool is_acknowledged(Question question, const Position *position, const Buffer *parts, size_t count) {
+    Buffer answer = ask(question, position, parts, count);
+    bool is_answered = answer.bytes;
+    free((void *)answer.bytes);
+    return is_answered;
+}
+
+// The results of statements, and the wait for a majority. unreplicated/majority.rs is the other half.
 
 enum { SLOTS = 4096 };
 static const char UNCONFIRMED[] = "quartet-unconfirmed";
 static int records;
-// The seqno of the last statement of another member, and that of this member's running statement.
-static _Atomic int64_t applying, running;
+// The seqno of the last statement of another member.
+static _Atomic int64_t applying;
+// Only one statement runs at a time. `error`: it is another member's, has failed there, and is skipped here.
+static struct Statement { Position position; Buffer events, error; } running;
+// This thread applies a whole transaction of another member.
+static _Thread_local bool applies_rows;
 // How many of this member's statements have begun, and how many are decided. The mutex keeps UNCONFIRMED in step.
 static _Atomic uint64_t begun, decided;
 static Mutex counters;
@@ -146,9 +216,32 @@ static bool open_records(void) {
     return write(records, empty, sizeof empty) == sizeof empty;
 }
 
+// An error is ignored: `DROP TABLE` must work on a full volume.
+static void require_full_copy(void) {
+    int marker = open(UNCONFIRMED, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    fsync(marker);
+    close(marker);
+}
+
+// The client has its confirmation, so there must be no vote. The member that gets furthest has all confirmed transactions.
+static void stop_before_transaction(void) {
+    require_full_copy();
+    stop_server("this member cannot apply a transaction of another member, so it needs a full copy");
+}
+
+static void report_failure(const struct Statement *statement, const Buffer *error) {
+    Buffer parts[] = {statement->events, *error};
+    if (!is_acknowledged(FAILED, &statement->position, parts, 2)) log_error("Quartet: cannot record that DDL has failed.");
+}
+
 static int commit_order_leave(void *provider, const void *handle, const Position *position, const Buffer *error) {
-    int64_t seqno = position ? position->seqno : 0;
-    if (seqno > 0 && seqno == applying) record(seqno % SLOTS, error && error->bytes ? -seqno : seqno);
+    bool is_statement = position && position->seqno > 0 && position->seqno == applying;
+    if (is_statement && running.error.length) error = &running.error;
+    bool has_failed = error && error->bytes;
+    // A fragment of a streamed transaction.
+    if (has_failed && !is_statement) stop_before_transaction();
+    if (has_failed) report_failure(&running, error);
+    if (is_statement) record(position->seqno % SLOTS, has_failed ? -position->seqno : position->seqno);
     return galera.commit_order_leave(provider, handle, position, error);
 }
 
@@ -163,40 +256,29 @@ static int resume_applying(void *provider) {
     return galera.resume(provider);
 }
 
-// Waits for the manager's answer. With seqno 0 nothing has happened yet, so `KILL` can end the wait.
-static bool has_majority(int64_t seqno) {
-    Address address = {.family = AF_UNIX};
-    snprintf(address.path, sizeof address.path, "%s.ask", mysqld_unix_port);
-    Poll manager = {.file = socket(AF_UNIX, SOCK_STREAM | O_CLOEXEC, 0), .wanted = POLLIN};
-    bool is_asked = !connect(manager.file, &address, sizeof address) && write(manager.file, &seqno, sizeof seqno) == sizeof seqno;
-    while (is_asked && poll(&manager, 1, 100) <= 0) is_asked = seqno || !thd_kill_level(_current_thd());
-    char answer;
-    bool is_confirmed = is_asked && read(manager.file, &answer, 1) == 1;
-    close(manager.file);
-    return is_confirmed;
-}
-
-static void begin_statement(int64_t seqno) {
-    running = seqno;
+static void begin_statement(const Position *position, Buffer events) {
+    running = (struct Statement){*position, events};
     pthread_mutex_lock(&counters);
     begun = begun + 1;
-    // An error is ignored: `DROP TABLE` must work on a full volume.
-    int marker = open(UNCONFIRMED, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     pthread_mutex_unlock(&counters);
-    fsync(marker);
-    close(marker);
+    require_full_copy();
 }
 
 // Waits outside of Galera's commit order, because a member cannot vote inside it. After an error, Galera itself waits
 // for the vote.
 static int to_execute_end(void *provider, uint64_t connection, const Buffer *error) {
-    int64_t seqno = running;
+    struct Statement own = running;
     uint64_t number = begun;
-    running = 0;
+    bool has_failed = error && error->bytes;
+    running = (struct Statement){0};
+    if (!own.position.seqno) return galera.to_execute_end(provider, connection, error);
+
+    if (has_failed) report_failure(&own, error);
+    free((void *)own.events.bytes);
     int status = galera.to_execute_end(provider, connection, error);
-    if (!seqno) return status;
-    if (!(error && error->bytes) && !has_majority(seqno))
+    if (!has_failed && !is_acknowledged(CONFIRM, &own.position, NULL, 0))
         stop_server("most members have not applied a DDL statement, so this one needs a full copy");
+
     while (decided + 1 < number) usleep(1000);
     pthread_mutex_lock(&counters);
     decided = number;
@@ -234,20 +316,17 @@ static void prepare_gtid(const Position *position) {
 
 static int commit_order_enter(void *provider, const void *handle, const Position *position) {
     int status = galera.commit_order_enter(provider, handle, position);
+    // After an error, the server enters with an empty transaction. It would store this position next.
+    if (applies_rows && !strcmp(wsrep_thd_transaction_state_str(_current_thd()), "executing")) stop_before_transaction();
     if (status == OK && position) prepare_gtid(position);
     return status;
 }
 
-static int apply(void *applier, const void *handle, uint32_t flags, const Buffer *data, const Position *position, bool *stop) {
-    if (flags & FLAG_ISOLATION) {
-        prepare_gtid(position);
-        applying = position->seqno;
-    }
-    if (!(flags & FLAG_ISOLATION) || data->length < sizeof(Sender) || memcmp(data->bytes, &HEADER, sizeof HEADER))
-        return server_apply(applier, handle, flags, data, position, stop);
+static int apply_as(const void *described, void *applier, const void *handle, uint32_t flags, const Buffer *events,
+                    const Position *position, bool *stop) {
     // Static, because other threads read a session's host without a lock. Only one such statement runs at a time.
     static Sender sender;
-    memcpy(&sender, data->bytes, sizeof sender);
+    memcpy(&sender, described, sizeof sender);
     SecurityContext *context = context_of(_current_thd()), own = *context;
     // The process list shows the same name as before. But the server exempts only its own pointer from checks.
     context->user = "system user";
@@ -259,9 +338,30 @@ static int apply(void *applier, const void *handle, uint32_t flags, const Buffer
     // Neither this member's `read_only` nor a privilege of a newer version may refuse what the sender has allowed.
     context->global_privileges = sender.global_privileges | READ_ONLY_ADMIN | (known_privileges & ~sender.known_privileges);
     context->database_privileges = sender.database_privileges;
-    Buffer statement = {(const char *)data->bytes + sizeof sender, data->length - sizeof sender};
-    int status = server_apply(applier, handle, flags, &statement, position, stop);
+    int status = server_apply(applier, handle, flags, events, position, stop);
     *context = own;
+    return status;
+}
+
+static int apply(void *applier, const void *handle, uint32_t flags, const Buffer *data, const Position *position, bool *stop) {
+    if (!(flags & FLAG_ISOLATION)) {
+        applies_rows = (flags & (FLAG_START | FLAG_END | FLAG_ROLLBACK)) == (FLAG_START | FLAG_END);
+        int status = server_apply(applier, handle, flags, data, position, stop);
+        applies_rows = false;
+        return status;
+    }
+
+    size_t sender_bytes = data->length >= sizeof(Sender) && !memcmp(data->bytes, &HEADER, sizeof HEADER) ? sizeof(Sender) : 0;
+    Buffer events = {(const char *)data->bytes + sender_bytes, data->length - sender_bytes};
+    running = (struct Statement){*position, events, ask(APPLY, position, NULL, 0)};
+    if (running.error.length) events.length = 0;
+
+    prepare_gtid(position);
+    applying = position->seqno;
+    int status = sender_bytes ? apply_as(data->bytes, applier, handle, flags, &events, position, stop)
+                              : server_apply(applier, handle, flags, &events, position, stop);
+    free((void *)running.error.bytes);
+    running = (struct Statement){0};
     return status;
 }
 
@@ -296,17 +396,21 @@ static bool is_temporary(Session *session, const Key *key, const Key *keys, size
     return find_temporary(session, name, length);
 }
 
+static void refuse(const char *why) {
+    my_printf_error(ERROR_DURING_COMMIT, "%s", 0, why);
+}
+
 typedef enum { REAL, TEMPORARY, REFUSED } Renamed;
 
 static Renamed renamed_tables(Session *session, const Key *keys, size_t count) {
     bool temporary = count && is_temporary(session, keys, keys, 0);
     for (size_t at = 0; at + 1 < count; at += 2) {
         if (is_temporary(session, &keys[at], keys, temporary ? at : 0) != temporary) {
-            my_message(ERROR_DURING_COMMIT, "Rename temporary tables and other tables in separate statements", 0);
+            refuse("Rename temporary tables and other tables in separate statements");
             return REFUSED;
         }
         if (temporary && is_temporary(session, &keys[at + 1], keys, at)) {
-            my_message(ERROR_DURING_COMMIT, "A temporary table with the new name already exists", 0);
+            refuse("A temporary table with the new name already exists");
             return REFUSED;
         }
     }
@@ -330,6 +434,30 @@ static bool is_left_out_by_import(int command) {
     return false;
 }
 
+// Returns the events that the others get. Their bytes are NULL if the statement is refused.
+static Buffer propose(Session *session, Buffer events) {
+    // No function names the session's time zone, so its local times stand for it: see unreplicated/ddl/time_zone.rs.
+    enum { SAMPLES = 4095, SAMPLE_SECONDS = 1 << 19, ACCEPTED = 1 };
+    uint64_t *times = malloc(SAMPLES * sizeof *times), start_us = thd_start_utime(session);
+    if (!times) return (Buffer){NULL, 0};
+    for (long sample = 0; sample < SAMPLES; sample++) {
+        LocalTime at;
+        thd_gmt_sec_to_TIME(session, &at, (sample + 1) * SAMPLE_SECONDS);
+        uint64_t date = (at.year * 100 + at.month) * 100 + at.day;
+        times[sample] = ((date * 100 + at.hour) * 100 + at.minute) * 100 + at.second;
+    }
+
+    Buffer parts[] = {events, *thd_query_string(session), {&start_us, sizeof start_us}, {times, SAMPLES * sizeof *times}};
+    Buffer answer = ask(PROPOSE, &(Position){0}, parts, 4);
+    free(times);
+
+    const char *bytes = answer.bytes;
+    if (answer.length && bytes[answer.length - 1] == ACCEPTED) return (Buffer){bytes, answer.length - 1};
+    if (answer.length) refuse(bytes);
+    free((void *)bytes);
+    return (Buffer){NULL, 0};
+}
+
 static int to_execute_start(void *provider, uint64_t connection, const Key *keys, size_t key_count, const Buffer *statement,
                             size_t count, uint32_t flags, Position *position) {
     static const char NO_EFFECT[] = "DROP VIEW IF EXISTS quartet.nothing";
@@ -338,21 +466,28 @@ static int to_execute_start(void *provider, uint64_t connection, const Key *keys
     int command = thd_sql_command(session);
     if (command == CREATE_OR_ALTER_VIEW && memmem(statement->bytes, statement->length, "\0ALTER ", 7)) set_definer(session);
     Renamed renamed = command == RENAME_TABLE ? renamed_tables(session, keys, key_count) : REAL;
-    if (renamed == REFUSED || count != 1 || !has_majority(0)) return CONN_FAIL;
+    if (renamed == REFUSED || count != 1) return CONN_FAIL;
 
     Sender sender;
     describe(context, &sender);
     // The server's own threads, such as that of a replica, have no account.
     bool has_account = *sender.user || *sender.account_host || *sender.role;
     bool is_local = renamed == TEMPORARY || (!has_account && is_left_out_by_import(command));
-    Buffer parts[2] = {{&sender, sizeof sender}, *statement};
-    if (is_local && encode_query(session, NO_EFFECT, sizeof NO_EFFECT - 1, &parts[1].bytes, &parts[1].length)) return CONN_FAIL;
+    Buffer events = *statement;
+    if (is_local && encode_query(session, NO_EFFECT, sizeof NO_EFFECT - 1, &events.bytes, &events.length)) return CONN_FAIL;
+    Buffer parts[2] = {{&sender, sizeof sender}, propose(session, events)};
+    if (is_local) my_free(events.bytes);
+    if (!parts[1].bytes) return CONN_FAIL;
+
     size_t first = has_account && !is_local ? 0 : 1;
     int status = galera.to_execute_start(provider, connection, keys, key_count, parts + first, 2 - first, flags, position);
-    if (is_local) my_free(parts[1].bytes);
-    if (status != OK) return status;
+    if (status != OK) {
+        free((void *)parts[1].bytes);
+        return status;
+    }
+
     prepare_gtid(position);
-    begin_statement(position->seqno);
+    begin_statement(position, parts[1]);
     // The statement is parsed already. Its text goes into the binary log.
     if (renamed == TEMPORARY) *thd_query_string(session) = (Buffer){NO_EFFECT, sizeof NO_EFFECT - 1};
     return OK;

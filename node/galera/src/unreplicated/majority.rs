@@ -1,28 +1,25 @@
 //! DDL counts only when most members have applied it, because Galera expels the minority.
 //!
-//! `provider.c` sends a seqno to a socket, and holds back the client's answer and later writes until it gets a byte.
-//! Before a statement it sends 0, which asks whether most members can apply it now.
+//! `provider.c` holds back the client's answer and later writes until then. Seqno 0 stands for a statement that is not
+//! sent yet: it waits until most members can apply it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quartet_client::galera::MemberState;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{READ_TIMEOUT, TICK, Unreplicated, Warning};
 use crate::server::config::SOCKET;
 use crate::server::status::Status;
 
-/// The library keeps this file in the data directory while the member has DDL that the others may have refused.
+/// The library keeps this file in the data directory while the member has DDL that the others may have refused, or
+/// after a transaction that it could not apply.
 pub(crate) const UNCONFIRMED: &str = "quartet-unconfirmed";
 pub(super) const PATH: &str = "/applied";
 /// See `record` in `provider.c`.
@@ -41,27 +38,7 @@ pub(super) enum Applied {
     Joining,
 }
 
-pub(crate) fn listen(run: &Path) -> io::Result<UnixListener> {
-    let path = run.join(format!("{SOCKET}.ask"));
-    fs::create_dir_all(run)?;
-    if path.try_exists()? {
-        fs::remove_file(&path)?;
-    }
-    UnixListener::bind(path)
-}
-
 impl Unreplicated {
-    pub(super) async fn answer_library(&self, listener: UnixListener) {
-        let mut answers = JoinSet::new();
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => drop(answers.spawn(self.clone().answer_session(stream))),
-                Err(_) => sleep(RETRY_AFTER).await,
-            }
-            while answers.try_join_next().is_some() {}
-        }
-    }
-
     /// Answers another member. Waits a moment for the result.
     pub(super) async fn await_applied(&self, seqno: u64) -> io::Result<Applied> {
         let start = Instant::now();
@@ -73,16 +50,7 @@ impl Unreplicated {
         }
     }
 
-    async fn answer_session(self, mut stream: UnixStream) -> io::Result<()> {
-        let seqno = stream.read_u64_le().await?;
-        let is_confirmed = tokio::select! {
-            is_confirmed = self.has_majority(seqno) => is_confirmed,
-            _closed = stream.read_u8() => false,
-        };
-        if is_confirmed { stream.write_u8(1).await } else { Ok(()) }
-    }
-
-    async fn has_majority(&self, seqno: u64) -> bool {
+    pub(super) async fn has_majority(&self, seqno: u64) -> bool {
         let mut warning = Warning::default();
         loop {
             let status = self.published.borrow().status.clone();

@@ -1,5 +1,6 @@
 //! State that Galera does not keep equal on all members. The members ask each other for it.
 
+pub(crate) mod ddl;
 pub(crate) mod events;
 pub(crate) mod gap;
 pub(crate) mod majority;
@@ -26,6 +27,8 @@ use crate::peers::requests::{Failure, PeerClient};
 use crate::schema::privileges::Revocations;
 use crate::server::sql::Sql;
 use crate::volume::Volume;
+use ddl::outcome::{self, Outcomes};
+use ddl::rows;
 
 const TICK: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +47,7 @@ pub(crate) struct Unreplicated {
     pub(crate) volume: Arc<Volume>,
     pub(crate) client: PeerClient,
     pub(crate) published: watch::Receiver<Arc<Published>>,
+    pub(crate) outcomes: Outcomes,
 }
 
 impl Unreplicated {
@@ -52,7 +56,13 @@ impl Unreplicated {
         let (volume, for_gap) = (Arc::clone(&self.volume), Arc::clone(&self.volume));
         let (for_ddl, for_point) = (self.clone(), self.clone());
         let applied = |body: Body| async move { answer(for_ddl.await_applied(body::read(body)?).await) };
+        let (for_outcome, for_rows) = (self.clone(), self.clone());
+        let outcome =
+            |body: Body| async move { Ok::<_, Refusal>(Json(for_outcome.outcome(body::read(body)?).await)) };
+        let rows = |body: Body| async move { answer(for_rows.all_rows(&body::read(body)?).await) };
         let routes = Router::new()
+            .route(outcome::PATH, post(outcome))
+            .route(rows::PATH, post(rows))
             .route(majority::PATH, post(applied))
             .route(origin::PATH, get(|| async move { answer(for_point.own_point().await) }))
             .route(gap::PATH, get(|| async move { answer(gap::required(&for_gap)) }))

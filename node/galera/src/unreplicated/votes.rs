@@ -1,8 +1,10 @@
 //! Galera's votes on statements that fail. Members whose result differs from that of the majority get a full copy.
 //!
 //! If a statement fails on most members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
-//! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too.
+//! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too. The
+//! library reports such statements (`ddl/outcome.rs`). With plain Galera, each failure in the log counts as one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_client::galera::Position;
@@ -18,21 +20,16 @@ pub(super) const PATH: &str = "/votes";
 const FILE: &str = "skipped.json";
 /// A member that does not answer must not delay a start. The others know the same votes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Errors of statements that have changed nothing: an object exists or is missing, the rows do not fit, or
-/// access is denied.
-const WITHOUT_EFFECT: [u16; 24] = [
-    1007, 1008, 1050, 1054, 1060, 1061, 1062, 1068, 1072, 1091, 1146, 1265, 1304, 1305, 1359, 1360, 1406,
-    1452, 1537, 1539, 1044, 1227, 1370, 1698,
-];
 /// Errors that only a client's session gets, never a replay: `LOCK TABLES`, `KILL` and `max_statement_time`.
 const OF_SESSION: [u16; 4] = [1099, 1100, 1317, 1969];
+const CODE: &str = "Error_code:";
 /// The last line of the message with the result of a vote, if success has won.
 const SUCCESS_WINS: &str = "Winner: 0000000000000000";
 
 /// What the votes in a server's log mean.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Votes {
-    /// The last statement that failed, and may have had an effect.
+    /// The last statement that failed.
     pub(crate) skipped: Option<Position>,
     /// The last failure, if a replay could repeat it.
     failed: Option<Position>,
@@ -51,15 +48,15 @@ impl Votes {
         }
         let (position, rest) =
             text.strip_prefix("Member ")?.split_once(" initiates vote on ")?.1.split_once(',')?;
-        let (position, mut parts) = (position.parse().ok()?, rest.split_once(':')?.1.split("Error_code:"));
-        let has_message = !parts.next()?.trim().is_empty();
-        let codes: Vec<u16> = parts.filter_map(|part| part.split(';').next()?.trim().parse().ok()).collect();
+        let (position, error) = (position.parse().ok()?, rest.split_once(':')?.1);
+        let has_message = !error.split(CODE).next()?.trim().is_empty();
+        let codes = error_codes(error);
         let is_of_session = codes.iter().any(|code| OF_SESSION.contains(code));
         self.failed = Some(position).filter(|_| !is_of_session || self.failed == Some(position));
         if has_message && !codes.is_empty() {
             // Rows have always succeeded on their own member.
             self.split = Some(position);
-        } else if codes.is_empty() || codes.iter().any(|code| !WITHOUT_EFFECT.contains(code)) {
+        } else {
             self.skipped = Some(position);
         }
         Some(())
@@ -71,6 +68,11 @@ impl Votes {
             self.split = self.failed.or(self.split);
         }
     }
+}
+
+/// The codes of a statement's error and warnings, from the text of a vote.
+pub(super) fn error_codes(vote: &str) -> Vec<u16> {
+    vote.split(CODE).skip(1).filter_map(|part| part.split(';').next()?.trim().parse().ok()).collect()
 }
 
 pub(crate) fn note_skipped(volume: &Volume, position: Position) -> Result<(), VolumeError> {
@@ -85,7 +87,9 @@ pub(super) fn last_skipped(volume: &Volume) -> Result<Option<Position>, VolumeEr
 /// argument for the server.
 pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut Join) -> Option<String> {
     if volume.data().join(UNCONFIRMED).try_exists().unwrap_or(true) {
-        tracing::warn!("the others have not confirmed this member's last DDL; requesting a full copy");
+        tracing::warn!(
+            "this member has unconfirmed DDL, or could not apply a transaction; requesting a full copy"
+        );
         join.from = None;
     }
     let answers = client.get_from_all::<Option<Position>>(PATH, JOIN_TIMEOUT).await;
@@ -93,7 +97,7 @@ pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut
         join.from.is_some_and(|own| own.cluster == skipped.cluster && own.seqno < skipped.seqno)
     };
     if let Some(skipped) = answers.iter().flatten().flatten().flatten().find(is_missed) {
-        tracing::warn!(%skipped, "a statement failed partly while this member was away; requesting a full copy");
+        tracing::warn!(%skipped, "this member has missed a statement that it cannot repeat; requesting a full copy");
         join.from = None;
     }
     // Members of an earlier release ignore all errors. They would outvote this one after each statement that fails.
@@ -104,6 +108,16 @@ pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut
 }
 
 impl Unreplicated {
+    /// Members that have not reached this position will ask for a full copy. Returns whether that is recorded.
+    pub(super) async fn require_copies(&self, position: Position) -> bool {
+        let volume = Arc::clone(&self.volume);
+        let noting = move || {
+            note_skipped(&volume, position)
+                .inspect_err(|error| tracing::warn!(%error, "cannot record a statement"))
+        };
+        matches!(tokio::task::spawn_blocking(noting).await, Ok(Ok(())))
+    }
+
     pub(super) async fn can_all_vote(&self) -> bool {
         let answers = self.client.get_from_all::<Option<Position>>(PATH, READ_TIMEOUT).await;
         let size = self.published.borrow().member.server.as_ref().map(|server| server.cluster_size as usize);
@@ -123,9 +137,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_errors_count_as_harmless() {
+    fn votes_on_statements_differ_from_those_on_rows() {
         for (error, is_skipped, has_other_rows) in [
-            ("Error_code: 1062;", false, false),
             ("Error_code: 1091; Error_code: 1396;", true, false),
             ("(null)", true, false),
             ("Can't find record in 't', Error_code: 1032;", false, true),

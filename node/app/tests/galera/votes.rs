@@ -1,0 +1,115 @@
+//! Statements and transactions that fail on some members.
+
+use mysql_async::prelude::Queryable;
+use quartet_client::galera::MemberState;
+use quartet_security::Mode;
+use quartet_test_support::{until, until_true};
+
+use super::OLD;
+use super::member::{Cluster, Shape, Spec};
+
+const SPEC: Spec = Spec {
+    init_sql: "CREATE TABLE orders (id INT PRIMARY KEY); CREATE TABLE keyless (n INT); INSERT INTO keyless VALUES (1), (2)",
+    ..OLD
+};
+/// These have no effect.
+const MISTAKES: [&str; 8] = [
+    "ALTER TABLE keyless ADD FOREIGN KEY (n) REFERENCES odrers (id)",
+    "CREATE TABLE parts (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES orders (di))",
+    "CREATE TABLE parts (id INT, number INT AUTO_INCREMENT)",
+    "CREATE TRIGGER noted BEFORE INSERT ON orders FOR EACH ROW SET NEW.di = 1",
+    "RENAME TABLE orders TO renamed, missing TO found",
+    "DROP VIEW missing",
+    "DROP USER missing",
+    "LOCK TABLES orders READ; DROP TABLE keyless, orders",
+];
+const FULL_COPY: &str = "requesting a full copy";
+
+async fn start(members: usize) -> Cluster {
+    let mut cluster = Cluster::new(Shape { members, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    cluster.start_all().await;
+    cluster
+}
+
+async fn run(cluster: &Cluster, member: usize, statements: &str) -> mysql_async::Result<()> {
+    cluster
+        .connect_as_manager(member)
+        .await
+        .query_drop(format!("USE shop; SET wsrep_sync_wait = 15; {statements}"))
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_confirmed_transaction_is_kept_although_most_members_cannot_apply_it() {
+    let mut cluster = start(3).await;
+    for (order, crashes) in [(1, false), (2, true)] {
+        run(&cluster, 2, "SELECT * FROM keyless; SET wsrep_on = OFF; UPDATE keyless SET n = n + 10")
+            .await
+            .unwrap();
+        // The others receive the transaction, but apply it only after the client has its answer.
+        let mut locks = Vec::new();
+        for member in 0..2 {
+            let mut lock = cluster.connect_as_manager(member).await;
+            lock.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+            locks.push(lock);
+        }
+        let transaction =
+            format!("BEGIN; UPDATE keyless SET n = n + 1; INSERT INTO orders VALUES ({order}); COMMIT");
+        run(&cluster, 2, &transaction).await.unwrap();
+        if crashes {
+            cluster.kill(2);
+        }
+
+        let expelled = cluster.expulsions();
+        drop(locks);
+        until_true("both members have stopped", async || cluster.expulsions() >= expelled + 2).await;
+        for member in 0..2 {
+            cluster.reaches(member, MemberState::Waiting).await;
+        }
+        if crashes {
+            cluster.start(2);
+        }
+        cluster.recover().await;
+
+        let wanted = [(1 + 11 * order).to_string(), (2 + 11 * order).to_string()];
+        for member in 0..3 {
+            assert_eq!(cluster.rows(member, "SELECT MAX(id) FROM shop.orders").await, [order.to_string()]);
+            assert_eq!(cluster.rows(member, "SELECT n FROM shop.keyless ORDER BY n").await, wanted);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_ddl_costs_an_absent_member_no_copy() {
+    let mut cluster = start(3).await;
+    refuses_to_number_rows_in_different_orders(&cluster).await;
+
+    cluster.kill(2);
+    let has_left = async || cluster.report(0).await?.server.filter(|server| server.cluster_size == 2);
+    until("the member has left", has_left).await;
+    for (member, mistake) in (0..2).cycle().zip(MISTAKES) {
+        run(&cluster, member, mistake).await.expect_err(mistake);
+    }
+    run(&cluster, 0, "INSERT INTO orders VALUES (1)").await.unwrap();
+    cluster.start(2);
+    cluster.reaches(2, MemberState::Synced).await;
+
+    assert!(!cluster.log(2).contains(FULL_COPY));
+    assert_eq!(cluster.rows(2, "SHOW TABLES FROM shop").await, ["keyless", "orders"]);
+    assert_eq!(cluster.rows(2, "SELECT id FROM shop.orders").await, ["1"]);
+    assert_eq!(cluster.expulsions(), 0);
+}
+
+async fn refuses_to_number_rows_in_different_orders(cluster: &Cluster) {
+    const NUMBER: &str = "ALTER TABLE keyless ADD id SERIAL";
+    run(cluster, 1, "SELECT * FROM keyless; SET wsrep_on = OFF; ALTER TABLE keyless ORDER BY n DESC")
+        .await
+        .unwrap();
+    let refusal = run(cluster, 0, NUMBER).await.unwrap_err().to_string();
+    assert!(refusal.contains("ORDER BY with all columns"), "{refusal}");
+
+    run(cluster, 0, &format!("ALTER TABLE keyless ORDER BY n; {NUMBER}")).await.unwrap();
+    for member in 0..3 {
+        assert_eq!(cluster.rows(member, "SELECT n FROM shop.keyless ORDER BY id").await, ["1", "2"]);
+    }
+}

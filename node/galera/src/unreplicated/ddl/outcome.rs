@@ -1,0 +1,145 @@
+//! A statement that fails in its session must fail on all members.
+//!
+//! It can fail for reasons that the others do not share, such as `LOCK TABLES` or `max_statement_time`. So they give the
+//! origin a head start. If it fails without an effect, they skip the statement and vote with its error. If it takes
+//! longer, they run the statement beside it, and a member with another result than the majority gets a full copy.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quartet_client::galera::Position;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::statement::Statement;
+use super::write_set::WriteSet;
+use crate::unreplicated::{READ_TIMEOUT, Unreplicated, votes};
+
+pub(crate) const PATH: &str = "/outcome";
+/// A long statement holds up all writes by this much more.
+const HEAD_START: Duration = Duration::from_secs(5);
+/// For members that lag behind.
+const ERRORS_MAX: usize = 1024;
+/// Errors with which any statement ends before it changes something: access is denied, or the session has locked tables
+/// or is read-only.
+const BEFORE_ANY_EFFECT: [u16; 10] = [1044, 1142, 1227, 1370, 1698, 1099, 1100, 1192, 1223, 1792];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StatementId {
+    /// The node UUID of the origin's server.
+    pub(super) origin: Uuid,
+    pub(super) seqno: u64,
+}
+
+/// What a member tells another one about a statement.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    NotMine,
+    /// It has succeeded, may have had an effect, or is still running.
+    Run,
+    /// It has failed without an effect. This is the error as Galera's vote has it.
+    Skip(Vec<u8>),
+}
+
+/// The outcomes of this member's own statements.
+#[derive(Clone, Default)]
+pub(crate) struct Outcomes(watch::Sender<Ended>);
+
+#[derive(Default)]
+struct Ended {
+    last: Option<StatementId>,
+    without_effect: VecDeque<(StatementId, Vec<u8>)>,
+}
+
+impl Ended {
+    fn has(&self, id: StatementId) -> bool {
+        self.last.is_some_and(|last| last.origin == id.origin && last.seqno >= id.seqno)
+    }
+}
+
+impl Outcomes {
+    /// `error`: the statement has failed without an effect.
+    pub(super) fn note(&self, id: StatementId, error: Option<Vec<u8>>) {
+        self.0.send_modify(|ended| {
+            if !ended.has(id) {
+                ended.last = Some(id);
+            }
+            ended.without_effect.extend(error.map(|error| (id, error)));
+            if ended.without_effect.len() > ERRORS_MAX {
+                ended.without_effect.pop_front();
+            }
+        });
+    }
+
+    async fn wait_for(&self, id: StatementId) -> Outcome {
+        let mut ended = self.0.subscribe();
+        let _ = timeout(HEAD_START, ended.wait_for(|ended| ended.has(id))).await;
+
+        let ended = self.0.borrow();
+        let failed = ended.without_effect.iter().find(|(failed, _)| *failed == id);
+        failed.map_or(Outcome::Run, |(_, error)| Outcome::Skip(error.clone()))
+    }
+}
+
+impl Unreplicated {
+    /// Answers another member.
+    pub(crate) async fn outcome(&self, id: StatementId) -> Outcome {
+        if self.is_origin(id) { self.outcomes.wait_for(id).await } else { Outcome::NotMine }
+    }
+
+    /// The error with which this member must skip the statement. An origin of an earlier release names none.
+    pub(super) async fn error_of_origin(&self, id: StatementId) -> Option<Vec<u8>> {
+        let group = self.published.borrow().status.clone()?;
+        // As tasks, the slower requests finish too, and their connections can be used again.
+        let ask = |address| {
+            let client = self.client.clone();
+            tokio::spawn(async move {
+                client.post::<Outcome>(address, PATH, &id, HEAD_START + READ_TIMEOUT).await
+            })
+        };
+        let mut requests: FuturesUnordered<_> =
+            group.members().filter(|address| *address != self.options.address).map(ask).collect();
+
+        while let Some(answer) = requests.next().await {
+            match answer.ok()? {
+                Ok(Some(Outcome::Skip(error))) => return Some(error),
+                Ok(Some(Outcome::Run)) => return None,
+                Ok(Some(Outcome::NotMine) | None) | Err(_) => {}
+            }
+        }
+        None
+    }
+
+    /// Returns whether the failure is recorded.
+    pub(super) async fn note_failure(
+        &self,
+        id: StatementId,
+        history: Uuid,
+        events: &[u8],
+        error: Vec<u8>,
+    ) -> bool {
+        let is_without_effect = is_without_effect(events, &error);
+        if self.is_origin(id) {
+            self.outcomes.note(id, is_without_effect.then_some(error));
+        }
+        is_without_effect || self.require_copies(Position { cluster: history, seqno: id.seqno }).await
+    }
+
+    fn is_origin(&self, id: StatementId) -> bool {
+        self.published.borrow().peer.node == Some(id.origin)
+    }
+}
+
+fn is_without_effect(events: &[u8], error: &[u8]) -> bool {
+    let codes = votes::error_codes(&String::from_utf8_lossy(error));
+    let is_early = !codes.is_empty() && codes.iter().all(|code| BEFORE_ANY_EFFECT.contains(code));
+    let is_atomic = |write_set: WriteSet| {
+        let query = write_set.statement;
+        Statement::parse(&query.text, query.quoting).is_atomic()
+    };
+    is_early || WriteSet::parse(events).is_some_and(is_atomic)
+}

@@ -1,0 +1,145 @@
+//! Prepares a statement for the other members, or refuses it before anything has happened.
+
+use quartet_client::galera::Position;
+use tokio::time::sleep;
+
+use super::RETRY_AFTER;
+use super::rows::Table;
+use super::statement::{Filling, Statement, joins_words};
+use super::time_zone::Zone;
+use super::write_set::{Query, WriteSet};
+use crate::error::chain;
+use crate::unreplicated::{Unreplicated, Warning};
+
+// A client gets at most 511 bytes.
+const UNREADABLE: &str =
+    "Quartet cannot read what this version of MariaDB replicates. Use the operator's image";
+const READS_SESSION: &str = "The other members do not have the variables and random values of this session. \
+    Put the values into the statement's text, for example with EXECUTE IMMEDIATE CONCAT(...)";
+const UNKNOWN_ZONE: &str =
+    "The time zone of this session is not in mysql.time_zone_name. Set time_zone to an offset";
+const LOCAL_HISTORY: &str = "Each member would keep another history of this table. \
+    Use TIMESTAMP(6) for ROW START and ROW END, and add partitions with ALTER TABLE instead of AUTO";
+const JOINED_WORDS: &str = "MariaDB would join the words around a /*! comment. Put spaces around it";
+const NOT_UTF8: &str = "Write the name of this table in UTF-8, after SET NAMES utf8mb4";
+const VOLATILE: &str = "Each member would fill the new column with other values. Add the column without this default, \
+    fill it with UPDATE, and then use ALTER COLUMN ... SET DEFAULT";
+const ORDERED: &str = "The table has no primary key, and the members may store its rows in different orders. \
+    Pause its writers, run ALTER TABLE ... ORDER BY with all columns, and repeat this statement while all members are Synced";
+
+/// A statement that this member is about to send.
+pub(crate) struct Proposal {
+    events: Vec<u8>,
+    /// As the client wrote it. The server writes some statements anew for the events.
+    text: Vec<u8>,
+    /// The fraction of `NOW(6)`.
+    microseconds: u32,
+    zone: Zone,
+}
+
+/// The events for the other members, or the error message for the client.
+type Reviewed = Result<Vec<u8>, String>;
+
+/// The last byte says which of them it is.
+pub(crate) fn encode(reviewed: Reviewed) -> Vec<u8> {
+    let is_accepted = reviewed.is_ok();
+    let mut answer = reviewed.unwrap_or_else(String::into_bytes);
+    answer.push(is_accepted.into());
+    answer
+}
+
+impl Proposal {
+    pub(super) fn new(events: &[u8], text: &[u8], start_us: &[u8], local_times: &[u8]) -> Self {
+        let start_us = start_us.first_chunk().copied().map_or(0, u64::from_le_bytes);
+        Self {
+            events: events.to_vec(),
+            text: text.to_vec(),
+            microseconds: (start_us % 1_000_000) as u32,
+            zone: Zone::parse(local_times),
+        }
+    }
+
+    /// Adds what the server has left out.
+    fn complete(&self, time_zone: &str) -> Option<Vec<u8>> {
+        let mut write_set = WriteSet::parse(&self.events)?;
+        write_set.set_clock(self.microseconds, time_zone)?;
+
+        let query = &mut write_set.statement;
+        let written = Statement::parse(&self.text, query.quoting);
+        let sent = Statement::parse(&query.text, query.quoting);
+        if written.command() == sent.command() && written.has_if_not_exists() && !sent.has_if_not_exists() {
+            let at = sent.end_of_command()?;
+            query.text.splice(at..at, *b" IF NOT EXISTS");
+        }
+        write_set.encode()
+    }
+}
+
+impl Unreplicated {
+    pub(super) async fn review(&self, proposal: &Proposal) -> Reviewed {
+        let query = WriteSet::parse(&proposal.events).ok_or(UNREADABLE)?.statement;
+        let statement = Statement::parse(&query.text, query.quoting);
+
+        self.check_harm(&statement, &query).await?;
+        if let Err(refusal) = self.check(&statement, &query, &proposal.text).await
+            && !self.require_copies_if_alone().await
+        {
+            return Err(refusal);
+        }
+
+        // An event keeps the name of its zone.
+        let zone = match proposal.zone.fixed_offset().filter(|_| statement.command().1 != "EVENT") {
+            Some(offset) => offset,
+            None => self.name_of(&proposal.zone).await.ok_or(UNKNOWN_ZONE)?,
+        };
+        Ok(proposal.complete(&zone).ok_or(UNREADABLE)?)
+    }
+
+    /// Whether the other members would get the same result.
+    async fn check(&self, statement: &Statement<'_>, query: &Query, written: &[u8]) -> Result<(), String> {
+        if statement.reads_session() {
+            return Err(READS_SESSION.into());
+        }
+        if statement.has_local_history() {
+            return Err(LOCAL_HISTORY.into());
+        }
+        if written != query.text && joins_words(written, query.quoting) {
+            return Err(JOINED_WORDS.into());
+        }
+
+        let Some(filling) = statement.filling() else { return Ok(()) };
+        let (database, name) = statement.table().ok_or(NOT_UTF8)?;
+        let database = database.unwrap_or_else(|| String::from_utf8_lossy(&query.database).into_owned());
+        let table = Table { database, name };
+
+        let (advice, is_safe) = match filling {
+            Filling::Volatile => (VOLATILE, self.is_empty(&table).await),
+            Filling::Ordered => (ORDERED, self.has_one_order(&table).await),
+        };
+        match is_safe {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(advice.into()),
+            Err(error) => Err(format!("{advice}. The table could not be checked: {}", chain(&*error))),
+        }
+    }
+
+    /// The only member of a group can run any statement, if the others then copy its result.
+    async fn require_copies_if_alone(&self) -> bool {
+        let status = self.published.borrow().status.clone();
+        let alone =
+            status.filter(|status| status.group_size() == Some(1)).and_then(|status| status.position());
+        let Some(last) = alone else { return false };
+        self.require_copies(Position { seqno: last.seqno + 1, ..last }).await
+    }
+
+    async fn name_of(&self, zone: &Zone) -> Option<String> {
+        let mut warning = Warning::default();
+        loop {
+            match zone.find_name(&self.sql).await {
+                Ok(name) => return name,
+                Err(error) => _ = warning.is_ok("find the time zone of a session", Err(error.into())),
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+}
