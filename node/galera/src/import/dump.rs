@@ -31,11 +31,11 @@ pub(super) async fn load(
     what: &[&str],
     count: impl Fn(u64),
 ) -> Result<Option<SourcePosition>, Stop> {
-    let loader = Account::Loader(&request.database);
-    loader.create(&members.sql).await?;
+    let account = Account::Loader(&request.database);
+    account.create(&members.sql).await?;
     let password = accounts::password(&members.sql).await?;
     let loaded = pipe(children, &members.options.run_dir, &password, request, what, count).await;
-    loader.remove(&members.sql).await?;
+    account.remove(&members.sql).await?;
     loaded
 }
 

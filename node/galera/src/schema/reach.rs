@@ -32,7 +32,7 @@ pub(super) fn leaves(text: &str, database: &str, databases: &[String]) -> bool {
 
     (0..words.len()).any(|at| match &words[at..] {
         [name, ".", ..] if is_other(name) => true,
-        ["USE", "INDEX" | "KEY", ..] => false,
+        ["USE", "INDEX" | "KEY", ..] | [] => false,
         ["USE", rest @ ..] => !names_own(rest),
         [change, "DATABASE" | "SCHEMA", rest @ ..] if is_among(change, CHANGES) => !names_own(rest),
         [change, "USER" | "ROLE" | "SERVER", ..] if is_among(change, CHANGES) => true,
@@ -45,7 +45,6 @@ pub(super) fn leaves(text: &str, database: &str, databases: &[String]) -> bool {
         [word, ..] => {
             is_among(word, SERVER_WORDS) || SERVER_VARIABLES.iter().any(|start| word.starts_with(start))
         }
-        [] => false,
     })
 }
 
