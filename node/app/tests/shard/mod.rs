@@ -15,6 +15,7 @@ mod overload;
 #[cfg(feature = "long")]
 mod parameters;
 mod rebuild;
+mod rights;
 mod router;
 mod sequences;
 mod space;
