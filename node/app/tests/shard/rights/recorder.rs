@@ -1,15 +1,16 @@
 //! A function that records who runs it is attached to everything that takes code. Then each of our tasks runs.
 
 use quartet_client::import::Phase;
-use quartet_test_support::until;
+use quartet_test_support::{until, until_true};
 use serde_json::json;
 
-use super::{LEVELS, OWNER, READER, WRITER, catalog, superuser};
+use super::{LEVELS, OWNER, READER, WRITER, catalog, superuser, texts};
 use crate::bucket::{Server, back_up, checked, set_target};
 use crate::shard::backups::{KIND, begin, version, waiting};
 use crate::shard::cluster::{Cluster, Layout, connect_as};
 use crate::shard::instance::Instance;
 use crate::shard::moves::import::Import;
+use crate::shard::moves::operator::{self, Move};
 use crate::shard::users::{edit, session, set_levels};
 
 const OBJECTS: &str = include_str!("recorder.sql");
@@ -18,12 +19,16 @@ const SETTINGS: &str = "ALTER DATABASE app SET search_path = shadow, public, pg_
 /// A table of a second author, who must not gain the rights of the first.
 const OF_WRITER: &str = "CREATE TABLE public.notes (id int PRIMARY KEY); \
     CREATE INDEX ON public.notes ((id + public.record('second-user', 'index of another user')))";
+/// The test's own superuser runs this in `Move::end`, with the owner's search path.
+const OF_FIXTURE: &str =
+    "slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'move'";
 const CONSOLE: &str = "quartet-console";
 
 /// Fails if any code has had more rights than its author. Returns the records.
 fn check_logs(instances: &[Vec<Instance>]) -> String {
     let logs: String = instances.iter().flatten().map(|instance| instance.process.output()).collect();
-    let records: Vec<_> = logs.lines().filter(|line| line.contains("LOG:  recorded: ")).collect();
+    let records: Vec<_> =
+        logs.lines().filter(|line| line.contains("LOG:  recorded: ") && !line.contains(OF_FIXTURE)).collect();
     let gains: Vec<_> = records.iter().filter(|line| !line.contains(", gains {} in ")).take(10).collect();
     assert!(gains.is_empty(), "{gains:#?}");
     records.join("\n")
@@ -72,6 +77,19 @@ async fn call_with_temporary_types(port: u16, user: &str, table: &str) {
     session.batch_execute(&calls).await.unwrap();
 }
 
+/// The owner declares the cursor from which a shard takes the values of an identity column.
+async fn offer_a_cursor(instance: &Instance) {
+    let session = connect_as(OWNER, "secret", &[instance.port]).await.unwrap();
+    let sequence = texts(&session, "SELECT 'tickets_id_seq'::regclass::oid::pg_catalog.text").await.remove(0);
+    let offer = format!(
+        "BEGIN; SET LOCAL quartet.lending = on; SELECT setval('tickets_id_seq', 2147400000); \
+         DECLARE quartet_lent_{sequence} SCROLL CURSOR FOR SELECT ran('cursor' || n) FROM generate_series(1, 9) AS n; \
+         INSERT INTO tickets DEFAULT VALUES"
+    );
+    let refused = session.batch_execute(&offer).await.unwrap_err();
+    assert!(format!("{refused:?}").contains("cannot get a value of a sequence"), "{refused:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_code_gains_rights_in_a_start_a_check_a_backup_or_a_restore() {
     let (server, mut old) = tokio::join!(Server::start(), start());
@@ -116,6 +134,43 @@ async fn no_code_gains_rights_in_a_start_a_check_a_backup_or_a_restore() {
     session(&new, READER).await.batch_execute("TABLE pairs").await.unwrap();
     check_logs(&new.shards);
     assert_eq!(catalog::unlisted(&superuser(&new.shards[0][0]).await).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_code_gains_rights_in_a_move_or_when_tables_are_distributed() {
+    let mut cluster = start().await;
+    let hash = |table, column| json!({"table": table, "column": column, "hash": {}});
+    let rules = [hash("pairs", "a"), hash("tickets", "id")];
+    let layout = json!({"shards": 2, "sharding": rules, "referenceTables": ["countries"]});
+
+    let router = operator::hold_back(&cluster).await;
+    let moving = Move::ask(&mut cluster, 1, layout).create();
+    let is_compared = |phase| phase == quartet_client::moves::Phase::Comparing;
+    let is_stopped = |phase| phase <= quartet_client::moves::Phase::Blocked;
+    let state = moving.until(|it| is_compared(it.progress.phase) || is_stopped(it.progress.phase)).await;
+    assert!(is_compared(state.progress.phase), "{state:?}");
+    for instance in [&moving.cluster.shards[0][0], &moving.new[1][0]] {
+        assert_eq!(catalog::unlisted(&superuser(instance).await).await, [""; 0]);
+    }
+    drop(router);
+    moving.until(|it| !it.is_under_way() || is_stopped(it.progress.phase)).await;
+    check_logs(&moving.cluster.shards);
+    assert!(moving.end(false).await);
+
+    // Empty tables of three owners need no move. The first hides its table from itself.
+    let hide =
+        "ALTER TABLE later ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; REVOKE ALL ON later FROM app";
+    session(&cluster, OWNER).await.batch_execute(hide).await.unwrap();
+    operator::set(&cluster, &json!({"referenceTables": ["countries", "later", "items", "notes"]}));
+    let server = superuser(&cluster.shards[1][0]).await;
+    assert_eq!(catalog::unlisted(&server).await, [""; 0]);
+    let guarded = "SELECT conrelid::regclass::text FROM pg_constraint WHERE conname = 'quartet_shard'";
+    until_true("all tables are distributed", async || texts(&server, guarded).await.len() == 6).await;
+
+    call_with_temporary_types(cluster.shards[1][0].port, OWNER, "parts").await;
+    offer_a_cursor(&cluster.shards[1][0]).await;
+    let records = check_logs(&cluster.shards);
+    assert!(records.contains("index of another user as quartet guard "), "{records}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
