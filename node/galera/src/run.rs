@@ -152,7 +152,7 @@ async fn fit_to_server(children: &Children, options: &mut Options) -> Result<Ins
         options.server_config =
             if streams::are_on(options) { Privileges::REPLICATION_CONFIG } else { "" }.into();
     }
-    provider::install(children, options).await;
+    provider::install(children, options, installed.version.as_ref().ok().copied()).await;
     // Without a binary log, a replica does not pass `CREATE TABLE … SELECT` on to the other members.
     if streams::are_on(options) || import::is_requested(options) {
         options.restore_point_interval.get_or_insert(streams::POINT_INTERVAL);

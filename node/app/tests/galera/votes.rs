@@ -1,9 +1,12 @@
 //! Statements and transactions that fail on some members.
 
+use std::path::Path;
+
 use mysql_async::prelude::Queryable;
 use quartet_client::galera::MemberState;
+use quartet_galera::server::{Children, trial};
 use quartet_security::Mode;
-use quartet_test_support::{until, until_true};
+use quartet_test_support::{server_folder, until, until_true};
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -112,4 +115,22 @@ async fn refuses_to_number_rows_in_different_orders(cluster: &Cluster) {
     for member in 0..3 {
         assert_eq!(cluster.rows(member, "SELECT n FROM shop.keyless ORDER BY id").await, ["1", "2"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_trial_of_a_new_version_passes_only_with_the_corrections() {
+    // A member writes the library when it starts.
+    let mut cluster = Cluster::new(Shape { members: 1, sst: "rsync", tls: Mode::Off }, &SPEC).await;
+    cluster.start(0);
+    cluster.reaches(0, MemberState::Empty).await;
+    let library = cluster.folder().join("0.run/libgalera_quartet.so");
+    let (children, root) = (Children::default(), server_folder());
+    let folder = root.path().join("trial");
+
+    assert_eq!(trial::run(&children, &folder, &library).await, Ok(()));
+
+    let plain = Path::new("/usr/lib/galera/libgalera_smm.so");
+    let why = trial::run(&children, &folder, plain).await.unwrap_err();
+    assert!(why.starts_with("DDL with the privileges of its session"), "{why}");
+    assert!(!folder.exists());
 }

@@ -22,6 +22,9 @@ pub struct Version {
 /// to a shell (CVE-2026-49261). Anything that can reach the server's port can claim to be a member.
 const SUPPORTED: [Version; 3] = [version(10, 11, 18), version(11, 4, 12), version(11, 8, 8)];
 
+/// The releases that our tests run with. Any other one is tested when a member first starts with it.
+const TESTED: [Version; 1] = [version(10, 11, 19)];
+
 const fn version(major: u16, minor: u16, patch: u16) -> Version {
     Version { major, minor, patch }
 }
@@ -60,6 +63,10 @@ impl Version {
 
     pub fn series(self) -> (u16, u16) {
         (self.major, self.minor)
+    }
+
+    pub(super) fn is_tested(self) -> bool {
+        TESTED.contains(&self)
     }
 
     /// Whether it is safe to let this server run a program when the cluster's membership changes.

@@ -12,6 +12,7 @@ mod recovery;
 pub mod scripts;
 pub mod sql;
 pub mod status;
+pub mod trial;
 pub mod upgrade;
 
 pub use component::{ComponentError, server_name};

@@ -10,7 +10,7 @@
 // 7. Members that cannot apply a confirmed transaction can vote it down. Here they stop before it, and get a full copy.
 //
 // Decisions belong in the manager, and this file must use no further internals of the server. If the server lacks a
-// symbol or has another layout, the probe at the end fails, and the manager uses plain Galera.
+// symbol or has another layout, the probe at the end fails, and the manager uses plain Galera. trial.rs tests the behavior.
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,13 +1,16 @@
-//! Installs the library that is compiled from `provider.c`. A server that cannot load it uses plain Galera.
+//! Installs the library that is compiled from `provider.c`. A server that cannot load it, or that does not behave as
+//! the library expects, uses plain Galera.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use quartet_client::galera::Privileges;
+use sha2::{Digest, Sha256};
 use tokio::process::Command;
 
 use super::install::end_of;
-use super::{Children, PROGRAM, installed};
+use super::installed::{self, Version};
+use super::{Children, PROGRAM, trial};
 use crate::Options;
 
 /// The member's message. The operator recognizes its beginning.
@@ -15,13 +18,23 @@ pub(crate) const MISSING: &str = "runs plain Galera, because MariaDB cannot load
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/provider.so"));
 const PLAIN: &str = "\nwsrep_provider = /usr/lib/galera/libgalera_smm.so\n";
 const PROBE_PASSED: i32 = 42;
+/// A file on the volume. It names the last pair of a server and a library that has passed the trial.
+const PASSED: &str = "provider-passed";
 
 pub(crate) fn path(run: &Path) -> PathBuf {
     run.join("libgalera_quartet.so")
 }
 
-pub(crate) async fn install(children: &Children, options: &mut Options) {
-    if let Err(error) = write_and_probe(children, &options.run_dir).await {
+/// `version`: None if the server will not be started at all.
+pub(crate) async fn install(children: &Children, options: &mut Options, version: Option<Version>) {
+    let mut installed = write_and_probe(children, &options.run_dir).await;
+    if installed.is_ok()
+        && let Some(version) = version.filter(|version| !version.is_tested())
+    {
+        installed = pass_trial(children, options, version).await;
+    }
+
+    if let Err(error) = installed {
         tracing::error!(%error, "this member {MISSING}");
         options.server_config = options.server_config.replace(Privileges::REPLICATION_CONFIG, "\n") + PLAIN;
     }
@@ -29,6 +42,23 @@ pub(crate) async fn install(children: &Children, options: &mut Options) {
 
 pub(crate) fn is_missing(options: &Options) -> bool {
     options.server_config.contains(PLAIN)
+}
+
+async fn pass_trial(children: &Children, options: &Options, version: Version) -> io::Result<()> {
+    let note = options.data.join(PASSED);
+    let pair = format!("{version:?} {}\n", hex::encode(Sha256::digest(LIBRARY)));
+    if fs::read_to_string(&note).is_ok_and(|passed| passed == pair) {
+        return Ok(());
+    }
+
+    tracing::info!("testing Quartet's library with this version of MariaDB");
+    let tried = trial::run(children, &options.run_dir.join("trial"), &path(&options.run_dir)).await;
+    tried.map_err(|why| io::Error::other(format!("the library has failed its test: {why}")))?;
+
+    if let Err(error) = fs::write(note, pair) {
+        tracing::warn!(%error, "cannot record that the library has passed its test");
+    }
+    Ok(())
 }
 
 async fn write_and_probe(children: &Children, run: &Path) -> io::Result<()> {

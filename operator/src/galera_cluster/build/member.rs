@@ -74,7 +74,8 @@ fn member(valid: &Valid) -> Container {
         ]),
         // These probes check the manager, which responds even while its server recovers or receives a transfer. That
         // may take long.
-        startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 60)),
+        // Before it first responds, it may test a new version of MariaDB for up to four minutes.
+        startup_probe: Some(pod::probe("/healthz", CHECK_PORT, 1, 300)),
         liveness_probe: Some(pod::probe("/healthz", CHECK_PORT, 10, 6)),
         // The operator notices by this probe that a server has stopped, so one failure is enough.
         readiness_probe: Some(pod::probe("/readyz", CHECK_PORT, 1, 1)),

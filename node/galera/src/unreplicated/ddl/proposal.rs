@@ -59,6 +59,12 @@ impl Proposal {
         }
     }
 
+    /// For a session whose time zone is an offset, and a statement that needs no checks.
+    pub(crate) fn unchecked(&self) -> Reviewed {
+        let zone = self.zone.fixed_offset().ok_or(UNKNOWN_ZONE)?;
+        Ok(self.complete(&zone).ok_or(UNREADABLE)?)
+    }
+
     /// Adds what the server has left out.
     fn complete(&self, time_zone: &str) -> Option<Vec<u8>> {
         let mut write_set = WriteSet::parse(&self.events)?;
