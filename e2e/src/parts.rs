@@ -11,7 +11,7 @@ use crate::machine::packages;
 use crate::needs::ForTests;
 use crate::paths::Paths;
 use crate::runner::{AT_ONCE, in_series};
-use crate::scenarios::{self, Scenario};
+use crate::scenarios::{self, Scenario, Tier};
 use crate::turn::History;
 
 #[derive(Clone, Default)]
@@ -40,7 +40,7 @@ impl Chosen {
         for check in &self.checks {
             checks::add_needs(check, &mut needs);
         }
-        if self.scenarios.iter().any(|scenario| !scenario.by_default) {
+        if self.scenarios.iter().any(|scenario| scenario.tier != Tier::Default) {
             needs.packages.extend(packages::LONG_SCENARIOS.concat());
         }
         needs
@@ -61,7 +61,7 @@ impl Chosen {
     }
 
     fn by_default() -> Self {
-        let scenarios = scenarios::all().filter(|scenario| scenario.by_default).copied().collect();
+        let scenarios = scenarios::all().filter(|scenario| scenario.tier == Tier::Default).copied().collect();
         Self { checks: vec![groups::UNIT.shortest()], scenarios }
     }
 

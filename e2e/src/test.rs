@@ -13,7 +13,7 @@ use crate::parts::Chosen;
 use crate::paths::Paths;
 use crate::progress::Progress;
 use crate::report::{self, Outcome};
-use crate::scenarios::Scenario;
+use crate::scenarios::{Scenario, Tier};
 use crate::{consent, durations, needs, runner, up};
 
 pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Result<ExitCode> {
@@ -26,7 +26,8 @@ pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Resul
     }
 
     // A turn has no time to optimize the programs.
-    let has_long = chosen.scenarios.iter().any(|scenario| !scenario.by_default && !scenario.core);
+    let has_long =
+        chosen.scenarios.iter().any(|scenario| !matches!(scenario.tier, Tier::Default | Tier::Core));
     if options.all || (has_long && options.turn.is_none()) {
         options.up.profile.get_or_insert_with(|| rust::QUICK.to_owned());
     }

@@ -13,7 +13,7 @@ use crate::checks::{self, groups};
 use crate::command::Command;
 use crate::durations::seconds;
 use crate::paths::Paths;
-use crate::scenarios;
+use crate::scenarios::{self, Tier};
 
 const LATEST_COMMITS: usize = 20;
 const CHANGED_SECONDS: u64 = 480;
@@ -97,8 +97,12 @@ fn candidates(form: fn(&groups::Group) -> &'static str) -> Vec<Candidate> {
     });
     let checks = checks::IN_TURN.iter().map(|name| Candidate { name, area: Area::Shared, is_core: false });
     let scenarios = scenarios::all()
-        .filter(|scenario| !scenario.by_default && !scenario.never_in_turn)
-        .map(|scenario| Candidate { name: scenario.name, area: scenario.area(), is_core: scenario.core });
+        .filter(|scenario| matches!(scenario.tier, Tier::Core | Tier::InTurn))
+        .map(|scenario| Candidate {
+            name: scenario.name,
+            area: scenario.area(),
+            is_core: scenario.tier == Tier::Core,
+        });
 
     groups.chain(checks).chain(scenarios).filter(|test| seconds(test.name) <= LONGEST_SECONDS).collect()
 }

@@ -51,7 +51,7 @@ pub const WITH_SERVERS: &[Group] = groups! {
     "server-tests/sql-tools" = Sharded: "sql_tools::";
 
     "mariadb-tests/others" = Galera: "servers::galera::", "sql_scripts::";
-    "mariadb-tests/access" = Galera, core: "servers::galera::privileges::", "servers::galera::rights::", "servers::galera::import::rights::";
+    "mariadb-tests/access" = Galera, core: "servers::galera::privileges::", "servers::galera::rights::";
     "mariadb-tests/ddl" = Galera: "servers::galera::corpus::";
     "mariadb-tests/transfers" = Galera, core: "servers::galera::transfers::";
     "mariadb-tests/votes" = Galera: "servers::galera::votes::";

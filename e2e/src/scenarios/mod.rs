@@ -13,9 +13,7 @@ macro_rules! scenarios {
             exclusive: false,
             on_kind: false,
             deadline: Duration::from_mins(15),
-            by_default: false,
-            core: false,
-            never_in_turn: false,
+            tier: $crate::scenarios::Tier::InTurn,
             path: concat!(module_path!(), "::", stringify!($run)),
             server: None,
             run: |stage| Box::pin($run(stage)),
@@ -60,17 +58,24 @@ pub struct Scenario {
     /// Needs a kind cluster on this machine: for faults, the audit log, or locally built images.
     pub on_kind: bool,
     pub deadline: Duration,
-    /// Part of `cargo e2e test`: one short scenario for each kind.
-    pub by_default: bool,
-    /// Tests kills or access, so its turn comes first after a change of its kind.
-    pub core: bool,
-    /// Needs optimized images for its sizes or times, or compiles other programs for minutes. Runs only by name or with `--all`.
-    pub never_in_turn: bool,
+    pub tier: Tier,
     /// The module and the function.
     path: &'static str,
     /// Its image is provided, and resources of its kind that name no version get this one.
     pub server: Option<Server>,
     pub run: fn(Stage) -> LocalBoxFuture<'static, Result<()>>,
+}
+
+/// When a scenario runs, besides by name and with `--all`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    /// In `cargo e2e test`: one short scenario for each kind.
+    Default,
+    /// It tests kills or access, so its turn comes first after a change of its kind.
+    Core,
+    InTurn,
+    /// It needs optimized images for its sizes or times, or compiles other programs for minutes.
+    NeverInTurn,
 }
 
 impl Scenario {
@@ -99,17 +104,17 @@ impl Scenario {
     }
 
     const fn by_default(mut self) -> Self {
-        self.by_default = true;
+        self.tier = Tier::Default;
         self
     }
 
     const fn core(mut self) -> Self {
-        self.core = true;
+        self.tier = Tier::Core;
         self
     }
 
     const fn never_in_turn(mut self) -> Self {
-        self.never_in_turn = true;
+        self.tier = Tier::NeverInTurn;
         self
     }
 

@@ -115,7 +115,7 @@ impl Kind for GaleraClusters {
             match (report.state, report.transferred_bytes, report.position) {
                 (MemberState::Joining, Some(bytes), _) => steps.add_done(format!("copy for {member}"), bytes),
                 (MemberState::Joining, None, Some(at)) => {
-                    steps.add_done(format!("seqno of {member}"), at.seqno)
+                    steps.add_done(format!("seqno of {member}"), at.seqno);
                 }
                 // It may be restoring a backup.
                 (MemberState::Initialising, ..) => {

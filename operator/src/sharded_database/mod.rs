@@ -130,7 +130,7 @@ impl Kind for ShardedDatabases {
                     steps.add_volume(&instance, report.volume.size_bytes, report.volume.free_bytes);
                 }
                 _ if !shard.is_ready(*ordinal) => {
-                    steps.add_done(format!("WAL of {instance}"), report.replayed.0)
+                    steps.add_done(format!("WAL of {instance}"), report.replayed.0);
                 }
                 _ => {}
             }

@@ -260,7 +260,7 @@ impl Contents {
             match contents.add_table(connection, &table, &kind).await {
                 // Some tests make tables that nobody can read.
                 Err(Error::Server(error)) => {
-                    _ = contents.definitions.insert(format!("{table}: error {}", error.code))
+                    contents.definitions.insert(format!("{table}: error {}", error.code));
                 }
                 result => result?,
             }

@@ -52,8 +52,8 @@ fn the_status_says_whether_the_only_donor_serves() {
         (false, "MembersUnready", "are not Synced"),
     ] {
         let mut seen = cluster.seen();
-        let states = [galera::MemberState::Donor, galera::MemberState::Joining, galera::MemberState::Waiting];
-        for (report, state) in seen.reports.values_mut().zip(states) {
+        let roles = [galera::MemberState::Donor, galera::MemberState::Joining, galera::MemberState::Waiting];
+        for (report, state) in seen.reports.values_mut().zip(roles) {
             report.state = state;
             report.server.as_mut().unwrap().ready = serves;
         }

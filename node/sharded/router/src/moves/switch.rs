@@ -112,7 +112,7 @@ impl Run<'_> {
     /// The new shards record the switch before they serve, because the routers may lose their volumes.
     async fn open(&self, servers: &mut [Instance]) -> Result<(), Stop> {
         on_all(servers, OPEN).await?;
-        try_join_all(servers.iter_mut().map(|server| replicated(server))).await?;
+        try_join_all(servers.iter_mut().map(replicated)).await?;
         self.enter(Phase::Finishing, String::new()).await
     }
 
@@ -181,7 +181,7 @@ async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Sto
     }
     let read = old[0].query(SEQUENCES).await?.concat().join(";");
     let copy = old[0].query(&read).await?.concat().join(";");
-    try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(|old| replicated(old)))).await?;
+    try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(replicated))).await?;
     Ok(())
 }
 

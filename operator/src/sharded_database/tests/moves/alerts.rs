@@ -28,8 +28,8 @@ fn alerts_of_a_shardeddatabase() {
     for (name, alerts, pace) in
         [("a replica is copied", NONE, GIB), ("the copy of a replica stops", NOT_READY, 0)]
     {
-        let story = Story { name, reason: Reason::StartingMembers, alerts };
-        stories.add::<ShardedDatabases>(&story, &serving, |minute, seen| {
+        let case = Story { name, reason: Reason::StartingMembers, alerts };
+        stories.add::<ShardedDatabases>(&case, &serving, |minute, seen| {
             set_unready(&mut seen.shards[0].members, 0);
             let replica = seen.shards[0].reports.get_mut(&0).unwrap();
             replica.state = InstanceState::Cloning;
@@ -52,16 +52,16 @@ fn add_moves(stories: &mut Stories) {
         ("a move stops comparing", NOT_READY, |_| (Phase::Comparing, GIB)),
     ];
     for (name, alerts, progress) in moves {
-        let story = Story { name, reason: Reason::Moving, alerts };
-        stories.add::<ShardedDatabases>(&story, &moving, |minute, seen| report_move(seen, progress(minute)));
+        let case = Story { name, reason: Reason::Moving, alerts };
+        stories.add::<ShardedDatabases>(&case, &moving, |minute, seen| report_move(seen, progress(minute)));
     }
 
     let alerts = &["QuartetMoveOrImportBlocked", "QuartetNotReady"];
-    let story = Story { name: "a move fails", reason: Reason::MoveBlocked, alerts };
-    stories.add::<ShardedDatabases>(&story, &moving, |_, seen| report_move(seen, (Phase::Failed, GIB)));
+    let case = Story { name: "a move fails", reason: Reason::MoveBlocked, alerts };
+    stories.add::<ShardedDatabases>(&case, &moving, |_, seen| report_move(seen, (Phase::Failed, GIB)));
 
-    let story = Story { name: "a replica is down during a move", reason: Reason::Moving, alerts: NOT_READY };
-    stories.add::<ShardedDatabases>(&story, &moving, |minute, seen| {
+    let case = Story { name: "a replica is down during a move", reason: Reason::Moving, alerts: NOT_READY };
+    stories.add::<ShardedDatabases>(&case, &moving, |minute, seen| {
         report_move(seen, (Phase::Copying, minute * GIB));
         set_unready(&mut seen.shards[0].members, 0);
     });
@@ -83,8 +83,8 @@ fn add_imports(stories: &mut Stories) {
             .edit(&json!({"shards": 1, "sharding": [], "databases": [{"name": "app"}], "import": import}))
             .reconcile();
 
-        let story = Story { name, reason: Reason::Importing, alerts };
-        stories.add::<ShardedDatabases>(&story, &(store.obj.clone(), store.seen.clone()), |_, seen| {
+        let case = Story { name, reason: Reason::Importing, alerts };
+        stories.add::<ShardedDatabases>(&case, &(store.obj.clone(), store.seen.clone()), |_, seen| {
             let (phase, lag_ms) = (import::Phase::Following, Some(200));
             seen.moves.import.progress =
                 Some(import::Progress { phase, lag_ms, ..import::Progress::default() });

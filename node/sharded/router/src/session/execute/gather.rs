@@ -122,18 +122,22 @@ impl Executor<'_> {
                 read => return read.map_err(without_position),
             };
             tries += 1;
-            let again = match &error {
-                QueryError::ConnectionLost(_) => tries < 3,
-                QueryError::Postgres(_) => {
-                    self.transaction.uses_replica() && self.context.handle.interrupts.reason().is_none()
-                }
-                QueryError::Router(_) | QueryError::Client(_) => false,
-            };
-            if !again || !self.client.withdraw(mark) {
+            if !self.may_repeat(&error, tries) || !self.client.withdraw(mark) {
                 return Err(error);
             }
             self.transaction.roll_back(self.client).await;
             access = Access::Write;
+        }
+    }
+
+    /// Whether a read that has failed this often can succeed on other connections.
+    fn may_repeat(&self, error: &QueryError, tries: u32) -> bool {
+        match error {
+            QueryError::ConnectionLost(_) => tries < 3,
+            QueryError::Postgres(_) => {
+                self.transaction.uses_replica() && self.context.handle.interrupts.reason().is_none()
+            }
+            QueryError::Router(_) | QueryError::Client(_) => false,
         }
     }
 
