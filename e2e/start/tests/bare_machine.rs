@@ -5,7 +5,8 @@ use std::process::Command;
 
 fn message_of(arguments: &[&str]) -> String {
     let mut start = Command::new(env!("CARGO_BIN_EXE_quartet-start"));
-    let output = start.args(arguments).env_clear().env("QUARTET_CACHE", "/nonexistent").output().unwrap();
+    start.env_clear().envs([("PATH", "/nonexistent"), ("QUARTET_CACHE", "/nonexistent")]);
+    let output = start.args(arguments).output().unwrap();
     assert!(!output.status.success());
     String::from_utf8(output.stderr).unwrap()
 }

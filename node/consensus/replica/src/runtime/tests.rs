@@ -312,17 +312,28 @@ async fn a_damaged_member_reports_the_damage_and_is_empty_after_a_reset() {
 async fn a_leader_whose_process_ends_is_replaced_before_the_election_timeout() {
     let data = TempDir::new().unwrap();
     let mut settings = cluster_settings(3, data.path());
-    // Member 0 wins the first election. The timeout of the others is an hour, much longer than the test waits.
-    for each in &mut settings[1..] {
-        each.engine.raft.election_ticks = 180_000;
+    for each in &mut settings {
+        each.engine.raft.election_ticks = 250;
     }
     let mut members = start_all(settings).await;
     for member in &members {
         serves(member).await;
     }
-    leader(&members[..1], 0).await;
+    let leader = leader(&members, 0).await.id();
+    let place = members.iter().position(|member| member.id() == leader).unwrap();
+    let leader = members.remove(place);
 
-    members.remove(0).kill().await;
+    // The followers get a timeout of an hour, much longer than the test waits.
+    for _ in 0..members.len() {
+        let mut settings = members.remove(0).kill().await;
+        settings.engine.raft.election_ticks = 180_000;
+        let follower = Member::start(settings).await;
+        until("the follower answers", || async { follower.words(0).await.ok() }).await;
+        members.push(follower);
+    }
+
+    assert!(leader.leads(0).await);
+    leader.kill().await;
     until("there is another leader", || async { members[0].append(0, "after").await.ok() }).await;
 }
 
