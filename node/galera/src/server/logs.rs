@@ -48,6 +48,10 @@ const ID: &str = " with ID ";
 const AHEAD: &str = "Reversing history";
 /// The joiner has not received all write sets of its IST. It keeps running, but will not join.
 const IST_FAILED: &str = "Receiving IST failed, node restart required";
+/// A joiner has finished its transfer outside of the Primary component. It applies writes, but never becomes Synced.
+/// All members log this. The joiner itself is in the state [`UNJOINED`], and has not asked for another transfer.
+const JOIN_REJECTED: &str = "Rejecting JOIN message from ";
+const UNJOINED: &str = "PRIMARY";
 /// The joiner waits for its IST, and then receives the first write set.
 const IST_WAITING: &str = "Receiving IST: ";
 const IST_STARTED: &str = "IST current seqno initialized";
@@ -76,6 +80,8 @@ pub(super) struct Log {
     pub(super) is_paused: bool,
     /// It is a member of a Primary component, even if it has no data yet.
     pub(super) is_accepted: bool,
+    /// Its state in the group is [`UNJOINED`].
+    is_unjoined: bool,
     pub(super) votes: Votes,
     catch_up: CatchUp,
     /// Its node UUID in the group.
@@ -92,7 +98,7 @@ pub enum CatchUp {
     Asked,
     /// The joiner has been waiting for its IST since then.
     AwaitsIst(Instant),
-    /// The IST failed or was incomplete. The server cannot continue, and must be restarted.
+    /// The IST failed or was incomplete, or the group did not accept it. The server cannot continue, and must be restarted.
     IstFailed,
     /// The group rejected the joiner, because its data contains transactions that the others do not have.
     Ahead,
@@ -143,6 +149,7 @@ impl Tail {
             log.is_paused = pauses || (log.is_paused && log.was_paused && !text.starts_with(RESUMED));
             if let Some(state) = new_state(text) {
                 log.is_accepted = !OUTSIDE.contains(&state);
+                log.is_unjoined = state == UNJOINED;
             }
             log.votes.read(text);
             if SST_SCRIPT.iter().any(|start| text.starts_with(start)) {
@@ -150,6 +157,9 @@ impl Tail {
                 log.donates_ist |= text.contains(BYPASS);
             }
             log.catch_up = log.catch_up.after(text);
+            if text.starts_with(JOIN_REJECTED) && log.is_unjoined && log.catch_up == CatchUp::Free {
+                log.catch_up = CatchUp::IstFailed;
+            }
             log.node = node(text).or(log.node);
         }
         log.votes.read_result(&line);
@@ -302,6 +312,22 @@ mod tests {
         assert_eq!(split_level("2026-11-21 13:51:56 0 [ERROR] Aborting"), ("ERROR", "Aborting"));
         assert_eq!(split_level("2026-11-21  3:51:56 0 [Note] a [x] b"), ("Note", "a [x] b"));
         assert_eq!(split_level("WSREP_SST: [INFO] Streaming"), ("", "WSREP_SST: [INFO] Streaming"));
+    }
+
+    #[test]
+    fn only_the_joiner_whose_transfer_is_rejected_must_restart() {
+        let rejected = "Rejecting JOIN message from 2.0 (shop-0): new State Transfer required.";
+        for (before, wanted) in [
+            (["SST received: a:246", "Shifting OPEN -> PRIMARY (TO: 247)"], CatchUp::IstFailed),
+            (["SST received: a:246", "Shifting JOINED -> SYNCED (TO: 247)"], CatchUp::Free),
+            (["Shifting OPEN -> PRIMARY (TO: 247)", "State transfer required: "], CatchUp::Asked),
+        ] {
+            let tail = Tail::default();
+            for text in before.into_iter().chain([rejected]) {
+                tail.push(format!("0 [Note] WSREP: {text}"), true);
+            }
+            assert_eq!(tail.read(Log::catch_up), wanted, "{before:?}");
+        }
     }
 
     /// The log after these messages.
