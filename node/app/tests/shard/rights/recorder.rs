@@ -39,7 +39,7 @@ fn add_console(cluster: &Cluster) {
     for (name, database) in [(CONSOLE, Some("app")), ("quartet-console-activity", None)] {
         std::fs::write(cluster.folder.path().join("passwords").join(name), "secret").unwrap();
         edit(cluster, "sharding.json", |settings| {
-            settings["users"].as_array_mut().unwrap().push(name.into())
+            settings["users"].as_array_mut().unwrap().push(name.into());
         });
         edit(cluster, "database-0.json", |settings| {
             let user = json!({"name": name, "database": database, "readsOnly": true});
