@@ -20,7 +20,7 @@ use quartet_client::manager::ManagerClient;
 use quartet_galera::server::config::SOCKET;
 use quartet_security::{Mode, Security, Sources};
 use quartet_test_support::certificates::Certificates;
-use quartet_test_support::{Process, Signal, WAIT_TIMEOUT, server_folder, signal, until, within};
+use quartet_test_support::{Process, Signal, WAIT_TIMEOUT, node, server_folder, signal, until, within};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -144,7 +144,8 @@ impl Cluster {
                 "--mount-proc",
                 "--kill-child",
             ])
-            .args([env!("CARGO_BIN_EXE_quartet-node"), "galera"])
+            .arg(node().get_program())
+            .arg("galera")
             .args([format!("--id={member}"), format!("--pod-ip={address}")])
             .args([format!("--http={address}:{CHECK_PORT}"), format!("--admin={address}:{}", admin::PORT)])
             .envs([

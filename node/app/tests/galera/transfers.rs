@@ -10,11 +10,10 @@ use mysql_async::{Conn, OptsBuilder};
 use quartet_client::galera::{Bootstrap, MemberReport, MemberState};
 use quartet_client::manager::ManagerClient;
 use quartet_security::Mode;
-use quartet_test_support::{Signal, signal, until, until_true, within};
+use quartet_test_support::{Link, Signal, Speed, signal, until, until_true, within};
 use uuid::Uuid;
 
 use super::member::{Cluster, Shape, Spec};
-use crate::transfers::link::{Link, Speed};
 use crate::transfers::{self, MEMBERS, Subject, Writer, family};
 
 const SPEC: Spec = Spec {
@@ -101,7 +100,7 @@ impl Galera {
 
     /// Member 0 sends a slow copy to member 1. Returns the donor's `mariadb-backup`.
     async fn begin_copy(&mut self) -> u32 {
-        self.link.set(Speed::Slow);
+        self.link.set(transfers::SLOW);
         self.start(1);
         until_true("the member sends", async || self.find(0, "--stream").is_some()).await;
         self.link.carries_a_transfer().await;

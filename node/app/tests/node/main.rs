@@ -3,6 +3,7 @@
 
 mod cluster;
 mod copies;
+mod link;
 mod lock_run;
 mod managed;
 mod queues;

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quartet_test_support::{Signal, free_port, loopback, until};
+use quartet_test_support::{Link, Signal, free_port, loopback, until};
 
 use super::cluster::{Cluster, Layout, connect};
-use crate::transfers::link::Link;
 use crate::transfers::{self, MEMBERS, Subject, Writer};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,19 +6,17 @@
 //!
 //! `QUARTET_FAULTS` sets the number of rounds, and `QUARTET_TRANSFER_SECONDS` the time before each fault.
 
-pub(crate) mod link;
 mod raft;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quartet_test_support::{Signal, random, signal, sized, until_true};
+use quartet_test_support::{Link, Signal, Speed, random, signal, sized, until_true};
 use tokio::task::JoinSet;
 
-use link::{Link, Speed};
-
 pub(crate) const MEMBERS: usize = 3;
+pub(crate) const SLOW: Speed = Speed::BytesPerSecond(160 << 10);
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// A paused member accepts a request, but does not answer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,7 +63,7 @@ pub(crate) async fn run(mut subject: impl Subject, writer: Writer, rounds: u64) 
     for (_, &(fault, victim)) in (0..rounds).zip(cases.iter().cycle()) {
         writer.goes_on().await;
         let receiver = subject.prepare(&mut random).await;
-        subject.link().set(Speed::Slow);
+        subject.link().set(SLOW);
         subject.start(receiver);
         subject.link().carries_a_transfer().await;
         tokio::time::sleep(slow_for).await;

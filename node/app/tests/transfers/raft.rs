@@ -8,10 +8,9 @@ use quartet_client::admin::GroupRole;
 use quartet_client::queue::{Consume, Publish};
 use quartet_client::status::{Group, RaftStatus};
 use quartet_client::storage::QueueStatus;
-use quartet_test_support::{Cluster, Founder, free_port, loopback, until, until_true};
+use quartet_test_support::{Cluster, Founder, Link, free_port, loopback, until, until_true};
 use uuid::Uuid;
 
-use super::link::Link;
 use super::{MEMBERS, Subject, Writer};
 
 /// More than the log that a leader keeps, and enough for a slow minute.

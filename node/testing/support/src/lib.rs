@@ -1,4 +1,4 @@
-//! What the tests of several crates share: sizes, ports, waiting, processes and servers. Never part of a program.
+//! What the tests of several crates share: sizes, ports, waiting, processes, servers and a slow network. Never part of a program.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,15 +9,19 @@
 pub mod certificates;
 mod cluster;
 pub mod installed;
+mod link;
 mod ports;
 mod process;
 mod server;
+mod traffic;
 mod wait;
 
 pub use cluster::{Cluster, FILES, Founder, MEMBERS};
+pub use link::{Link, Speed};
 pub use ports::{free_port, free_ports, loopback};
 pub use process::{Process, Signal, node, signal};
 pub use server::{Postgres, Server, server_folder, shared};
+pub use traffic::{Request, Traffic};
 pub use wait::{WAIT_TIMEOUT, pause, until, until_true, within};
 
 /// The size of a test: `long` with the feature of that name, otherwise `sample`.
