@@ -282,6 +282,14 @@ spec:
                   resource is created.
                 nullable: true
                 properties:
+                  accept:
+                    description: Names from `status.import.differences`, without wildcards. `finish` waits until all blocking ones are here.
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 1024
+                    type: array
                   finish:
                     default: false
                     description: Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
@@ -1634,12 +1642,12 @@ spec:
                 items:
                   properties:
                     access:
-                      description: 'What the user may do in the database. Default: `owner`. One of owner, readWrite, readOnly, in any case.'
+                      description: 'What the user may do in the database. Default: `owner`. One of owner, readWrite, readOnly, granted, in any case.'
                       maxLength: 32
                       type: string
                       x-kubernetes-validations:
-                      - message: 'Unsupported value: must be one of owner, readWrite, readOnly'
-                        rule: self.lowerAscii() in ['owner', 'readwrite', 'readonly']
+                      - message: 'Unsupported value: must be one of owner, readWrite, readOnly, granted'
+                        rule: self.lowerAscii() in ['owner', 'readwrite', 'readonly', 'granted']
                     database:
                       description: Database of the user.
                       maxLength: 63
@@ -1844,6 +1852,28 @@ spec:
                     description: The size of the data that has arrived.
                     format: int64
                     type: integer
+                  differences:
+                    description: What is not carried over from the source. The list stays after the import is done.
+                    items:
+                      description: Something that is different or missing in the copy.
+                      properties:
+                        blocking:
+                          default: false
+                          description: If true, it would show or lose rows, and `import.finish` waits until `import.accept` has the name.
+                          type: boolean
+                        message:
+                          default: ''
+                          description: What differs, and what you can do.
+                          maxLength: 1024
+                          type: string
+                        name:
+                          default: ''
+                          description: '`KIND/OBJECT`, such as `setting/datestyle`.'
+                          maxLength: 256
+                          type: string
+                      type: object
+                    maxItems: 256
+                    type: array
                   lagMs:
                     description: All older writes of the source have arrived. Missing until all tables are copied.
                     format: int64

@@ -17,6 +17,9 @@ pub struct Bytes(String);
 pub const PATTERN: &str =
     r"^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$";
 
+/// The same, or `auto` in any case.
+pub(crate) const AUTO_PATTERN: &str = r"^(([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])|[aA][uU][tT][oO])$";
+
 impl Bytes {
     pub fn new(text: impl Into<String>) -> Self {
         let text: String = text.into();
@@ -31,7 +34,7 @@ impl Bytes {
         &self.0
     }
 
-    /// None for text that the schema refuses.
+    /// None for `auto`, and for text that the schema refuses.
     pub fn bytes(&self) -> Option<u128> {
         self.0.starts_with(|c: char| c.is_ascii_digit()).then(|| milli(&self.0))?.map(|milli| milli / 1000)
     }

@@ -18,10 +18,11 @@ const CONVERSIONS: [(&str, &str); 2] = [
     ),
 ];
 /// The API server's own message for a pattern only repeats the pattern.
-const FORMATS: [(&str, &str); 3] = [
+const FORMATS: [(&str, &str); 4] = [
     (duration::DAYS_PATTERN, "must be a duration in s, m, h and d, like 30s, 12h or 7d"),
     (duration::PATTERN, "must be a duration in ms, s, m and h, like 500ms, 1.5s, 1m30s or 24h"),
     (quantity::PATTERN, "must be a size like 512Mi, 1.5Gi, 256MiB or 2G"),
+    (quantity::AUTO_PATTERN, "must be a size like 512Mi, 1.5Gi, 256MiB or 2G, or auto"),
 ];
 const NAME_CHARS_MAX: i64 = 32;
 

@@ -9,8 +9,8 @@ spec:
     size: 50Gi
     # storageClassName: one that allows expansion
   server:
-    bufferPoolSize: 2Gi
-    gcacheSize: 1Gi # a member that has missed less than this needs no full copy
+    bufferPoolSize: auto # half of the memory
+    gcacheSize: auto # 2% of the volume. A member that has missed less than this needs no full copy
   resources:
     requests: {cpu: "1", memory: 4Gi}
     limits: {memory: 4Gi}

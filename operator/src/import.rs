@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quartet_client::import::{Phase, Progress};
+use quartet_client::import::{Accepted, Difference, Phase, Progress};
 use quartet_crds::{
-    common::ImportStatus,
+    common::{Import, ImportDifference, ImportStatus},
     conditions::{Observation, Reason, Type},
 };
 
@@ -25,7 +25,46 @@ pub fn status(before: Option<&ImportStatus>, progress: Option<&Progress>, now: T
             .ok()
             .filter(|_| progress.phase == Phase::Done)
             .map(Time),
+        differences: before.map(|before| before.differences.clone()).unwrap_or_default(),
     }
+}
+
+/// Like [`status`]. The last list of differences stays until a member reports another.
+pub(crate) fn status_with_differences(
+    before: Option<&ImportStatus>,
+    progress: Option<&Progress>,
+    reported: Option<&[Difference]>,
+    now: Timestamp,
+) -> ImportStatus {
+    let mut status = status(before, progress, now);
+    let was_done = before.is_some_and(|before| before.completed_at.is_some());
+    if let Some(reported) = reported.filter(|_| !was_done) {
+        let entry = |Difference { name, message, blocking, .. }| ImportDifference { name, message, blocking };
+        status.differences = reported.iter().cloned().map(entry).collect();
+    }
+    status
+}
+
+/// Like [`condition`]. The message also names the differences, and what `import.accept` lacks or has in vain.
+pub(crate) fn condition_with_differences(
+    status: &ImportStatus,
+    progress: Option<&Progress>,
+    import: Option<&Import>,
+) -> Observation {
+    let difference = |entry: &ImportDifference| {
+        let (kind, object) = entry.name.split_once('/').unwrap_or_default();
+        Difference::new(kind, object, &entry.message, entry.blocking)
+    };
+    let listed: Vec<_> = status.differences.iter().map(difference).collect();
+    let has_compared = !listed.is_empty() || !["Blocked", "Checking"].contains(&status.phase.as_str());
+    let accepted: Accepted = import.into_iter().filter(|_| has_compared).flat_map(|it| &it.accept).collect();
+
+    let mut condition = condition(status, progress);
+    let named = accepted.describe(&listed, status.completed_at.is_some());
+    if !named.is_empty() {
+        condition.message = format!("{} {named}", condition.message);
+    }
+    condition
 }
 
 /// The condition `Importing`.

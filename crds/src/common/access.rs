@@ -1,6 +1,6 @@
 //! Access levels of the users of both databases.
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 /// What the user may do in the database. Default: `owner`.
@@ -14,6 +14,17 @@ pub enum Access {
     ReadWrite,
     /// Read all tables.
     ReadOnly,
+    /// Only what SQL has granted to the user. Not in a GaleraCluster.
+    Granted,
+}
+
+/// The schema of [`Access`] in a GaleraCluster.
+pub(crate) fn galera_access(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "description": "What the user may do in the database. Default: `owner`.",
+        "type": "string",
+        "enum": ["owner", "readWrite", "readOnly"],
+    })
 }
 
 impl Access {

@@ -25,6 +25,10 @@ pub struct Import {
     /// ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: `4Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_source_wal: Option<Bytes>,
+    /// Names from `status.import.differences`, without wildcards. `finish` waits until all blocking ones are here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1024), inner(length(min = 1, max = 256)))]
+    pub accept: Vec<String>,
 }
 
 /// A Secret with the source's URI, such as `postgresql://USER:PASSWORD@HOST/DATABASE` or `mysql://…`. If it also has
@@ -65,4 +69,22 @@ pub struct ImportStatus {
     /// When the import was done. The Secret is not needed afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
+    /// What is not carried over from the source. The list stays after the import is done.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub differences: Vec<ImportDifference>,
+}
+
+/// Something that is different or missing in the copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ImportDifference {
+    /// `KIND/OBJECT`, such as `setting/datestyle`.
+    #[schemars(length(max = 256))]
+    pub name: String,
+    /// What differs, and what you can do.
+    #[schemars(length(max = 1024))]
+    pub message: String,
+    /// If true, it would show or lose rows, and `import.finish` waits until `import.accept` has the name.
+    pub blocking: bool,
 }

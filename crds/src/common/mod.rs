@@ -15,12 +15,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 pub use access::Access;
+pub(crate) use access::galera_access;
 pub(crate) use backup::restore_only_at_creation;
 pub use backup::{
     Backup, BackupAttempt, BackupBucket, BackupStatus, BucketSecret, Restore, RestoreStatus, StoredBackup,
 };
 pub(crate) use import::import_only_at_creation;
-pub use import::{Import, ImportStatus, UriRef};
+pub use import::{Import, ImportDifference, ImportStatus, UriRef};
 pub use network::{Clients, NetworkPolicy, OuterService, ServiceType};
 pub use security::{Auth, AuthToken, Tls, TlsStatus, TokenRef};
 

@@ -10,7 +10,7 @@ pub use crate::common::SecretKeyRef;
 use crate::{
     common::{self, Access, CommonSpec, OuterService, Resources, StorageSpec},
     duration::Duration,
-    quantity::Bytes,
+    quantity::{AUTO_PATTERN, Bytes},
 };
 pub use status::{
     CONDITIONS, GaleraClusterStatus, Grant, MemberState, MemberStatus, Operation, OperationKind, Resync,
@@ -60,7 +60,8 @@ pub use status::{
          (has(self.databases) && self.databases.exists(d, d.name == u.database)))"
     ).message("users: database must be one of databases"),
     validation = Rule::new(
-        "quantity(self.storage.size).compareTo(quantity(self.server.gcacheSize).add(quantity('256Mi'))) >= 0"
+        "self.server.gcacheSize.lowerAscii() == 'auto' || \
+         quantity(self.storage.size).compareTo(quantity(self.server.gcacheSize).add(quantity('256Mi'))) >= 0"
     ).message("server.gcacheSize must leave at least 256Mi of storage.size for the data"),
     validation = Rule::new("self.version != '11.4' || has(self.image)")
         .message("version: 11.4 needs an image: the operator's own are MariaDB 10.11 and 11.8"),
@@ -270,14 +271,17 @@ pub struct SecretRef {
 #[cfg_attr(test, x_kube(cel))]
 pub struct ServerSpec {
     /// Size of the recent transactions that each member keeps on its volume, at least 16Mi. A member that was away while more
-    /// was written needs a full copy (SST). `storage.size` must be at least 256Mi larger.
+    /// was written needs a full copy (SST). `storage.size` must be at least 256Mi larger. `auto`: 2% of `storage.size`,
+    /// between 128Mi and 4Gi.
     #[serde(default = "default_cache")]
-    #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('16Mi')) >= 0")
+    #[schemars(regex(pattern = AUTO_PATTERN))]
+    #[x_kube(validation = Rule::new("self.lowerAscii() == 'auto' || quantity(self).compareTo(quantity('16Mi')) >= 0")
         .message("server.gcacheSize must be at least 16Mi"))]
     pub gcache_size: Bytes,
-    /// InnoDB's buffer pool, at least 32Mi.
+    /// InnoDB's buffer pool, at least 32Mi. `auto`: half of the memory's limit, or else of its request.
     #[serde(default = "default_cache")]
-    #[x_kube(validation = Rule::new("quantity(self).compareTo(quantity('32Mi')) >= 0")
+    #[schemars(regex(pattern = AUTO_PATTERN))]
+    #[x_kube(validation = Rule::new("self.lowerAscii() == 'auto' || quantity(self).compareTo(quantity('32Mi')) >= 0")
         .message("server.bufferPoolSize must be at least 32Mi"))]
     pub buffer_pool_size: Bytes,
     /// `innodb_snapshot_isolation`. If true, a transaction that would overwrite a change that it has not read fails with error
@@ -346,6 +350,7 @@ pub struct User {
         skip_serializing_if = "Access::is_owner",
         deserialize_with = "quartet_input::choice::any_case"
     )]
+    #[schemars(schema_with = "common::galera_access")]
     pub access: Access,
     /// If true, the user may follow the binary log, **which has the changes of all databases and accounts**. The first
     /// such user restarts the members one at a time.

@@ -136,3 +136,23 @@ fn bootstrap_from_needs_a_complete_position() {
         KIND.refuses(&from(position), "recovery.bootstrapFrom.position must be UUID:SEQNO");
     }
 }
+
+#[test]
+fn only_the_sizes_of_the_server_can_be_auto() {
+    KIND.accepts(&json!({"server": {"gcacheSize": "auto", "bufferPoolSize": "AUTO"}}));
+    KIND.refuses(&json!({"server": {"gcacheSize": "automatic"}}), "or auto");
+    KIND.refuses(&json!({"storage": {"size": "auto"}}), "must be a size like");
+}
+
+#[test]
+fn access_cannot_be_granted() {
+    KIND.accepts(&json!({"users": [{"name": "app", "access": "readOnly"}]}));
+    let granted = json!({"users": [{"name": "app", "access": "granted"}]});
+    KIND.refuses(&granted, "must be one of owner, readWrite, readOnly");
+}
+
+#[test]
+fn differences_can_be_accepted_after_creation() {
+    let import = |accept: &[&str]| json!({"import": {"uriSecretRef": {"name": "old"}, "accept": accept}});
+    KIND.accepts_update(&import(&["view/stale"]), &import(&[]));
+}

@@ -111,3 +111,9 @@ fn an_import_is_set_only_at_creation() {
     KIND.accepts_update(&import(true), &import(false));
     KIND.refuses_update(&import(false), &json!({}), "import can be set only when");
 }
+
+#[test]
+fn access_can_be_granted() {
+    let users = json!([{"name": "web", "database": "app", "access": "granted"}]);
+    KIND.accepts(&json!({"databases": [{"name": "app"}], "users": users}));
+}

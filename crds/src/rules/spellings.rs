@@ -23,7 +23,9 @@ pub(super) fn respelled(schema: &Value, value: &Value) -> Value {
                 |it| format!("0H {}.{:03} s", it.as_secs(), it.subsec_millis()).into(),
             )
         }
-        Value::String(text) if schema["pattern"] == quantity::PATTERN => {
+        Value::String(text)
+            if schema["pattern"] == quantity::PATTERN || schema["pattern"] == quantity::AUTO_PATTERN =>
+        {
             let bytes = quantity::Bytes::new(text).bytes().filter(|bytes| bytes % 1024 == 0);
             bytes.map_or_else(|| value.clone(), |bytes| format!("{}.0 kib", bytes / 1024).into())
         }

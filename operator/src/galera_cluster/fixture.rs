@@ -30,6 +30,7 @@ pub(crate) struct Galera {
     /// Secrets that the spec references.
     pub(crate) user_secrets: BTreeMap<String, Secret>,
     pub(crate) import: Option<quartet_client::import::Progress>,
+    pub(crate) import_differences: Option<Vec<quartet_client::import::Difference>>,
     pub(crate) storage_databases: BTreeMap<String, String>,
     /// The last acknowledged write set. Every Primary component must have it.
     pub(crate) acknowledged: Option<Point>,
@@ -124,6 +125,7 @@ pub(crate) fn cluster() -> Cluster {
     let galera = Galera {
         user_secrets: BTreeMap::new(),
         import: None,
+        import_differences: None,
         storage_databases: BTreeMap::new(),
         acknowledged: None,
         branches: Vec::new(),
@@ -181,6 +183,7 @@ impl Model for Galera {
             user_secrets: cluster.own.user_secrets.clone(),
             storage_databases: cluster.own.storage_databases.clone(),
             import: cluster.own.import.clone(),
+            import_differences: cluster.own.import_differences.clone(),
             ..LiveCluster::default()
         }
     }

@@ -9,7 +9,13 @@ use quartet_crds::{
 };
 
 use super::{CLIENT_PORT, LiveCluster, Valid};
-use crate::{children::secrets::value, names, reconcile::Fault, spec::faults::fault};
+use crate::{
+    children::secrets::value,
+    import::{condition_with_differences, status_with_differences},
+    names,
+    reconcile::Fault,
+    spec::faults::fault,
+};
 
 /// The Secret of passwords must have room for the URI and the CA.
 const SOURCE_BYTES_MAX: usize = 512 << 10;
@@ -63,8 +69,9 @@ pub(super) fn report(
         let message = "The data is incomplete, and users can only read. Create a new resource.".into();
         progress = progress.or(Some(Progress { phase: Phase::Canceled, message, ..Progress::default() }));
     }
-    let status = crate::import::status(recorded(obj), progress.as_ref(), now);
-    let condition = crate::import::condition(&status, progress.as_ref());
+    let status =
+        status_with_differences(recorded(obj), progress.as_ref(), seen.import_differences.as_deref(), now);
+    let condition = condition_with_differences(&status, progress.as_ref(), obj.spec.import.as_ref());
     Some((status, condition))
 }
 
@@ -108,7 +115,7 @@ fn source(seen: &LiveCluster, UriRef { name, key }: &UriRef) -> Result<Source, (
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::Secret;
-    use quartet_client::galera::Privileges;
+    use quartet_client::{galera::Privileges, import::Difference};
     use quartet_crds::conditions::Type;
 
     use super::*;
@@ -129,7 +136,7 @@ mod tests {
 
     fn following() -> Cluster {
         let uri_secret_ref = UriRef { name: "old".into(), key: "uri".into() };
-        let import = Import { uri_secret_ref, finish: false, max_source_wal: None };
+        let import = Import { uri_secret_ref, finish: false, max_source_wal: None, accept: Vec::new() };
         let mut cluster = cluster().settled().with_spec(|spec| spec.import = Some(import));
         assert_eq!(after(&mut cluster, None), ("SecretNotFound".into(), false, true));
         for (uri, reason) in [
@@ -155,6 +162,34 @@ mod tests {
         after(&mut cluster, Some(Phase::Done));
         cluster.settle();
         assert_eq!(after(&mut cluster, None), ("AllMembersReady".into(), false, false));
+    }
+
+    #[test]
+    fn differences_are_named_and_stay_after_the_import() {
+        let mut cluster = following();
+        let status = |cluster: &Cluster| cluster.resource.status.clone().unwrap();
+        let message = |cluster: &Cluster| {
+            status(cluster).conditions.into_iter().find(|it| it.type_ == "Importing").unwrap().message
+        };
+        cluster.own.import_differences =
+            Some(vec![Difference::new("view", "stale", "It is left out.", true)]);
+        after(&mut cluster, Some(Phase::Following));
+        assert!(message(&cluster).contains("import.finish waits until import.accept has: view/stale."));
+
+        cluster.own.import_differences = None;
+        cluster.change(|spec| {
+            spec.import.as_mut().unwrap().accept = vec!["view/stale ".into(), "view/*".into()]
+        });
+        after(&mut cluster, Some(Phase::Following));
+        let named = "Differences from the source: view/stale.";
+        let unmatched = "These names in import.accept match no difference: view/*.";
+        assert!(message(&cluster).ends_with(&format!("{unmatched} {named}")), "{}", message(&cluster));
+
+        after(&mut cluster, Some(Phase::Done));
+        cluster.change(|spec| spec.import = None);
+        after(&mut cluster, None);
+        assert_eq!(message(&cluster), format!("The import is done. {named}"));
+        assert!(status(&cluster).import.unwrap().differences[0].blocking);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 };
 use quartet_client::{
     galera::{MemberReport, MemberState},
-    import::Progress,
+    import::{Difference, Progress},
     manager::ManagerClient,
 };
 use quartet_crds::{
@@ -49,6 +49,7 @@ pub struct LiveCluster {
     pub storage_databases: BTreeMap<String, String>,
     /// What a member reports about an unfinished import.
     pub import: Option<Progress>,
+    pub import_differences: Option<Vec<Difference>>,
 }
 
 impl LiveCluster {
@@ -107,13 +108,15 @@ pub async fn observe(ctx: &Context, obj: &GaleraCluster) -> Result<LiveCluster, 
     let missing = of_storage.filter(|secret| !own_secrets.contains_key(secret)).collect();
     own_secrets.extend(secrets(ctx, namespace, missing, Some(&parent)).await?);
     let import = if import::is_unfinished(obj) {
-        let reports = observe::ask_all(ctx, &members, |member| async move { member.import().await }).await;
+        let reports =
+            observe::ask_all(ctx, &members, |member| async move { member.import_report().await }).await;
         reports.into_values().flatten().next()
     } else {
         None
     };
     Ok(LiveCluster {
-        import,
+        import_differences: import.as_ref().and_then(|report| report.differences.clone()),
+        import: import.map(|report| report.progress),
         members,
         differing_tables: reports.values().flat_map(|it| it.differing_tables.clone()).collect(),
         reports: reports.into_iter().map(|(ordinal, it)| (ordinal, it.member)).collect(),

@@ -16,6 +16,7 @@ const FIELDS: &[(&str, u32)] = &[
     ("cache.evictableKeys", 1),
     ("failover", 1),
     ("import", 1),
+    ("import.accept", 2),
     ("moves.allowRefusedCode", 1),
     ("moves.giveUpAfter", 1),
     ("moves.maxPause", 1),

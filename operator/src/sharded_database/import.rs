@@ -7,7 +7,7 @@ use k8s_openapi::{
     ByteString,
     api::{core::v1::Secret, networking::v1::NetworkPolicy},
 };
-use quartet_client::import::{FILE, Phase, Progress, Request, SOURCE_WAL_BYTES, Source};
+use quartet_client::import::{Difference, FILE, Phase, Progress, Report, Request, SOURCE_WAL_BYTES, Source};
 use quartet_crds::{
     common::{Import, ImportStatus, UriRef},
     conditions::{Observation, Reason},
@@ -22,6 +22,7 @@ use crate::{
         secrets::{text, value},
     },
     failure::Failure,
+    import::{condition_with_differences, status_with_differences},
     kube::Context,
     members::{Members, observe},
     names,
@@ -40,6 +41,7 @@ pub struct ObservedImport {
     /// The Secret with the source's URI.
     pub secret: Option<Secret>,
     pub progress: Option<Progress>,
+    pub differences: Option<Vec<Difference>>,
 }
 
 pub(super) async fn observe(
@@ -56,8 +58,12 @@ pub(super) async fn observe(
     let names: BTreeSet<_> = obj.spec.import.iter().map(|it| it.uri_secret_ref.name.clone()).collect();
     let namespace = obj.metadata.namespace.as_deref().unwrap_or_default();
     seen.secret = observe::secrets(ctx, namespace, names, None).await?.into_values().next();
-    let reports = observe::ask_all(ctx, routers, |router| async move { router.import().await }).await;
-    seen.progress = reports.into_values().flatten().max_by_key(|it| it.phase);
+    let reports = observe::ask_all(ctx, routers, |router| async move { router.import_report().await }).await;
+    let rank = |report: &Report| (report.progress.phase, report.differences.is_some());
+    if let Some(report) = reports.into_values().flatten().max_by_key(rank) {
+        seen.progress = Some(report.progress);
+        seen.differences = report.differences;
+    }
     Ok(seen)
 }
 
@@ -116,13 +122,19 @@ impl ObservedImport {
 
     /// None if there never was an import.
     pub(super) fn status(&self, spec: &ShardedDatabaseSpec, now: Timestamp) -> Option<ImportStatus> {
-        (spec.import.is_some() || self.recorded.is_some())
-            .then(|| crate::import::status(self.recorded.as_ref(), self.progress.as_ref(), now))
+        (spec.import.is_some() || self.recorded.is_some()).then(|| {
+            status_with_differences(
+                self.recorded.as_ref(),
+                self.progress.as_ref(),
+                self.differences.as_deref(),
+                now,
+            )
+        })
     }
 
     pub(super) fn condition(&self, spec: &ShardedDatabaseSpec, now: Timestamp) -> Option<Observation> {
         let status = self.status(spec, now)?;
-        let condition = crate::import::condition(&status, self.progress.as_ref());
+        let condition = condition_with_differences(&status, self.progress.as_ref(), spec.import.as_ref());
         // An import into volumes that were not empty has never begun.
         let is_withdrawn = spec.import.is_none()
             && self.progress.is_none()

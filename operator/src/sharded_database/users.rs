@@ -17,8 +17,13 @@ pub(super) fn rights(spec: &ShardedDatabaseSpec) -> UserRights {
             Access::Owner => Level::Owner,
             Access::ReadWrite => Level::ReadWrite,
             Access::ReadOnly => Level::ReadOnly,
+            // Members refuse a user who is neither an owner nor listed here.
+            Access::Granted => return None,
         };
-        (user.name.clone(), Rights { database: user.database.clone(), access, replication: user.replication })
+        Some((
+            user.name.clone(),
+            Rights { database: user.database.clone(), access, replication: user.replication },
+        ))
     };
-    spec.users.iter().map(of_user).filter(|(_, rights)| rights.are_special()).collect()
+    spec.users.iter().filter_map(of_user).filter(|(_, rights)| rights.are_special()).collect()
 }

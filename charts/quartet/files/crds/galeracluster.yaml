@@ -251,6 +251,14 @@ spec:
                   resource is created.
                 nullable: true
                 properties:
+                  accept:
+                    description: Names from `status.import.differences`, without wildcards. `finish` waits until all blocking ones are here.
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 1024
+                    type: array
                   finish:
                     default: false
                     description: Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
@@ -1346,28 +1354,29 @@ spec:
                 properties:
                   bufferPoolSize:
                     default: 128Mi
-                    description: InnoDB's buffer pool, at least 32Mi.
+                    description: 'InnoDB''s buffer pool, at least 32Mi. `auto`: half of the memory''s limit, or else of its request.'
                     maxLength: 24
-                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
+                    pattern: ^(([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])|[aA][uU][tT][oO])$
                     type: string
                     x-kubernetes-validations:
-                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
-                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G, or auto
+                      rule: self.matches('^(([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])|[aA][uU][tT][oO])$')
                     - message: server.bufferPoolSize must be at least 32Mi
-                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('32Mi')) >= 0
+                      rule: self.lowerAscii() == 'auto' || quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('32Mi')) >= 0
                   gcacheSize:
                     default: 128Mi
                     description: |-
                       Size of the recent transactions that each member keeps on its volume, at least 16Mi. A member that was away while more
-                      was written needs a full copy (SST). `storage.size` must be at least 256Mi larger.
+                      was written needs a full copy (SST). `storage.size` must be at least 256Mi larger. `auto`: 2% of `storage.size`,
+                      between 128Mi and 4Gi.
                     maxLength: 24
-                    pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$
+                    pattern: ^(([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])|[aA][uU][tT][oO])$
                     type: string
                     x-kubernetes-validations:
-                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G
-                      rule: self.matches('^([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$')
+                    - message: must be a size like 512Mi, 1.5Gi, 256MiB or 2G, or auto
+                      rule: self.matches('^(([0-9]{1,12}([.][0-9]{1,9})?|[.][0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])|[aA][uU][tT][oO])$')
                     - message: server.gcacheSize must be at least 16Mi
-                      rule: quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('16Mi')) >= 0
+                      rule: self.lowerAscii() == 'auto' || quantity(self.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity('16Mi')) >= 0
                   snapshotIsolation:
                     default: true
                     description: |-
@@ -1609,7 +1618,7 @@ spec:
             - message: 'users: database must be one of databases'
               rule: '!has(self.users) || self.users.all(u, !has(u.database) || (has(self.databases) && self.databases.exists(d, d.name == u.database)))'
             - message: server.gcacheSize must leave at least 256Mi of storage.size for the data
-              rule: quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(self.server.gcacheSize.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).add(quantity('256Mi'))) >= 0
+              rule: self.server.gcacheSize.lowerAscii() == 'auto' || quantity(self.storage.size.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).compareTo(quantity(self.server.gcacheSize.upperAscii().replace(' ', '').replace('B', '').replace('I', 'i').replace('K', 'k').replace('ki', 'Ki')).add(quantity('256Mi'))) >= 0
             - message: 'version: 11.4 needs an image: the operator''s own are MariaDB 10.11 and 11.8'
               rule: self.version != '11.4' || has(self.image)
           status:
@@ -1758,6 +1767,28 @@ spec:
                     description: The size of the data that has arrived.
                     format: int64
                     type: integer
+                  differences:
+                    description: What is not carried over from the source. The list stays after the import is done.
+                    items:
+                      description: Something that is different or missing in the copy.
+                      properties:
+                        blocking:
+                          default: false
+                          description: If true, it would show or lose rows, and `import.finish` waits until `import.accept` has the name.
+                          type: boolean
+                        message:
+                          default: ''
+                          description: What differs, and what you can do.
+                          maxLength: 1024
+                          type: string
+                        name:
+                          default: ''
+                          description: '`KIND/OBJECT`, such as `setting/datestyle`.'
+                          maxLength: 256
+                          type: string
+                      type: object
+                    maxItems: 256
+                    type: array
                   lagMs:
                     description: All older writes of the source have arrived. Missing until all tables are copied.
                     format: int64

@@ -11,7 +11,7 @@ use quartet_client::{
 
 use super::{
     super::{CLIENT_PORT, GROUP_PORT, INCREMENTAL_PORT, LiveCluster, MEMBER, validate::Valid},
-    SETTINGS, settings, user,
+    SETTINGS, settings, sizes, user,
 };
 use crate::{
     children::{
@@ -119,11 +119,9 @@ pub(super) fn server(valid: &Valid) -> Vec<(&'static str, String)> {
     let server = &valid.spec.server;
     let has_consumers = valid.spec.users.iter().any(|user| user.replication);
     let replication = if has_consumers { Privileges::REPLICATION_CONFIG } else { "" };
-    // The CRD schema allows only valid sizes.
-    let bytes = |size: &quartet_crds::quantity::Bytes| size.bytes().unwrap_or(128 << 20).to_string();
     let mut all = vec![
-        ("QUARTET_GCACHE_SIZE", bytes(&server.gcache_size)),
-        ("QUARTET_BUFFER_POOL_SIZE", bytes(&server.buffer_pool_size)),
+        ("QUARTET_GCACHE_SIZE", sizes::gcache_bytes(&valid.spec).to_string()),
+        ("QUARTET_BUFFER_POOL_SIZE", sizes::buffer_pool_bytes(&valid.spec).to_string()),
         ("QUARTET_SNAPSHOT_ISOLATION", server.snapshot_isolation.to_string()),
         // Kubernetes replaces `$$` in environment variables by `$`.
         ("QUARTET_SERVER_CONFIG", valid.server_config.replace('$', "$$") + replication),

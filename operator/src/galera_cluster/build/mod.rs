@@ -11,6 +11,7 @@ pub mod proxy;
 pub mod secrets;
 pub mod services;
 pub mod settings;
+mod sizes;
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
 
