@@ -37,6 +37,12 @@ pub trait StateMachine: Send + 'static {
         true
     }
 
+    /// Whether `keys_max` limits the table of idempotency keys. Otherwise only the capacity does. The result must be the
+    /// same on all members, whatever their versions, and must never turn true again.
+    fn has_fixed_key_table(&self) -> bool {
+        true
+    }
+
     /// Whether a command that may grow the state adds to [`Size::backlog_bytes`]. Such commands are refused first.
     fn adds_backlog(&self, _command: &[u8]) -> bool {
         false

@@ -48,6 +48,10 @@ impl StateMachine for RecordedMachine {
         self.inner.may_grow(command)
     }
 
+    fn has_fixed_key_table(&self) -> bool {
+        self.inner.has_fixed_key_table()
+    }
+
     fn adds_backlog(&self, command: &[u8]) -> bool {
         self.inner.adds_backlog(command)
     }

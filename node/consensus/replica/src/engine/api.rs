@@ -29,7 +29,7 @@ pub struct EngineSettings {
     /// Maximum number of pending requests of this member. Requests that can make the state larger may use three
     /// quarters of it.
     pub requests_max: usize,
-    /// Maximum number of idempotency keys per group.
+    /// Maximum number of idempotency keys per group, while [`StateMachine::has_fixed_key_table`](crate::StateMachine::has_fixed_key_table).
     pub keys_max: usize,
     pub key_lifetime: Duration,
     /// Limit for the [`crate::Size`] of all groups together without their blobs on disk, by the memory of the

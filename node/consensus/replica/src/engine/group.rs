@@ -269,15 +269,16 @@ impl<S: StateMachine> Group<S> {
         let Some(mut envelope) = Envelope::decode(data) else {
             return;
         };
+        let keys_max = self.keys_max();
         // Leaders up to version 0.2 logged such commands although the table of keys was full. All members must apply
         // them as that version did.
         if let Some(key) = &envelope.key
-            && !self.once.has_room_for(at.time, key, self.settings.keys_max)
+            && !self.once.has_room_for(at.time, key, keys_max)
             && !self.machine.may_grow(&envelope.command)
         {
             envelope.key = None;
         }
-        let begin = self.once.begin(at, &envelope, self.settings.keys_max);
+        let begin = self.once.begin(at, &envelope, keys_max);
         self.once.extend_session(&envelope.session, after(at.time, self.settings.session_timeout));
         match begin {
             Begin::Apply => self.machine.apply(at, &envelope.command, settled),

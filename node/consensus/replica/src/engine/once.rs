@@ -6,6 +6,7 @@
 //! §2.10.6.1). Only the last answer of each slot is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime, MemberId};
@@ -38,8 +39,8 @@ pub(super) enum Begin {
 #[derive(Debug, Default)]
 pub(super) struct Once {
     runs: BTreeMap<MemberId, Run>,
-    keys: BTreeMap<String, KeyState>,
-    expiries: BTreeSet<(LogTime, String)>,
+    keys: BTreeMap<Arc<str>, KeyState>,
+    expiries: BTreeSet<(LogTime, Arc<str>)>,
     /// The memory of the keys in `expiries`.
     key_bytes: u64,
     /// The sessions and the key that wait for each ticket. Derived from the fields above.
@@ -76,7 +77,8 @@ impl Slot {
 #[derive(Debug)]
 struct KeyState {
     digest: [u8; 16],
-    progress: Progress<(Bytes, LogTime)>,
+    /// The answer, and when it expires.
+    progress: Progress<(Box<[u8]>, LogTime)>,
 }
 
 #[derive(Clone, Debug)]
@@ -88,7 +90,7 @@ enum Progress<T> {
 #[derive(Debug, Default)]
 struct Waiting {
     sessions: Vec<Session>,
-    key: Option<String>,
+    key: Option<Arc<str>>,
 }
 
 impl Once {
@@ -143,7 +145,7 @@ impl Once {
     pub(super) fn knows(&self, Envelope { session, key, .. }: &Envelope) -> bool {
         let slot = self.run(session).and_then(|run| run.slots.get(&session.slot));
         slot.is_some_and(|slot| slot.sequence >= session.sequence)
-            || key.as_ref().is_some_and(|key| self.keys.contains_key(&key.name))
+            || key.as_ref().is_some_and(|key| self.keys.contains_key(key.name.as_str()))
     }
 
     pub(super) fn key_count(&self) -> usize {
@@ -163,7 +165,7 @@ impl Once {
     /// Whether this key is stored or there is room for it.
     pub(super) fn has_room_for(&mut self, now: LogTime, key: &Key, keys_max: usize) -> bool {
         self.remove_expired_keys(now);
-        self.keys.len() < keys_max || self.keys.contains_key(&key.name)
+        self.keys.len() < keys_max || self.keys.contains_key(key.name.as_str())
     }
 
     /// Looks up or stores the command's idempotency key. A new command is pending on its own ticket.
@@ -172,21 +174,22 @@ impl Once {
             return Progress::Pending(at.index);
         };
         let has_room = self.has_room_for(at.time, key, keys_max);
-        if let Some(known) = self.keys.get(&key.name) {
+        if let Some(known) = self.keys.get(key.name.as_str()) {
             if known.digest != key.digest {
                 return Progress::Done(Err(Failure::KeyReused));
             }
             return match &known.progress {
                 Progress::Pending(ticket) => Progress::Pending(*ticket),
-                Progress::Done((body, _)) => Progress::Done(Ok(body.clone())),
+                Progress::Done((body, _)) => Progress::Done(Ok(Bytes::copy_from_slice(body))),
             };
         }
         if !has_room {
             return Progress::Done(Err(Failure::Full));
         }
         let state = KeyState { digest: key.digest, progress: Progress::Pending(at.index) };
-        self.keys.insert(key.name.clone(), state);
-        self.waiting.entry(at.index).or_default().key = Some(key.name.clone());
+        let name = Arc::from(key.name.as_str());
+        self.keys.insert(Arc::clone(&name), state);
+        self.waiting.entry(at.index).or_default().key = Some(name);
         Progress::Pending(at.index)
     }
 
@@ -210,7 +213,7 @@ impl Once {
             if answer.decided {
                 let expires = LogTime(at.time.0.saturating_add(key_lifetime_ms));
                 if let Some(key) = self.keys.get_mut(&name) {
-                    key.progress = Progress::Done((answer.body.clone(), expires));
+                    key.progress = Progress::Done((Box::from(&*answer.body), expires));
                     self.key_bytes += key_bytes(&name, &answer.body);
                     self.expiries.insert((expires, name));
                 }
@@ -307,7 +310,7 @@ impl Once {
     }
 }
 
-/// The name is in two maps.
+/// Includes its places in two maps, whose nodes may be half empty.
 fn key_bytes(name: &str, answer: &[u8]) -> u64 {
-    (384 + 2 * name.len() + answer.len()) as u64
+    (224 + name.len() + answer.len()) as u64
 }

@@ -78,7 +78,7 @@ impl<S: StateMachine> Engine<S> {
     fn admit(&mut self, group: GroupId, entry: &Bytes) -> Result<(), Failure> {
         let room = self.room(entry.len() as u64);
         let group = self.groups.get(&group).ok_or(Failure::Unavailable)?;
-        let (keys, keys_max) = (group.keys_at_most(), self.settings.keys_max);
+        let (keys, keys_max) = (group.keys_at_most(), group.keys_max());
         let has_few_keys = keys < keys_max - keys_max / KEYS_KEPT;
         if room.backlog && room.other && has_few_keys && !self.short_of_space {
             return Ok(());
@@ -142,6 +142,10 @@ impl<S: StateMachine> Group<S> {
     pub(super) fn memory_size(&self) -> Size {
         let (size, on_disk) = (self.size(), self.machine.blobs().map_or(0, Blobs::disk_bytes));
         Size { backlog_bytes: size.backlog_bytes.saturating_sub(on_disk), ..size }
+    }
+
+    pub(super) fn keys_max(&self) -> usize {
+        if self.machine.has_fixed_key_table() { self.settings.keys_max } else { usize::MAX }
     }
 
     /// The number of idempotency keys after all admitted commands, if each of them has a new key.

@@ -1,17 +1,19 @@
 //! Outcomes of writes with idempotency keys, as long as this member is their home.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::message::Written;
 
 const LIFETIME: Duration = Duration::from_mins(10);
-const KEYS_MAX: usize = 1 << 16;
+/// The member's capacity is reached first, because each key is also reserved in the log.
+const KEYS_MAX: usize = 1 << 24;
 
 #[derive(Default)]
 pub(super) struct IdempotencyKeys {
-    written: BTreeMap<String, Written>,
-    oldest_first: VecDeque<(Duration, String)>,
+    written: BTreeMap<Arc<str>, Written>,
+    oldest_first: VecDeque<(Duration, Arc<str>)>,
 }
 
 impl IdempotencyKeys {
@@ -28,7 +30,8 @@ impl IdempotencyKeys {
     }
 
     pub(super) fn store(&mut self, now: Duration, name: String, written: Written) {
-        self.oldest_first.push_back((now, name.clone()));
+        let name = Arc::from(name);
+        self.oldest_first.push_back((now, Arc::clone(&name)));
         self.written.insert(name, written);
     }
 }

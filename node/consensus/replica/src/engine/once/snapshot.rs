@@ -1,6 +1,7 @@
 //! Sessions and keys as protobuf, for snapshots.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quartet_raft::{Index, LogTime};
@@ -21,9 +22,9 @@ impl Once {
         let keys = self.keys.iter().map(|(name, key)| {
             let (ticket, body, expires_ms) = match &key.progress {
                 Progress::Pending(ticket) => (ticket.0, Bytes::new(), 0),
-                Progress::Done((body, expires)) => (0, body.clone(), expires.0),
+                Progress::Done((body, expires)) => (0, Bytes::copy_from_slice(body), expires.0),
             };
-            KeyWire { name: name.clone(), digest: key.digest.to_vec(), ticket, body, expires_ms }
+            KeyWire { name: name.to_string(), digest: key.digest.to_vec(), ticket, body, expires_ms }
         });
         OnceWire { sessions: sessions.collect(), keys: keys.collect() }
     }
@@ -50,15 +51,16 @@ impl Once {
         }
         for key in wire.keys {
             let digest = key.digest.try_into().map_err(|_| corrupt("invalid digest"))?;
+            let name: Arc<str> = key.name.into();
             let progress = if key.ticket > 0 {
-                once.waiting.entry(Index(key.ticket)).or_default().key = Some(key.name.clone());
+                once.waiting.entry(Index(key.ticket)).or_default().key = Some(Arc::clone(&name));
                 Progress::Pending(Index(key.ticket))
             } else {
-                once.expiries.insert((LogTime(key.expires_ms), key.name.clone()));
-                once.key_bytes += key_bytes(&key.name, &key.body);
-                Progress::Done((Bytes::copy_from_slice(&key.body), LogTime(key.expires_ms)))
+                once.expiries.insert((LogTime(key.expires_ms), Arc::clone(&name)));
+                once.key_bytes += key_bytes(&name, &key.body);
+                Progress::Done((Box::from(&*key.body), LogTime(key.expires_ms)))
             };
-            once.keys.insert(key.name, KeyState { digest, progress });
+            once.keys.insert(name, KeyState { digest, progress });
         }
         Ok(once)
     }
