@@ -8,10 +8,15 @@ use quartet_raft::MemberId;
 use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
-use crate::naming::message::{LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, command};
+use crate::naming::message::{
+    LEVEL, LEVEL_VERSION, RULES_LEVEL, RULES_LEVEL_VERSION, SPARSE_LEVEL, SPARSE_LEVEL_VERSION, command,
+};
 use crate::storage::Storage;
 use crate::{backup, s3};
 
+/// The levels and the wire versions that support them, the highest first.
+const LEVELS: [(u32, u16); 3] =
+    [(SPARSE_LEVEL, SPARSE_LEVEL_VERSION), (RULES_LEVEL, RULES_LEVEL_VERSION), (LEVEL, LEVEL_VERSION)];
 const POLL: Duration = Duration::from_millis(100);
 /// Rebalancing waits while so many copies are queued, which bounds its memory.
 const QUEUED_MAX: u64 = 10_000;
@@ -32,7 +37,7 @@ pub(crate) async fn keep_leading(storage: &Storage) {
             let _ = upkeep.run(storage).await;
             let _ = rebalance(storage, &mut emptied_since).await;
         }
-        if !storage.view.layout().has_rules() {
+        if storage.view.layout().level < SPARSE_LEVEL {
             let _ = raise_level(storage).await;
         }
     }
@@ -45,7 +50,7 @@ async fn raise_level(storage: &Storage) -> Result<(), NamingError> {
         return Ok(());
     };
     let has = |id: &MemberId, version| *id == report.id || versions.get(id).is_some_and(|it| *it >= version);
-    for (level, version) in [(RULES_LEVEL, RULES_LEVEL_VERSION), (LEVEL, LEVEL_VERSION)] {
+    for (level, version) in LEVELS {
         if level > storage.view.layout().level && members.iter().all(|id| has(id, version)) {
             return storage.names.execute(command::Kind::Level(level)).await.map(drop);
         }

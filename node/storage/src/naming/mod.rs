@@ -2,7 +2,7 @@
 //! blocks to delete.
 //!
 //! A file exists only after a majority of its copies is on disk. The command that creates it also queues the missing
-//! copies. A deletion is remembered for each owner until that owner has deleted its block.
+//! copies. A deletion is remembered for each member that has the block, until it has deleted it.
 
 mod cursor;
 mod expiry;

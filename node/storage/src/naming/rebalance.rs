@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::file::File;
-use super::message::{Arrange, RULES_LEVEL, Reason};
+use super::message::{Arrange, Reason, SPARSE_LEVEL};
 use super::node_set::{NodeSet, ORDINALS_MAX};
 use super::state::{DONE, Naming, Outcome, invalid, refused};
 
@@ -17,7 +17,7 @@ const STEP_FILES: usize = 1024;
 
 impl Naming {
     pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
-        if level > RULES_LEVEL {
+        if level > SPARSE_LEVEL {
             return Err(refused(Reason::Unsupported, "this version does not support the level"));
         }
         if level > self.layout.level {

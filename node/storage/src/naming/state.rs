@@ -7,7 +7,9 @@ use uuid::Uuid;
 
 use super::file::{File, is_object_block};
 use super::files::Files;
-use super::message::{Copy, Damaged, Failed, Join, Layout, Progress, Reason, Refused, Register, answer};
+use super::message::{
+    Copy, Damaged, Failed, Join, Layout, Progress, Reason, Refused, Register, SPARSE_LEVEL, answer,
+};
 use super::node_set::ORDINALS_MAX;
 use super::objects::Buckets;
 use super::queue::{Queue, Row};
@@ -27,6 +29,8 @@ impl Limits {
 
 /// The limit of version 0.1.0, which holds at level 0.
 const LEVEL_0_FILES_MAX: usize = 1_000_000;
+/// A member that has not removed so many blocks counts as away.
+const REMOVALS_OF_AWAY_MEMBER: usize = 128;
 /// Longer errors are truncated.
 const ERROR_CHARS_MAX: usize = 300;
 
@@ -223,13 +227,24 @@ impl Naming {
         self.wake(node);
     }
 
-    /// The member must delete its block.
+    /// The member must delete its block. One that is away gets a record only of a confirmed copy, or each overwrite would
+    /// use memory until it returns. If it has an unconfirmed one, its sweep deletes that.
     pub(super) fn disown(&mut self, node: u16, file: &mut File) {
+        let needs_record =
+            file.held.contains(node) || self.layout.level < SPARSE_LEVEL || !self.is_away(node);
+
         file.held.remove(node);
         file.owners.remove(node);
         self.queue.remove(node, file.key);
-        self.deleted.insert((node, file.key));
-        self.wake(node);
+        if needs_record {
+            self.deleted.insert((node, file.key));
+            self.wake(node);
+        }
+    }
+
+    fn is_away(&self, node: u16) -> bool {
+        let mut removals = self.deleted.range((node, Uuid::nil())..=(node, Uuid::max()));
+        removals.nth(REMOVALS_OF_AWAY_MEMBER - 1).is_some()
     }
 
     fn wake(&self, node: u16) {

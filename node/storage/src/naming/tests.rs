@@ -202,6 +202,31 @@ fn a_deletion_is_remembered_until_every_owner_has_confirmed_it() {
 }
 
 #[test]
+fn overwrites_leave_no_records_for_a_member_that_is_away() {
+    for (level, records) in [(message::RULES_LEVEL, 1001), (message::SPARSE_LEVEL, 129)] {
+        let mut fixture = Fixture::new();
+        fixture.run(command::Kind::Level(level));
+        fixture.register(0, "before it went away", &[0, 1, 2]);
+
+        for key in 1..=1000 {
+            fixture.register(key, "a", &[0, 1]);
+            fixture.delete(key);
+            fixture.progress(0, &[], &[], &[key]);
+            fixture.progress(1, &[], &[], &[key]);
+        }
+        fixture.delete(0);
+
+        let state = message::Snapshot::decode(fixture.naming.snapshot()).unwrap();
+        assert_eq!(state.deleted.iter().filter(|block| block.node == 2).count(), records, "level {level}");
+
+        // A block that it had received without confirming it.
+        let strays = query::Kind::Strays(Strays { node: 2, keys: vec![bytes(0), bytes(1000)] });
+        let Reply::Keys(strays) = fixture.ask(strays) else { panic!("not keys") };
+        assert_eq!(strays.keys == [bytes(1000)], level == message::SPARSE_LEVEL);
+    }
+}
+
+#[test]
 fn a_damaged_copy_is_replaced_unless_it_is_the_last() {
     let mut fixture = Fixture::new();
     fixture.register(1, "a", &[0, 1]);

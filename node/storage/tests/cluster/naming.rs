@@ -222,7 +222,7 @@ fn no_order_of_commands_loses_a_copy_and_all_copies_end_where_they_belong() {
         let disks = vec![BTreeSet::new(); MEMBERS as usize];
         let mut world =
             World { naming: machine(), index: 0, random: Rng::with_seed(seed), disks, late: Vec::new() };
-        world.apply(Kind::Level(1));
+        world.apply(Kind::Level(if seed % 2 == 0 { 1 } else { 3 }));
         (0..3).for_each(|node| world.join(node, 2));
         for step in 0..800 {
             let state = world.state();

@@ -19,6 +19,9 @@ pub const LEVEL_VERSION: u16 = 3;
 /// The same for "level 2": policies, lifecycle rules and tags.
 pub const RULES_LEVEL: u32 = 2;
 pub const RULES_LEVEL_VERSION: u16 = 7;
+/// The same for "level 3": a member that is away gets no record of a block that it has never confirmed.
+pub(crate) const SPARSE_LEVEL: u32 = 3;
+pub(crate) const SPARSE_LEVEL_VERSION: u16 = 8;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
