@@ -33,6 +33,8 @@ struct Watch {
     wait: Option<Wait>,
     last: Activity,
     position: Option<Position>,
+    /// Where a Synced member was at the last sample.
+    group_position: Option<Position>,
     /// The time without progress. Counts samples, so that a pause of the manager is not held against the server.
     idle: Duration,
     /// The part of `idle` after which a donor was still at work. Its own manager watches it.
@@ -111,10 +113,12 @@ impl Manager {
         let position = running.and_then(RunningServer::last_position);
         let is_alone = running.is_some_and(|running| !running.group_is_larger_than(1));
         let has_donor = self.any_peer(|report| report.state == MemberState::Donor);
+        let group_position = self.position_of_synced_peers().filter(|_| stage == Stage::Joining);
 
         let watch = &mut self.progress.watch;
         watch.received_bytes = received_bytes;
         watch.add(wait, activity, position);
+        watch.group_position = group_position;
         if wait == Some(Wait::Receiving) && has_donor {
             watch.excused = watch.idle;
         }
@@ -176,6 +180,12 @@ impl Manager {
         }
     }
 
+    fn position_of_synced_peers(&self) -> Option<Position> {
+        let reports = self.peers.now().into_iter().filter_map(|peer| peer.report);
+        let synced = reports.filter(|report| report.state == MemberState::Synced);
+        synced.filter_map(|report| report.position).max_by_key(|position| position.seqno)
+    }
+
     fn all_are_synced(&self) -> bool {
         let is_synced = self.state.running().is_some_and(|running| running.stop_requested.is_none());
         let mut states = self.peers.now().into_iter().map(|peer| peer.report.map(|report| report.state));
@@ -205,7 +215,9 @@ impl Watch {
                 !activity.has_step() || activity.step_works(&self.last) || activity.server_works(&self.last)
             }
             Some(Wait::Receiving | Wait::Sending) => activity.transfer_works(&self.last),
-            Some(Wait::Server) => position != self.position || activity.server_works(&self.last),
+            // A server that only keeps up with new writes gets no closer to being Synced.
+            Some(Wait::Server) if position != self.position => !self.has_caught_up(position),
+            Some(Wait::Server) => activity.server_works(&self.last),
             Some(Wait::Session | Wait::Resync | Wait::StuckDonor) | None => false,
         };
 
@@ -216,6 +228,11 @@ impl Watch {
         }
         self.has_received |= advances && wait == Some(Wait::Receiving);
         (self.wait, self.last, self.position) = (wait, activity, position);
+    }
+
+    fn has_caught_up(&self, position: Option<Position>) -> bool {
+        let both = position.zip(self.group_position);
+        both.is_some_and(|(own, group)| own.cluster == group.cluster && own.seqno >= group.seqno)
     }
 }
 
@@ -229,10 +246,13 @@ async fn is_desync_requested(sql: &Sql) -> Result<bool, SqlError> {
 
 #[cfg(test)]
 mod tests {
+    use quartet_client::galera::PeerReport;
+
     use super::*;
     use crate::decide::Start;
     use crate::manager::fixture::{Fixture, at};
     use crate::manager::running_server::StartCleanup;
+    use crate::peers::tests::report;
 
     const DONOR: (&str, &str) = ("wsrep_local_state", "2");
     const JOINED: (&str, &str) = ("wsrep_local_state", "3");
@@ -246,6 +266,8 @@ mod tests {
         is_desync_requested: bool,
         /// It applies a transaction after every 20 samples.
         applies: bool,
+        /// A Synced member is ahead by so many transactions.
+        lag: Option<u64>,
     }
 
     impl Idle {
@@ -264,6 +286,11 @@ mod tests {
                 let mut status = self.status.to_vec();
                 status.push(("wsrep_last_committed", &seqno));
                 it.report_status(&status, Duration::ZERO, 0);
+                if let Some(lag) = self.lag {
+                    let own = it.manager.state.running().unwrap().last_position().unwrap();
+                    let position = Some(Position { seqno: own.seqno + lag, ..own });
+                    it.manager.peers.add_report(PeerReport { position, ..report(1, Some(1), true) });
+                }
                 message = it.manager.to_publish(Instant::now()).member.message.unwrap_or_default();
 
                 let sample = Sample { is_desync_requested: self.is_desync_requested, ..Sample::default() };
@@ -298,6 +325,14 @@ mod tests {
         for applies in [false, true] {
             let (restarted, _) = Idle { status: &[JOINED], applies, ..Idle::default() }.watch();
             assert_eq!(restarted, !applies);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_has_caught_up_must_become_synced() {
+        for (lag, is_restarted) in [(0, true), (50, false)] {
+            let server = Idle { status: &[JOINED], applies: true, lag: Some(lag), ..Idle::default() };
+            assert_eq!(server.watch().0, is_restarted, "{lag} behind");
         }
     }
 }
