@@ -36,10 +36,10 @@ spec:
   scheduling:
     # priorityClassName: databases
     # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
-    # With minDomains, an autoscaler adds a third node or zone before two pods share one.
+    # Have three nodes or zones before you apply this. Do not add minDomains: it keeps pods from their volumes while a zone is down.
     topologySpread:
-      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, minDomains: 3, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
-      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, minDomains: 3, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
   networkPolicy:
     clients:
       from:
