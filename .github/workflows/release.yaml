@@ -29,14 +29,18 @@ jobs:
     strategy:
       matrix:
         include:
-          - {platform: linux-amd64, runner: ubuntu-22.04}
-          - {platform: linux-arm64, runner: ubuntu-22.04-arm}
-          - {platform: darwin-arm64, runner: macos-15}
+          - {platform: linux-amd64, runner: ubuntu-24.04, target: x86_64-unknown-linux-musl}
+          - {platform: linux-arm64, runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl}
+          - {platform: darwin-arm64, runner: macos-15, target: aarch64-apple-darwin}
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
-      - run: cargo build --locked --release -p quartet-plugin
-      - run: mv target/release/kubectl-quartet kubectl-quartet-${{ matrix.platform }}
+      # A static program also runs where the C library is older than the runner's.
+      - if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install --yes musl-tools
+      - run: rustup target add ${{ matrix.target }}
+      - run: cargo build --locked --release -p quartet-plugin --target ${{ matrix.target }}
+      - run: mv target/${{ matrix.target }}/release/kubectl-quartet kubectl-quartet-${{ matrix.platform }}
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.platform }}
