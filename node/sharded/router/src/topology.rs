@@ -23,6 +23,14 @@ pub(crate) struct Target {
     pub(crate) address: String,
 }
 
+impl Target {
+    /// The error of a connection whose instance has lost its role.
+    pub(crate) fn lost(&self) -> io::Error {
+        let role = if self.role == Role::Primary { "the primary" } else { "a replica" };
+        io::Error::other(format!("{} is not {role} of shard {} any more", self.address, self.shard))
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Topology {
     pub(crate) view: watch::Receiver<View>,
@@ -54,12 +62,18 @@ impl Topology {
 
     /// Whether the instance has its role now. For a primary: its lease is valid, so no other primary can exist.
     pub(crate) fn has_role(&self, target: &Target) -> bool {
-        self.shard(target.shard, |known| match target.role {
-            Role::Primary => {
-                known.term == target.term
-                    && known.primary.as_ref().is_some_and(|it| it.lease_until > Instant::now())
-            }
-            Role::Replica => known.replicas.iter().any(|replica| replica.address == target.address),
+        match target.role {
+            Role::Primary => self.lease_until(target).is_some_and(|until| until > Instant::now()),
+            Role::Replica => self.shard(target.shard, |known| {
+                known.replicas.iter().any(|replica| replica.address == target.address)
+            }),
+        }
+    }
+
+    /// The end of a primary's lease. None if it has none in the target's term.
+    pub(crate) fn lease_until(&self, target: &Target) -> Option<Instant> {
+        self.shard(target.shard, |known| {
+            known.primary.as_ref().filter(|_| known.term == target.term).map(|primary| primary.lease_until)
         })
     }
 
@@ -82,8 +96,7 @@ impl Topology {
                 seen = Instant::now();
             }
         }
-        let role = if target.role == Role::Primary { "the primary" } else { "a replica" };
-        io::Error::other(format!("{} is not {role} of shard {} any more", target.address, target.shard))
+        target.lost()
     }
 
     async fn wait<T>(&self, deadline: Instant, found: impl Fn() -> Option<T>) -> Option<T> {

@@ -87,6 +87,7 @@ impl Instance {
             topology: topology.clone(),
             incoming: super::Incoming::new(reader, peer, target.clone()).into(),
             writer,
+            lease: super::LeaseCheck::default(),
             process: (0, 0),
             parameters: Vec::new(),
             notices: Vec::new(),

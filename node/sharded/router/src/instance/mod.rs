@@ -7,6 +7,7 @@ mod catalog_check;
 mod copy;
 mod error;
 mod incoming;
+mod lease;
 mod login;
 
 use std::collections::HashSet;
@@ -20,6 +21,7 @@ use bytes::{Bytes, BytesMut};
 pub(crate) use catalog_check::CatalogCheck;
 pub(crate) use error::{QueryError, outcome_unknown, transaction_lost};
 pub(crate) use incoming::Incoming;
+use lease::LeaseCheck;
 pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, field_of};
@@ -43,6 +45,7 @@ pub(crate) struct Instance {
     pub(crate) topology: Topology,
     pub(crate) incoming: Arc<Incoming>,
     writer: WriteHalf,
+    lease: LeaseCheck,
     /// The ID and the secret of the server process.
     pub(crate) process: (u32, u32),
     /// Settings that PostgreSQL has reported.
@@ -192,7 +195,7 @@ impl Instance {
 
     /// The next message of any kind.
     pub(crate) async fn next(&mut self) -> io::Result<Frame> {
-        let frame = self.receive().await;
+        let frame = self.receive_under_lease().await;
         self.broken |= frame.is_err();
         frame
     }
