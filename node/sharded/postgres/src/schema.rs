@@ -1,5 +1,7 @@
 //! Creates databases and users from the settings. The primary applies them at its start and after each change.
 
+mod defaults;
+
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -58,6 +60,9 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         };
         let locale = icu_locale(&session, database).await.map_err(failed(&what))?;
         let is_owned = ensure_database(&session, &database.name, owner, locale.as_deref())
+            .await
+            .map_err(failed(&what))?;
+        defaults::apply(&session, &database.name, &inputs.settings.parameters)
             .await
             .map_err(failed(&what))?;
         if !is_owned || has_restricted {
@@ -142,8 +147,12 @@ async fn ensure_database(
     let locale = locale.map(|locale| format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", escape_literal(locale)));
     let create = format!("CREATE DATABASE \"{UNNAMED}\" TEMPLATE template0 CONNECTION LIMIT 0");
     session.batch_execute(&(create + &locale.unwrap_or_default())).await?;
-    let changes =
-        [format!("OWNER TO {quoted}"), format!("SET {NEW_DATABASE} = 'empty'"), format!("RENAME TO {name}")];
+    let changes = [
+        format!("OWNER TO {quoted}"),
+        format!("SET {NEW_DATABASE} = 'empty'"),
+        format!("SET {} = ''", defaults::IN_EFFECT),
+        format!("RENAME TO {name}"),
+    ];
     session
         .batch_execute(&changes.map(|change| format!("ALTER DATABASE \"{UNNAMED}\" {change}")).join("; "))
         .await?;

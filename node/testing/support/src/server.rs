@@ -69,8 +69,8 @@ impl Server {
     /// Asks for no passwords. Its superuser is `postgres`.
     pub fn postgres() -> Self {
         let options = ["-U", "postgres", "-A", "trust", "--lc-collate=C", "--lc-ctype=C.UTF-8"];
-        // The product's servers have the built-in default, not the zone of this machine.
-        Postgres::create(&options, "").start(&["TimeZone=GMT"])
+        // The product's databases have this zone, not that of this machine.
+        Postgres::create(&options, "").start(&["TimeZone=Etc/UTC"])
     }
 }
 
