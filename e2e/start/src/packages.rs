@@ -20,6 +20,11 @@ pub const BROWSER: &[Program] = &[("chromium", "chromium"), ("chromedriver", "ch
 /// For the tests of ShardedDatabase that run as local processes, and the archive of released volumes.
 pub const POSTGRES: &[Program] =
     &[("pg_lsclusters", "postgresql"), ("pgbackrest", "pgbackrest"), ("xz", "xz-utils")];
+/// Extensions with tables of their own, for the tests of moves and imports.
+const POSTGRES_EXTENSIONS: &[Program] = &[
+    ("/usr/share/postgresql/15/extension/postgis.control", "postgresql-15-postgis-3"),
+    ("/usr/share/postgresql/15/extension/pg_cron.control", "postgresql-15-cron"),
+];
 /// The reference for splitting `initSql`.
 pub const MARIADB_CLIENT: &[Program] = &[("mariadb", "mariadb-client-core")];
 /// For the tests of GaleraCluster that run as local processes.
@@ -46,8 +51,17 @@ pub const NODE_IMAGE: &[Program] = &[("debootstrap", "debootstrap"), ("jq", "jq"
 pub const QUICKSTART: &[Program] = &[("jq", "jq"), ("psql", "postgresql-client")];
 
 /// All that the tests with servers need.
-pub const SERVER_TESTS: &[&[Program]] =
-    &[POSTGRES, SQL_TOOLS, STORAGE_TOOLS, MARIADB_CLIENT, REDIS_TOOLS, GALERA, MARIADB_TESTS, PROMETHEUS];
+pub const SERVER_TESTS: &[&[Program]] = &[
+    POSTGRES,
+    POSTGRES_EXTENSIONS,
+    SQL_TOOLS,
+    STORAGE_TOOLS,
+    MARIADB_CLIENT,
+    REDIS_TOOLS,
+    GALERA,
+    MARIADB_TESTS,
+    PROMETHEUS,
+];
 /// All that scenarios outside of the default run install.
 pub const LONG_SCENARIOS: &[&[Program]] = &[BROWSER, QUICKSTART, MARIADB_CLIENT, TLS_TOOLS];
 

@@ -164,7 +164,7 @@ fn progress_routes(mover: Arc<Mover>) -> axum::Router {
         )
         .route(
             quartet_client::import::PATH,
-            axum::routing::get(move || std::future::ready(axum::Json(importer.import()))),
+            axum::routing::get(move || std::future::ready(axum::Json(importer.import_report()))),
         )
 }
 

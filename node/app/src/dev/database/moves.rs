@@ -201,12 +201,15 @@ impl Shards {
         else {
             return Ok(false);
         };
-        let phase = self.mover.import().unwrap_or_default().phase;
+        let report = self.mover.import_report().unwrap_or_default();
+        let phase = report.progress.phase;
+        let is_held =
+            !self.mover.import_accepted().pending(&report.differences.unwrap_or_default()).is_empty();
         if phase == import::Phase::Done {
             (self.record.import, self.record.is_imported) = (None, true);
             self.record.save(&self.instances.data)?;
         }
-        Ok(phase > import::Phase::Blocked && (request.finish || phase < import::Phase::Following))
+        Ok(phase > import::Phase::Blocked && (request.finish && !is_held || phase < import::Phase::Following))
     }
 
     /// False if nothing is left to do.

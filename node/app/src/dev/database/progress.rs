@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quartet_client::import::Phase;
+use quartet_client::import::{Accepted, Difference, Phase, Report};
 use quartet_client::preview::Preview;
 use quartet_router::Mover;
 
@@ -11,13 +11,20 @@ use crate::terminal;
 #[derive(Default)]
 pub(super) struct Printer {
     import: Option<(Phase, String)>,
+    differences: Vec<Difference>,
+    /// What the operator would say about the differences.
+    summary: String,
     preview: BTreeSet<String>,
 }
 
 impl Printer {
     /// Prints what is new.
     pub(super) fn update(&mut self, mover: &Mover) {
-        if let Some(progress) = mover.import() {
+        if let Some(Report { progress, differences, .. }) = mover.import_report() {
+            if let Some(differences) = differences {
+                self.print_differences(&differences, &mover.import_accepted(), progress.phase == Phase::Done);
+            }
+
             let now = (progress.phase, progress.message.clone());
             if self.import.replace(now.clone()) != Some(now) {
                 eprintln!("Importing: {progress}. {}", terminal::line(progress.message.trim()));
@@ -28,6 +35,22 @@ impl Printer {
             eprintln!("Preview: {}", terminal::line(line));
         }
         self.preview = lines;
+    }
+
+    fn print_differences(&mut self, differences: &[Difference], accepted: &Accepted, is_done: bool) {
+        for Difference { name, message, blocking, .. } in
+            differences.iter().filter(|it| !self.differences.contains(it))
+        {
+            let mark = if *blocking { " (blocking)" } else { "" };
+            eprintln!("Difference: {}", terminal::line(&format!("{name}{mark}: {message}")));
+        }
+        self.differences = differences.to_vec();
+
+        let summary = accepted.describe(differences, is_done);
+        if summary != self.summary && !summary.is_empty() {
+            eprintln!("{}", terminal::line(&summary));
+        }
+        self.summary = summary;
     }
 }
 

@@ -1,25 +1,32 @@
 //! An import from a plain PostgreSQL ends equal to it, or with a clear failure, and leaves nothing there.
 
+mod generated;
+mod inputs;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use quartet_client::import::{FILE, Phase, Progress, Request, Source};
+use quartet_client::additions;
+use quartet_client::import::{Difference, FILE, Phase, Progress, Report, Request, Source};
+use quartet_client::rights::{self, Access, UserAccess};
 use quartet_test_support::installed::run;
 use quartet_test_support::{Postgres, Server, WAIT_TIMEOUT, random, sized, until, within};
+use serde_json::{Value, json};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::oracle::{SCHEMA, rows, send};
 use super::{Cluster, Layout};
-use crate::shard::cluster::connect;
+use crate::shard::cluster::{connect, connect_as};
+use crate::shard::users::edit;
 
 /// The password of the source's superuser, `postgres`.
 pub(crate) const ADMIN_PASSWORD: &str = "password-of-the-source";
 const DATA: &str = "CREATE TABLE data (id int PRIMARY KEY, value text); INSERT INTO data VALUES (0, 'a')";
 /// What the import may have on the source.
-const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication \
+const TRACES: &str = "SELECT slot_name FROM pg_replication_slots UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'quartet' \
     UNION ALL SELECT usename FROM pg_stat_activity WHERE application_name ~ '^quartet_import'";
 
 #[derive(Clone, Copy, Debug)]
@@ -85,16 +92,99 @@ impl Import {
         std::fs::rename(file.with_extension("new"), file).unwrap();
     }
 
+    /// Imports as the source's superuser. Returns a session of it.
+    pub(crate) async fn as_superuser(&mut self) -> Client {
+        self.ask(|request| {
+            (request.source.user, request.source.password) = ("postgres".into(), ADMIN_PASSWORD.into())
+        });
+        let ports = [self.source.port];
+        until("the source accepts a connection", async || {
+            connect_as("postgres", ADMIN_PASSWORD, &ports).await
+        })
+        .await
+    }
+
+    /// Adds to `import.accept`.
+    pub(crate) fn accept(&self, names: &[&str]) {
+        edit(&self.cluster, &format!("passwords/{}", additions::FILE), |all| {
+            let mut accepted = all["importAccept"].as_array().cloned().unwrap_or_default();
+            accepted.extend(names.iter().map(|name| json!(name)));
+            all["importAccept"] = Value::Array(accepted);
+        });
+    }
+
+    /// The users beside `app`.
+    fn set_users(&self, users: &[(&str, Access)]) {
+        let mut owners = vec!["app"];
+        for (name, access) in users {
+            std::fs::write(self.cluster.folder.path().join("passwords").join(name), "secret").unwrap();
+            if *access == Access::Owner {
+                owners.push(name);
+            }
+        }
+
+        let all =
+            users.iter().map(|(name, access)| ((*name).to_owned(), UserAccess::new("app", *access, false)));
+        let (released, added) = rights::split(all);
+        edit(&self.cluster, &format!("passwords/{}", additions::FILE), |all| {
+            all["users"] = json!(added.users)
+        });
+        edit(&self.cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
+        edit(&self.cluster, "sharding.json", |settings| settings["users"] = json!(owners));
+        let owners = owners.iter().map(|name| json!({"name": name, "database": "app"}));
+        edit(&self.cluster, "database-0.json", |settings| settings["users"] = owners.collect());
+    }
+
     pub(crate) async fn until(&self, holds: impl Fn(&Progress) -> bool) -> Progress {
-        let (routers, mut last) =
-            (self.cluster.routers.iter().map(crate::shard::router::Router::admin).collect::<Vec<_>>(), None);
+        self.until_report(|report| holds(&report.progress)).await.progress
+    }
+
+    pub(crate) async fn until_report(&self, holds: impl Fn(&Report) -> bool) -> Report {
+        let routers: Vec<_> = self.cluster.routers.iter().map(crate::shard::router::Router::admin).collect();
+        let mut last = None;
         let found = within(3 * WAIT_TIMEOUT, async || {
             let reports =
-                futures::future::join_all(routers.iter().map(async |it| it.import().await.ok()?)).await;
-            last = reports.into_iter().flatten().max_by_key(|it| it.phase);
+                futures::future::join_all(routers.iter().map(async |it| it.import_report().await.ok()?))
+                    .await;
+            last = reports.into_iter().flatten().max_by_key(|it| it.progress.phase);
             last.clone().filter(&holds)
         });
-        found.await.unwrap_or_else(|| panic!("{last:?}"))
+        found.await.unwrap_or_else(|| panic!("{last:#?}"))
+    }
+
+    /// Returns the differences at the end.
+    pub(crate) async fn finish_accepting_all(&mut self) -> Vec<Difference> {
+        self.ask(|request| request.finish = true);
+        let mut accepted = Vec::new();
+        loop {
+            let is_new =
+                |difference: &Difference| difference.blocking && !accepted.contains(&difference.name);
+            let has_ended = |report: &Report| matches!(report.progress.phase, Phase::Done | Phase::Failed);
+            let report = self
+                .until_report(|report| has_ended(report) || report.differences.iter().flatten().any(is_new))
+                .await;
+
+            let pending: Vec<_> = report
+                .differences
+                .iter()
+                .flatten()
+                .filter(|it| is_new(it))
+                .map(|it| it.name.as_str())
+                .collect();
+            if has_ended(&report) {
+                assert!(report.progress.phase == Phase::Done && pending.is_empty(), "{report:#?}");
+                return report.differences.unwrap();
+            }
+            self.accept(&pending);
+            accepted.extend(pending.into_iter().map(str::to_owned));
+        }
+    }
+
+    /// How often the copy has begun.
+    async fn copies(&self) -> i32 {
+        let session = self.cluster.shards[0][0].superuser().await.unwrap();
+        let record = "SELECT (current_setting('quartet.import')::json ->> 'copies')::int";
+        session.query_one(record, &[]).await.unwrap().get(0)
     }
 
     pub(crate) async fn on_source(&self) -> Client {
@@ -102,13 +192,26 @@ impl Import {
     }
 
     pub(crate) async fn leaves_nothing(&self) {
-        let source = self.on_source().await;
+        let ports = [self.source.port];
+        let source = until("the source accepts a connection", async || {
+            connect_as("postgres", ADMIN_PASSWORD, &ports).await
+        })
+        .await;
         until("the source has no trace", async || rows(&source, TRACES).await.filter(Vec::is_empty)).await;
     }
 
     /// Waits until both sides give the same answer.
     async fn has_same(&self, query: &str) {
-        let theirs = rows(&self.on_source().await, query).await.unwrap();
+        self.has_same_as("app", query).await;
+    }
+
+    /// `user`: the source's name for `app`.
+    async fn has_same_as(&self, user: &str, query: &str) {
+        let source = until("the source accepts a connection", async || {
+            connect_as(user, "secret", &[self.source.port]).await
+        })
+        .await;
+        let theirs = rows(&source, query).await.unwrap();
         until(query, async || rows(&self.cluster.session().await, query).await.filter(|it| *it == theirs))
             .await;
     }
@@ -180,7 +283,7 @@ impl Import {
 /// The schema, the rows and the sequences, as sorted lines.
 fn dump(port: u16, options: &[&str]) -> Vec<String> {
     let uri = format!("postgresql://app:secret@127.0.0.1:{port}/app");
-    let text = run(Command::new("pg_dump").args(options).args(["--no-privileges", &uri]));
+    let text = run(Command::new("pg_dump").args(options).arg(uri));
     let mut lines: Vec<_> = text.lines().filter(|it| !it.contains("restrict ")).map(str::to_owned).collect();
     lines.sort();
     lines
@@ -198,15 +301,17 @@ async fn import_with(faults: [Option<Fault>; 5]) {
     let writer = tokio::spawn(send(vec![import.source.port], closing.clone()));
     let message = import.until(|it| it.phase == Phase::Blocked).await.message;
     assert_eq!(rows(&source, TRACES).await, Some(Vec::new()));
-    let advice: Vec<_> = message
-        .split(" run ")
-        .skip(1)
-        .map(|it| it.split(". ").next().unwrap().trim_end_matches('.'))
-        .collect();
-    assert_eq!(advice.len(), 4, "{message}");
-    for statement in advice {
-        source.batch_execute(statement).await.unwrap();
+    for obstacle in ["BYPASSRLS", "table/public.pairs", "table/public.secrets", "no key"] {
+        assert!(message.contains(obstacle), "{obstacle}: {message}");
     }
+    // One table is followed, and the others are copied at the end.
+    source
+        .batch_execute(
+            "ALTER TABLE pairs REPLICA IDENTITY FULL; ALTER TABLE secrets NO FORCE ROW LEVEL SECURITY",
+        )
+        .await
+        .unwrap();
+    import.accept(&["table/public.secrets", "table/\"Odd's\".\"no key\""]);
     let mut steps = faults.into_iter().zip([
         Phase::Preparing,
         Phase::Copying,

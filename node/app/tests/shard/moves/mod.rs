@@ -6,6 +6,7 @@ pub(super) mod import;
 pub(super) mod operator;
 mod oracle;
 mod rights;
+mod settings;
 mod stalls;
 mod surprises;
 #[cfg(feature = "long")]

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quartet_client::{import, moves};
+use quartet_client::moves;
 use quartet_test_support::{sized, until};
 use serde_json::json;
 use tokio_postgres::Client;
@@ -10,7 +10,6 @@ use tokio_postgres::Client;
 use super::import::{ADMIN_PASSWORD, Import};
 use super::oracle::rows;
 use super::{Cluster, Layout, Move, operator, shards};
-use crate::shard::cluster::connect_as;
 use crate::shard::instance::Instance;
 use crate::shard::users::edit;
 
@@ -95,7 +94,7 @@ async fn a_move_runs_code_with_the_rights_of_its_owner() {
 async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
     const TOKEN: &str = "token-of-the-application";
     let mut import = Import::new("", 1).await;
-    let superuser = connect_as("postgres", ADMIN_PASSWORD, &[import.source.port]).await.unwrap();
+    let superuser = import.as_superuser().await;
     superuser.batch_execute("ALTER ROLE app NOREPLICATION").await.unwrap();
     create_probes(&superuser).await;
     let source = import.on_source().await;
@@ -104,8 +103,8 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
         "ALTER DATABASE app SET app.token = '{TOKEN}'; ALTER DATABASE app SET plpgsql.variable_conflict = use_column"
     );
     superuser.batch_execute(&settings).await.unwrap();
-    // This obstacle keeps the import from beginning.
-    superuser.batch_execute("SELECT lo_create(1)").await.unwrap();
+    let owners_settings = "ALTER DATABASE app SET role = app; ALTER DATABASE app SET array_nulls = off";
+    source.batch_execute(owners_settings).await.unwrap();
     let calls_before = import.source.process.output().len();
 
     edit(&import.cluster, "database-0.json", |settings| {
@@ -114,22 +113,11 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
             "auto_explain.log_min_duration": "0", "auto_explain.log_verbose": "on",
         });
     });
-    import.ask(|request| {
-        request.source.user = "postgres".into();
-        request.source.password = ADMIN_PASSWORD.into();
-        request.finish = true;
-    });
     import.cluster.start_all().await;
-
-    // All imported objects belong to `app`, but the second probe compares with the rights of `bob`.
-    let bob = "CREATE ROLE bob IN ROLE app";
-    import.cluster.shards[0][0].superuser().await.unwrap().batch_execute(bob).await.unwrap();
-    superuser.batch_execute("SELECT lo_unlink(1)").await.unwrap();
-    let end = import.until(|it| matches!(it.phase, import::Phase::Done | import::Phase::Failed)).await;
-    assert!(
-        end.phase == import::Phase::Done && end.message.contains("plpgsql.variable_conflict is not"),
-        "{end:?}"
-    );
+    let named = import.finish_accepting_all().await;
+    for name in ["setting/plpgsql.variable_conflict", "setting/role"] {
+        assert!(named.iter().any(|difference| difference.name == name), "{name}: {named:#?}");
+    }
 
     assert_nothing_gained(&import.source.process.output()[calls_before..], &["app", "bob"]);
     let log = logs(&import.cluster.shards);

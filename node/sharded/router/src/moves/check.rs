@@ -26,6 +26,7 @@ use crate::shards::Shards;
 const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
 /// A preview reads about this much of each table to estimate the shares of the shards.
 const SAMPLE_BYTES: u64 = 8 << 20;
+pub(super) const INCOMPARABLE: &str = include_str!("incomparable.sql");
 const STRAY: &str = "SELECT format('Table %s is in the database postgres, which does not move. Drop it.', oid::regclass) \
     FROM pg_class WHERE oid >= 16384 AND relkind = 'r' AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quartet'";
 
@@ -37,8 +38,10 @@ pub(super) enum Purpose {
 }
 
 /// Queries for what logical replication would get wrong in any database.
-pub(super) fn replication_obstacles() -> String {
-    format!("{};\n{}", include_str!("obstacles.sql").replace("{KEYS}", KEYS), unlogged::TOO_LARGE)
+fn replication_obstacles() -> String {
+    let obstacles =
+        include_str!("obstacles.sql").replace("{INCOMPARABLE}", INCOMPARABLE).replace("{KEYS}", KEYS);
+    format!("{obstacles};\n{}", unlogged::TOO_LARGE)
 }
 
 /// Queries for the obstacles in the functions of one owner's tables. They run that owner's code.

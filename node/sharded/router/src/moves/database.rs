@@ -8,7 +8,7 @@ use quartet_plan::Placement;
 use quartet_plan::catalog::snapshot::Relation;
 
 use super::run::{Run, Stop};
-use super::{roles, unlogged};
+use super::{extensions, roles, unlogged};
 use crate::catalogs::DATABASES;
 use crate::guard;
 use crate::instance::{Instance, QueryError};
@@ -138,9 +138,11 @@ impl Run<'_> {
             after.relations.iter().map(|it| (&it.path, it.placement())).collect();
         let owner_by_oid = roles::owners(&mut old[0]).await?;
         let unlogged_paths = old[0].query(unlogged::TABLES).await?.concat();
+        let of_extensions = old[0].query(extensions::MEMBERS).await?.concat();
 
         let (mut tables, mut unlogged) = (Vec::new(), Vec::new());
-        for relation in before.relations.iter().filter(|it| it.table && !it.partitioned) {
+        let with_rows = before.relations.iter().filter(|it| it.table && !it.partitioned);
+        for relation in with_rows.filter(|it| !of_extensions.contains(&it.oid.to_string())) {
             let unknown = || Stop::error(format!("Table {} has changed.", relation.path));
             let owner = owner_by_oid.get(&relation.oid).ok_or_else(unknown)?;
             let table = Table::new(relation, owner, placements.remove(&relation.path).flatten());

@@ -5,11 +5,11 @@
 //! | `mod` | every router: follows the generation that serves |
 //! | `hold` | every router: holds its sessions when the driver asks for it |
 //! | `driver` | one router: the order of the steps, and what follows a failure |
-//! | `check`, `refused_code`, `schema`, `publications`, `streams`, `catch_up`, `compare`, `switch` | the steps |
+//! | `check`, `refused_code`, `schema`, `publications`, `streams`, `catch_up`, `compare`, `unlogged`, `switch` | the steps |
 //! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
 //! | `supervisor`, `progress` | for imports too: the health of the copy; the end of a phase that has stalled |
 //! | `roles`, `user_code` | for imports too: who runs users' code, and with which settings |
-//! | `programs`, `restore`, `subscriptions`, `unlogged` | other parts of the steps that an import uses, too |
+//! | `programs`, `restore`, `subscriptions`, `extensions` | other parts of the steps that an import uses, too |
 //! | `preview` | reports what a move would do |
 //! | `import` | fills a new database from a server outside |
 
@@ -18,6 +18,7 @@ mod check;
 mod compare;
 mod database;
 mod driver;
+mod extensions;
 mod hold;
 mod import;
 mod preview;
@@ -72,6 +73,8 @@ pub struct Mover {
     requests: watch::Receiver<Requests>,
     preview: watch::Sender<Option<quartet_client::preview::Report>>,
     import: watch::Sender<Option<quartet_client::import::Progress>>,
+    /// What the import's last review has found.
+    import_differences: watch::Sender<Option<Vec<quartet_client::import::Difference>>>,
     /// The generation whose switch has exceeded `moves.maxPause`, and when it first did.
     slow_switch: watch::Sender<Option<(u32, Instant)>>,
     client: TopologyClient,
@@ -125,9 +128,19 @@ impl Mover {
         let router = Router::of(first.shards.clone(), &options);
         let client = TopologyClient::with_security(options.security.clone())?;
         router.shared().awaits_import.store(requests.borrow().import.is_some(), Ordering::Relaxed);
-        let (seen, preview, import, slow_switch) = Default::default();
-        let mover =
-            Arc::new(Self { router, options, inputs, requests, preview, import, slow_switch, client, seen });
+        let (seen, preview, import, import_differences, slow_switch) = Default::default();
+        let mover = Arc::new(Self {
+            router,
+            options,
+            inputs,
+            requests,
+            preview,
+            import,
+            import_differences,
+            slow_switch,
+            client,
+            seen,
+        });
         let own = mover.clone();
         tokio::spawn(async move {
             let mut tasks = tokio::task::JoinSet::new();

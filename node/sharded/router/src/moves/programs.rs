@@ -17,6 +17,12 @@ use crate::shards::OPTIONS;
 /// The OID of the function `set_config`, in all versions.
 const SET_CONFIG: u32 = 2078;
 
+/// Options that give a program's sessions the built-in value of each setting that can change what a statement means. They
+/// override what a database's owner has set. The three settings whose values have spaces need options of their own.
+pub(super) const NEUTRAL_OPTIONS: &str = "SELECT string_agg(format('-c %s=%s', name, boot_val), ' ') FROM pg_settings \
+    WHERE context = 'user' AND boot_val ~ '^[[:alnum:]_.-]*$' AND name !~ '[.]|^transaction_(read_only|deferrable)$' \
+    AND category !~ '^(Autovacuum|Connections|Developer|Query Tuning|Replication|Reporting|Resource|Statistics|Vacuuming|Write-Ahead)'";
+
 /// How long a setting lasts.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
@@ -86,12 +92,14 @@ async fn run(
     command: &str,
     input: &str,
 ) -> Result<Result<String, String>, QueryError> {
-    let facts = "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), current_database(), \
-        current_setting('application_name') FROM pg_config WHERE name = 'BINDIR'";
-    let [programs, folder, port, database, application] =
-        rows(server, facts).await?.pop().unwrap_or_default();
+    let facts = format!(
+        "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), current_database(), \
+         current_setting('application_name'), ({NEUTRAL_OPTIONS}) FROM pg_config WHERE name = 'BINDIR'"
+    );
+    let [programs, folder, port, database, application, neutral] =
+        rows(server, &facts).await?.pop().unwrap_or_default();
 
-    let options = format!("{OPTIONS} -c quartet.moving=on -c synchronous_commit=off");
+    let options = format!("{neutral} {OPTIONS} -c quartet.moving=on -c synchronous_commit=off");
     let environment = [
         ("PGHOST", &folder[..]),
         ("PGPORT", &port),

@@ -70,6 +70,14 @@ impl Clock {
         }
     }
 
+    /// Stops the clock for a step that says nothing about the progress of the phase.
+    pub(super) async fn beside<T>(&self, step: impl Future<Output = T>) -> T {
+        let idle = self.times().work.elapsed();
+        let outcome = self.during(step).await;
+        self.times().work = Instant::now().checked_sub(idle).unwrap_or_else(Instant::now);
+        outcome
+    }
+
     fn has_stalled(&self, limit: Duration) -> bool {
         let times = self.times();
         times.work.elapsed() > limit || times.interruptions.is_some_and(|(first, last)| last - first > limit)

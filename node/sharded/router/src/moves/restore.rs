@@ -47,20 +47,20 @@ pub(super) struct Dump {
 
 /// A row of `restore.sql`.
 #[derive(Deserialize)]
-struct Need {
+pub(super) struct Need {
     owner: Option<String>,
     statement: String,
 }
 
-struct Entry<'a> {
-    line: &'a str,
-    turn: Turn,
+pub(super) struct Entry<'a> {
+    pub(super) line: &'a str,
+    pub(super) turn: Turn,
     /// The owner whose role restores it. Empty if the superuser does that.
-    owner: &'a str,
+    pub(super) owner: &'a str,
 }
 
 /// The roles that restore the objects of one owner.
-struct Restorer {
+pub(super) struct Restorer {
     login: String,
     /// The quoted name of a role with the [`Need`]s. The owner is its member: only who may create in a schema can be given its objects.
     helper: String,
@@ -69,7 +69,7 @@ struct Restorer {
 }
 
 /// The turn for a line of `pg_restore --list`: `ID; CATALOG OID KIND SCHEMA NAME OWNER`. Users choose all that is between kind and owner.
-pub(super) fn turn(line: &str, inert: &[String]) -> Turn {
+fn turn(line: &str, inert: &[String]) -> Turn {
     let words: Vec<_> = line.split(' ').skip(1).collect();
     match words[..] {
         // Databases, schemas and extensions.
@@ -85,12 +85,33 @@ pub(super) fn turn(line: &str, inert: &[String]) -> Turn {
     }
 }
 
+/// The query for the [`Need`]s on the source of an import. None of its tables goes to our superuser.
+pub(super) fn needs() -> String {
+    needs_of("SELECT 0::oid AS tgrelid, 0::oid AS relowner WHERE false")
+}
+
+fn needs_of(triggers: &str) -> String {
+    include_str!("restore.sql").replace("{TRIGGERS}", triggers)
+}
+
 impl Dump {
+    /// For the file `move.dump` of an import.
+    pub(super) fn of_source<'a>(roles: impl Iterator<Item = &'a str>, needs: Vec<Need>) -> Self {
+        let mut roles: Vec<_> = roles.map(str::to_owned).collect();
+        roles.sort_by_key(|role| std::cmp::Reverse(role.len()));
+        Self { archive: String::new(), roles, needs, triggers: Vec::new() }
+    }
+
+    /// No role of the source is our superuser, whatever its name is.
+    pub(super) fn entry_of_source<'a>(&'a self, line: &'a str, inert: &[String]) -> Entry<'a> {
+        self.entry_with(line, turn(&format!("{line} -"), inert))
+    }
+
     /// Dumps the connection's database, which must be frozen.
     pub(super) async fn take(old: &mut Instance) -> Result<Self, Stop> {
         let archive = copy_step(old, "pg_dump --format=custom --schema-only --create", "").await?;
         let roles = old.query("SELECT rolname FROM pg_roles ORDER BY length(rolname) DESC").await?.concat();
-        let needs = typed_rows(old, &include_str!("restore.sql").replace("{TRIGGERS}", TRIGGERS)).await?;
+        let needs = typed_rows(old, &needs_of(TRIGGERS)).await?;
         let triggers = format!("SELECT concat_ws(' ', tableoid, oid) FROM ({TRIGGERS}) AS triggers");
         Ok(Self { archive, roles, needs, triggers: old.query(&triggers).await?.concat() })
     }
@@ -98,6 +119,10 @@ impl Dump {
     fn entry<'a>(&'a self, line: &'a str, inert: &[String]) -> Entry<'a> {
         let object = line.split(' ').skip(1).take(2).collect::<Vec<_>>().join(" ");
         let turn = if self.triggers.contains(&object) { Turn::Unprivileged } else { turn(line, inert) };
+        self.entry_with(line, turn)
+    }
+
+    fn entry_with<'a>(&'a self, line: &'a str, turn: Turn) -> Entry<'a> {
         if turn != Turn::Unprivileged {
             return Entry { line, turn, owner: "" };
         }
@@ -125,7 +150,7 @@ impl Dump {
 }
 
 impl Restorer {
-    async fn create(admin: &mut Instance, owner: &str, number: usize) -> Result<Self, QueryError> {
+    pub(super) async fn create(admin: &mut Instance, owner: &str, number: usize) -> Result<Self, QueryError> {
         let login = roles::create(admin, Job::Restorer, owner).await?;
         let user = roles::user_of(admin, owner).await?;
 
@@ -135,7 +160,18 @@ impl Restorer {
         Ok(Self { login, helper, user })
     }
 
-    async fn dismiss(self, admin: &mut Instance) -> Result<(), QueryError> {
+    /// Meets the needs of this owner, as the dump names it. Returns the role that logs in.
+    pub(super) async fn prepare(
+        &self,
+        admin: &mut Instance,
+        dump: &Dump,
+        owner: &str,
+    ) -> Result<&str, QueryError> {
+        admin.query(&dump.grants(owner, &self.helper)).await?;
+        Ok(&self.login)
+    }
+
+    pub(super) async fn dismiss(self, admin: &mut Instance) -> Result<(), QueryError> {
         let Self { login, helper, user } = self;
         roles::forbid_login(admin, &login).await?;
 
@@ -168,8 +204,7 @@ impl Run<'_> {
                     let restorer = Restorer::create(admin, owner, restorers.len()).await?;
                     restorers.insert(owner, restorer);
                 }
-                admin.query(&dump.grants(owner, &restorers[owner].helper)).await?;
-                user = &restorers[owner].login;
+                user = restorers[owner].prepare(admin, dump, owner).await?;
             }
             restore_entries(server, &target(admin, user, name).await?, &lines(series)).await?;
             self.clock.note_work();
@@ -201,11 +236,7 @@ pub(super) async fn target(server: &mut Instance, user: &str, database: &str) ->
 }
 
 /// Restores these lines of [`list`].
-pub(super) async fn restore_entries(
-    server: &mut Instance,
-    options: &str,
-    lines: &[&str],
-) -> Result<(), Stop> {
+async fn restore_entries(server: &mut Instance, options: &str, lines: &[&str]) -> Result<(), Stop> {
     let command = format!("pg_restore --exit-on-error --use-list=/dev/stdin {options} move.dump");
     copy_step(server, &command, &encoded(&lines.join("\n"))).await.map(drop)
 }

@@ -5,7 +5,7 @@
 //! only that owner, and works on only that owner's tables.
 //!
 //! An owner may have revoked its own privileges, and no role may be a member of a superuser. In these cases, the role gets
-//! privileges on the tables themselves. That happens only while the database is frozen, and `quartet.thaw` revokes them.
+//! privileges on the tables themselves. That happens only while the database is frozen or imported, whose end revokes them.
 
 use std::collections::HashMap;
 
@@ -89,7 +89,8 @@ impl Job {
             Self::Preview | Self::Restorer => None,
             Self::Refresher => Some("{}"),
             Self::Reader | Self::Sender => Some("{SELECT}"),
-            Self::Writer | Self::Receiver => Some("{SELECT,INSERT,UPDATE,DELETE}"),
+            Self::Writer => Some("{SELECT,INSERT,UPDATE,DELETE}"),
+            Self::Receiver => Some("{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}"),
         }
     }
 }
@@ -139,29 +140,37 @@ pub(super) async fn create(admin: &mut Instance, job: Job, owner: &str) -> Resul
         _ => {}
     }
     let role = escape_identifier(&name);
-    let mut statements: Vec<_> =
+    let statements: Vec<_> =
         settings.iter().map(|setting| format!("ALTER ROLE {role} SET {setting}")).collect();
+    admin.query(&format!("SET LOCAL synchronous_commit = local; {}", statements.join(";"))).await?;
 
-    if let Some(privileges) = job.privileges()
-        && is_frozen(admin).await?
-    {
-        let arguments = format!(
-            "SELECT {}::name, {}, '{privileges}'::text[]",
-            escape_literal(&name),
-            escape_literal(owner)
-        );
-        let missing = format!(
-            "WITH relations AS ({RELATIONS}), arguments (role, owner, privileges) AS ({arguments})\n{}",
-            include_str!("grants.sql")
-        );
-        statements.extend(admin.query(&missing).await?.concat());
+    grant_missing(admin, job, owner, &name).await?;
+    Ok(name)
+}
+
+/// Gives the role for an owner the privileges that it lacks on that owner's tables, if something revokes them later.
+pub(super) async fn grant_missing(
+    admin: &mut Instance,
+    job: Job,
+    owner: &str,
+    role: &str,
+) -> Result<(), QueryError> {
+    let Some(privileges) = job.privileges() else { return Ok(()) };
+    if !is_frozen(admin).await? && admin.value("SELECT to_regproc('quartet.import_rows')").await?.is_empty() {
+        return Ok(());
     }
 
-    let statements = statements.join(";");
+    let arguments =
+        format!("SELECT {}::name, {}, '{privileges}'::text[]", escape_literal(role), escape_literal(owner));
+    let missing = format!(
+        "WITH relations AS ({RELATIONS}), arguments (role, owner, privileges) AS ({arguments})\n{}",
+        include_str!("grants.sql")
+    );
+    let grants = admin.query(&missing).await?.concat().join(";");
     admin
-        .query(&format!("SET LOCAL synchronous_commit = local; SET LOCAL quartet.moving = on; {statements}"))
-        .await?;
-    Ok(name)
+        .query(&format!("SET LOCAL synchronous_commit = local; SET LOCAL quartet.moving = on; {grants}"))
+        .await
+        .map(drop)
 }
 
 /// Whether row security hides rows of an owner's tables from that owner. The guard `quartet_open` hides none.

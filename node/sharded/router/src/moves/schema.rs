@@ -8,6 +8,7 @@ use quartet_archive::moves::{IS_OPEN, THAW};
 use quartet_client::database::{INTERNAL_USER, PROBLEM};
 use quartet_client::moves::Phase;
 use quartet_pgwire::SqlState;
+use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::Generation;
@@ -16,8 +17,8 @@ use super::programs::copy_step;
 use super::restore::Dump;
 use super::roles::is_frozen;
 use super::run::{Run, Stop, on_all, rows};
-use super::user_code;
 use super::waiting::open_transactions;
+use super::{extensions, user_code};
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
 
@@ -59,6 +60,7 @@ const LIFT_FREEZE: &str = "CREATE OR REPLACE FUNCTION quartet.frozen() RETURNS e
     AS $$ BEGIN IF TG_TABLE_SCHEMA = 'quartet' THEN PERFORM quartet.refuse(TG_OP); END IF; RETURN NULL; END $$";
 
 /// A change of a database that lasts until the end of a move or an import.
+#[derive(Deserialize)]
 pub(super) struct Change {
     /// What it may have to lock, as PostgreSQL names it.
     pub(super) subject: String,
@@ -141,6 +143,7 @@ impl Run<'_> {
         if let Some(problem) = guard::snapshot(&mut shards[0]).await?.settings.get(PROBLEM) {
             return Err(Stop::error(format!("Database {name}: {problem}")));
         }
+        extensions::copy(old, &mut shards).await?;
         on_all(&mut shards, FREEZE).await?;
         Ok(())
     }

@@ -167,7 +167,7 @@ fn changed() -> Stop {
     Stop::Blocked("A role, a database or a large object has changed. Starting again.".into(), Duration::ZERO)
 }
 
-/// Afterwards the database cannot change, and the new shards have its sequences.
+/// Afterwards the database cannot change, and the new shards have its sequences and the rows of its extensions.
 async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Stop> {
     on_all(old, &format!("ALTER DATABASE {} CONNECTION LIMIT 0", escape_identifier(name))).await?;
     for sql in END_CLIENTS {
@@ -179,6 +179,7 @@ async fn fence(Database { name, old, new, .. }: &mut Database) -> Result<(), Sto
     if on_all(old, &is_same).await?.iter().any(|it| it != "t") {
         return Err(changed());
     }
+    super::extensions::copy(&mut old[0], new).await?;
     let read = old[0].query(SEQUENCES).await?.concat().join(";");
     let copy = old[0].query(&read).await?.concat().join(";");
     try_join(on_all(new, &copy), try_join_all(old.iter_mut().map(replicated))).await?;

@@ -25,6 +25,8 @@ pub(in crate::dev) struct ImportSpec {
     #[serde(default)]
     finish: bool,
     max_source_wal: Option<String>,
+    #[serde(default)]
+    pub(in crate::dev::database) accept: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -43,7 +45,8 @@ impl Spec {
             allow_refused_code: self.moves.allow_refused_code,
         };
         moves.check().map_err(|(field, why)| anyhow!("{field} {why}"))?;
-        let Some(ImportSpec { uri_secret_ref: UriRef { name, key }, finish, max_source_wal }) = &self.import
+        let Some(ImportSpec { uri_secret_ref: UriRef { name, key }, finish, max_source_wal, .. }) =
+            &self.import
         else {
             return Ok(Requests { moves, import: None });
         };

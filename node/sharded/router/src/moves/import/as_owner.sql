@@ -17,5 +17,5 @@ BEGIN
         EXECUTE format('GRANT SELECT ON pg_temp.quartet_query TO %1$s; ALTER FUNCTION pg_temp.quartet_query() OWNER TO %1$s', owner);
     END IF;
 END $$;
-SELECT * FROM pg_temp.quartet_query();
+{STATEMENT};
 ROLLBACK

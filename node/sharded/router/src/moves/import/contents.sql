@@ -6,9 +6,12 @@ WITH schemas AS (
     AND deptype = 'n' AND classid <> 'pg_extension'::regclass
     UNION ALL SELECT 'pg_namespace'::regclass, oid FROM schemas WHERE nspname <> 'public' AND nspowner <> current_user::regrole
     UNION ALL SELECT tableoid, oid FROM pg_foreign_server
+    UNION ALL SELECT tableoid, oid FROM pg_foreign_data_wrapper
+    UNION ALL SELECT tableoid, oid FROM pg_language WHERE oid >= 16384
+    UNION ALL SELECT tableoid, oid FROM pg_publication
     UNION ALL SELECT tableoid, oid FROM pg_cast WHERE oid >= 16384
 )
-SELECT replace(type, 'statistics object', 'statistics') || ' ' || identity FROM (
+SELECT translate(replace(type, 'statistics object', 'statistics'), '-', ' ') || ' ' || identity FROM (
     SELECT * FROM objects WHERE NOT EXISTS (
         SELECT FROM pg_depend WHERE (classid, objid, objsubid) = (class, id, 0) AND deptype IN ('e', 'i'))
     ORDER BY id DESC LIMIT 1

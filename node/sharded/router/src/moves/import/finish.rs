@@ -2,6 +2,7 @@
 //!
 //! The source's writers are never stopped. A comparison counts only if nothing was written from before it until after it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join;
@@ -11,13 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::Import;
 use super::follow::{RECEIVED, SCHEMA_CHANGED};
-use crate::guard;
-use crate::moves::check::replication_obstacles;
-use crate::moves::database::Table;
+use super::review::Schema;
+use crate::moves::database::{Table, owners_of};
+use crate::moves::extensions::ExtensionTable;
 use crate::moves::roles::Job;
 use crate::moves::run::{Stop, number, rows, until_none};
-use crate::moves::unlogged;
-use crate::moves::user_code::DATABASE_OWNER;
 
 /// The source must be without writes for this long before the comparison begins.
 pub(super) const QUIET: Duration = Duration::from_secs(2);
@@ -33,6 +32,7 @@ const WRITERS: &str = "SELECT DISTINCT coalesce('user ' || usename || ' (process
     FROM pg_locks LEFT JOIN pg_stat_activity USING (pid) WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') \
     AND (pid IS NULL OR usename IS NOT NULL) AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
     AND relation IN (SELECT oid FROM ({RELATIONS}) AS own) LIMIT 5";
+const FOLLOWED: &str = "SELECT srrelid::regclass FROM pg_subscription_rel";
 const SEQUENCES: &str = "SELECT name FROM ({RELATIONS}) AS own WHERE relkind = 'S' AND relnamespace <> 'quartet'::regnamespace ORDER BY oid";
 
 /// Two of these are equal if the source was not written between them.
@@ -41,52 +41,45 @@ struct Writes {
     applied: String,
     /// The name, `last_value` and `is_called`.
     sequences: Vec<[String; 3]>,
-    unlogged: Vec<[String; 2]>,
+    /// The digests of the tables that no subscription follows.
+    late: Vec<[String; 2]>,
+    extensions: Vec<String>,
 }
 
 impl Import<'_> {
     /// Returns what it has to wait for. None if the record has another phase now.
     pub(super) async fn try_to_finish(&mut self) -> Result<Option<String>, Stop> {
-        let owner = self.admin.value(DATABASE_OWNER).await?;
-        let snapshot = guard::snapshot(&mut self.admin).await?;
-        let tables: Vec<_> = snapshot
-            .relations
-            .iter()
-            .filter(|it| it.table && !it.partitioned)
-            .map(|it| Table::new(it, &owner, None))
-            .collect();
-        let names = self.admin.query(unlogged::TABLES).await?.concat();
-        let small: Vec<_> = tables.iter().filter(|it| names.contains(&it.path)).collect();
+        let tables = self.tables().await?;
+        let followed = self.admin.query(FOLLOWED).await?.concat();
+        let late: Vec<_> = tables.iter().filter(|table| !followed.contains(&table.path)).collect();
 
-        let before = match self.writes(&small).await? {
+        let before = match self.writes(&late).await? {
             Ok(writes) => writes,
             Err(why) => return Ok(Some(why)),
         };
         sleep(QUIET).await;
         let still_written = || Some("The source is still being written. Stop its writers.".to_owned());
-        if self.writes(&small).await?.as_ref() != Ok(&before) {
+        if self.writes(&late).await?.as_ref() != Ok(&before) {
             return Ok(still_written());
         }
 
-        // For example, there may be a large object by now.
-        if let Some(why) = self.list(&replication_obstacles()).await?.pop() {
-            return Ok(Some(why));
-        }
-
         self.show(Phase::Comparing, String::new());
-        let mut writer = self.log_in(Job::Writer).await?;
-        for table in &small {
-            let rows = self.ask_owners::<1>(&[unlogged::select(table, "")]).await?.into_flattened();
-            unlogged::replace(&mut writer, table, &rows).await?;
+        self.copy_extension_tables().await?;
+        for table in &late {
+            self.copy_table(table).await?;
         }
         let different = self.compare(&tables).await?;
         self.refresh_views().await?;
 
-        if self.dump().await? != self.record.dump || self.source_state().await?.catalog != self.record.catalog
-        {
+        let schema = Box::pin(self.review()).await?;
+        let after = self.source_state().await?;
+        if schema == Schema::Changed || self.has_other_tables(&after).await? {
             return self.start_again(SCHEMA_CHANGED).await.map(|()| None);
         }
-        if self.writes(&small).await?.as_ref() != Ok(&before) {
+        if let Some(why) = self.holds_finish() {
+            return Ok(Some(why));
+        }
+        if self.writes(&late).await?.as_ref() != Ok(&before) {
             return Ok(still_written());
         }
         if !different.is_empty() {
@@ -100,11 +93,12 @@ impl Import<'_> {
             let values = values.map(|it| escape_literal(&it)).join(", ");
             self.admin.query(&format!("SET LOCAL synchronous_commit = off; SELECT setval({values})")).await?;
         }
+        self.record.differences = self.mover.import_report().and_then(|report| report.differences);
         self.enter(Phase::Finishing).await.map(|()| None)
     }
 
     /// Waits until the source's commits so far have arrived. The inner error says why more are to come.
-    async fn writes(&mut self, unlogged: &[&Table]) -> Result<Result<Writes, String>, Stop> {
+    async fn writes(&mut self, late: &[&Table]) -> Result<Result<Writes, String>, Stop> {
         let mut writers = self.list(&self.sql(&format!("{WRITERS}; {END_OF_WAL}"))).await?;
         let end: u64 = number(&writers.pop().unwrap_or_default())?;
         if !writers.is_empty() {
@@ -125,10 +119,15 @@ impl Import<'_> {
         let each: Vec<_> = self.admin.query(&names).await?.concat().iter().map(read).collect();
         let sequences: Vec<_> =
             each.chunks(SEQUENCES_PER_QUERY).map(|some| some.join(" UNION ALL ")).collect();
-        let digests: Vec<_> = unlogged.iter().map(|it| it.digest()).collect();
+        let digests: Vec<_> = late.iter().map(|it| it.digest()).collect();
+        let extensions: Vec<_> =
+            self.extension_tables().await?.copied.iter().map(ExtensionTable::select).collect();
+        let mut extensions = self.list(&extensions.join(";\n")).await?;
+        extensions.sort();
         Ok(Ok(Writes {
             sequences: self.ask_owners(&sequences).await?,
-            unlogged: self.ask_owners(&digests).await?,
+            late: self.ask_owners(&digests).await?,
+            extensions,
             applied: self.admin.value(APPLIED).await?,
         }))
     }
@@ -139,12 +138,17 @@ impl Import<'_> {
         let convert = |text| if is_utf8 { text } else { format!("md5(convert_to({text}, 'UTF8'))") };
         let queries: Vec<_> = tables.iter().map(|table| table.digest_of(convert)).collect();
 
-        let mut reader = self.log_in(Job::Reader).await?;
+        let mut readers = BTreeMap::new();
+        for owner in owners_of(tables) {
+            readers.insert(owner, self.log_in(Job::Reader, owner).await?);
+        }
         let ours = async {
             let mut digests = Vec::new();
-            for query in &queries {
-                digests
-                    .extend(rows::<2>(&mut reader, &format!("SET LOCAL lc_monetary = 'C'; {query}")).await?);
+            for (table, query) in tables.iter().zip(&queries) {
+                if let Some(reader) = readers.get_mut(table.owner.as_str()) {
+                    digests
+                        .extend(rows::<2>(reader, &format!("SET LOCAL lc_monetary = 'C'; {query}")).await?);
+                }
             }
             Ok::<_, Stop>(digests)
         };

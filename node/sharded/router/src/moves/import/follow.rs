@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::finish::QUIET;
 use super::prepare::TIMELINE;
+use super::review::Schema;
 use super::source::SourceState;
 use super::{INTERVAL, Import};
 use crate::moves::catch_up::BYTES;
@@ -18,9 +19,8 @@ use crate::moves::user_code;
 
 pub(super) const SCHEMA_CHANGED: &str = "the source's schema has changed";
 const POSITIONS_MAX: usize = 100_000;
-/// The subscription has applied all commits before this position of the source.
-pub(super) const RECEIVED: &str =
-    "SELECT coalesce(max(received_lsn - '0/0'), 0) FROM pg_stat_subscription WHERE relid IS NULL";
+/// All subscriptions have applied the commits before this position of the source.
+pub(super) const RECEIVED: &str = "SELECT coalesce(min(coalesce(received_lsn - '0/0', 0)), 0) FROM pg_stat_subscription WHERE relid IS NULL";
 /// A note for the status. A restart of the source ends the watchdog, but keeps the slots.
 const UNLIMITED_WAL: &str = "SELECT 'Set max_slot_wal_keep_size on the source, in case it restarts while this database is down. ' \
     FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'";
@@ -61,6 +61,7 @@ impl Import<'_> {
         let advice = self.list(UNLIMITED_WAL).await?.concat();
         let mut supervisor = Supervisor::new(self.clock);
         let mut lag = Lag { received: number(&self.admin.value(RECEIVED).await?)?, ..Lag::default() };
+        let mut reviews = self.reviews().await?;
         let mut kept_from = None;
         let mut next_attempt = Instant::now();
         let mut waiting = String::from(if self.request.finish {
@@ -75,12 +76,17 @@ impl Import<'_> {
             let needs_watchdog = !source.is_watched || kept_from.is_none();
             kept_from = source.kept_from.or(kept_from);
             let source_wal_bytes = kept_from.map(|from| source.position.saturating_sub(from));
-            if let Some(why) = self.cause_to_start_again(&source, source_wal_bytes)? {
+            if let Some(why) = self.cause_to_start_again(&source, source_wal_bytes).await? {
                 return self.start_again(why).await;
             }
             if needs_watchdog {
                 self.start_watchdog("").await?;
             }
+
+            if Box::pin(self.review_if_due(&mut reviews)).await? == Schema::Changed {
+                return self.start_again(SCHEMA_CHANGED).await;
+            }
+            let held = self.holds_finish();
 
             let finding = supervisor.check(&mut self.admin, &self.database, &source.slots).await?;
             let is_copied = finding.tables.is_empty();
@@ -89,7 +95,8 @@ impl Import<'_> {
             match finding.verdict {
                 Verdict::LostSlot => return self.start_again(LOST_SLOT).await,
                 Verdict::Failed => {
-                    let why = "The rows cannot be received or stored. The log of the primary says why.";
+                    let unknown = "The rows cannot be received or stored. The log of the primary says why.";
+                    let why = self.find_invalid_text().await?.unwrap_or_else(|| unknown.into());
                     return Err(Stop::Failed(format!("{why} {missing}")));
                 }
                 Verdict::Ready if self.record.phase == Phase::Copying => self.end_copy().await?,
@@ -103,17 +110,17 @@ impl Import<'_> {
 
             let copied_bytes = number(&self.admin.value(BYTES).await?)?;
             self.record.bytes = if is_copied { copied_bytes } else { 0 };
-            let state = if is_copied { &waiting } else { &missing };
+            let state = if is_copied { held.as_ref().unwrap_or(&waiting) } else { &missing };
             self.mover.import.send_replace(Some(Progress {
                 phase: self.record.phase,
-                message: format!("{state} {}{}{advice}", self.record.cause, self.record.notes),
+                message: format!("{state} {}{advice}", self.record.cause),
                 copied_bytes,
                 total_bytes: if is_copied { copied_bytes } else { source.bytes.max(copied_bytes) },
                 lag_ms: u64::try_from(lag.duration().as_millis()).ok().filter(|_| is_copied),
                 source_wal_bytes,
             }));
 
-            if is_copied && self.request.finish && Instant::now() >= next_attempt {
+            if is_copied && self.request.finish && held.is_none() && Instant::now() >= next_attempt {
                 let began = Instant::now();
                 waiting = Box::pin(self.try_to_finish()).await?.unwrap_or_default();
                 // A comparison in vain was a load on the source.
@@ -128,8 +135,12 @@ impl Import<'_> {
     /// Computes what follows from the copied rows.
     async fn end_copy(&mut self) -> Result<(), Stop> {
         // The first read of a new page writes it to the WAL again. Otherwise the comparison would do that.
-        let mut owner = self.log_in(Job::Refresher).await?;
-        owner.query("VACUUM (INDEX_CLEANUP off, TRUNCATE off)").await?;
+        for owner in self.record.owners.clone() {
+            self.log_in(Job::Refresher, &owner)
+                .await?
+                .query("VACUUM (INDEX_CLEANUP off, TRUNCATE off)")
+                .await?;
+        }
 
         user_code::analyze(&self.mover.router.shards(), &mut self.admin).await?;
         self.refresh_views().await?;
@@ -141,9 +152,26 @@ impl Import<'_> {
         Ok(user_code::refresh(&self.mover.router.shards(), &mut self.admin, &views).await?)
     }
 
+    /// `ALTER TYPE` can change rows and leave the definition as it was. It gives a column a new version and its table a new
+    /// file. One of the two alone is harmless, as after `GRANT` or `TRUNCATE`.
+    pub(super) async fn has_other_tables(&mut self, source: &SourceState) -> Result<bool, Stop> {
+        let has_other_columns = source.columns != self.record.columns;
+        let has_other_files = source.files != self.record.files;
+        if source.catalog != self.record.catalog || (has_other_columns && has_other_files) {
+            return Ok(true);
+        }
+
+        if has_other_columns || has_other_files {
+            self.record.columns.clone_from(&source.columns);
+            self.record.files.clone_from(&source.files);
+            self.save(self.record.phase).await?;
+        }
+        Ok(false)
+    }
+
     /// Fails if another copy would end in the same way.
-    fn cause_to_start_again(
-        &self,
+    async fn cause_to_start_again(
+        &mut self,
         source: &SourceState,
         wal_bytes: Option<u64>,
     ) -> Result<Option<&'static str>, Stop> {
@@ -157,7 +185,9 @@ impl Import<'_> {
         if self.mover.router.shards().topology.shard(0, |it| it.primary.as_ref().is_some_and(|it| it.full)) {
             return Err(Stop::Failed("The volume is nearly full. Increase spec.storage.size.".into()));
         }
-        let changed = (source.catalog != self.record.catalog).then_some(SCHEMA_CHANGED);
-        Ok(changed.or((!source.is_published).then_some("the source no longer has the slot")))
+        let changed = self.has_other_tables(source).await?.then_some(SCHEMA_CHANGED);
+        let is_published =
+            (0..self.record.owners.len()).all(|stream| source.published.contains(&self.stream(stream)));
+        Ok(changed.or((!is_published).then_some("the source no longer has the slot")))
     }
 }

@@ -8,11 +8,21 @@
 //! |---|---|
 //! | `mod` | the record, the order of the steps, and what follows a failure |
 //! | `source`, `target` | access to the source and its watchdog; closing, emptying and opening our database |
-//! | `prepare`, `follow`, `finish` | obstacles, the schema and the subscription; the copy and its progress; the comparison |
+//! | `prepare`, `follow`, `finish` | obstacles and the subscriptions; the copy and its progress; the comparison of the rows |
+//! | `names`, `schema`, `late` | the source's roles; its schema; rows that no subscription brings |
+//! | `review` | carries over or names all else, by `carried`, `settings`, `objects` and `access` |
 
+mod access;
+mod carried;
 mod finish;
 mod follow;
+mod late;
+mod names;
+mod objects;
 mod prepare;
+mod review;
+mod schema;
+mod settings;
 mod source;
 mod target;
 
@@ -21,9 +31,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_client::import::{Phase, Progress, Request};
+use quartet_client::import::{Difference, Phase, Progress, Request};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Mover;
 use super::progress::Clock;
@@ -58,7 +68,15 @@ struct Record {
     timeline: String,
     catalog: String,
     dump: String,
-    /// What differs from the source, for the status.
+    /// More digests of the source, from when one of them has last changed.
+    columns: String,
+    files: String,
+    /// The owner of each stream's tables.
+    owners: Vec<String>,
+    /// The objects of the source's schema that our server has refused.
+    refused: Vec<Difference>,
+    /// What differed from the source at the end. Version 0.3.0 has written `notes` instead.
+    differences: Option<Vec<Difference>>,
     notes: String,
     /// Statements that undo the changes for the subscription.
     undo: Vec<String>,
@@ -130,6 +148,7 @@ impl Mover {
             }
             (Some((_, record)), _) if record.phase == Phase::Done => {
                 super::switch::replicated(&mut *shared.shards.admin("postgres", 0).await?).await?;
+                self.import_differences.send_replace(record.differences);
                 self.show_import(Phase::Done, record.notes, record.bytes);
                 return Ok(true);
             }
@@ -151,6 +170,7 @@ impl Mover {
         let mut admin = shared.shards.admin(&database, 0).await?;
         if admin.value(LOCK).await? != "t" {
             self.import.send_replace(None);
+            self.import_differences.send_replace(None);
             return Ok(false);
         }
         let mut import =
@@ -254,6 +274,7 @@ impl<'a> Import<'a> {
             self.enter(Phase::Checking).await?;
         }
         if self.record.phase == Phase::Finishing {
+            self.mover.import_differences.send_replace(self.record.differences.clone());
             self.unsubscribe().await?;
         }
         if self.mover.import().is_none() {
@@ -262,6 +283,7 @@ impl<'a> Import<'a> {
         self.define_source().await?;
         while (Phase::Checking..Phase::Finishing).contains(&self.record.phase) {
             let (is_copying, began) = (self.record.phase >= Phase::Copying, Instant::now());
+            let accepted = self.mover.import_accepted();
             match if is_copying { Box::pin(self.follow()).await } else { Box::pin(self.prepare()).await } {
                 Ok(()) => {}
                 Err(Stop::Failed(why)) => self.fail(why).await?,
@@ -273,7 +295,9 @@ impl<'a> Import<'a> {
                 }
                 Err(Stop::Blocked(why, pause)) => {
                     self.show(Phase::Blocked, why);
-                    sleep(pause.max(began.elapsed().min(Duration::from_mins(5)))).await;
+                    self.roll_back().await?;
+                    let pause = pause.max(began.elapsed().min(Duration::from_mins(5)));
+                    timeout(pause, self.mover.until_accepted_changes(&accepted)).await.ok();
                 }
             }
         }

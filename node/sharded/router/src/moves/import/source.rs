@@ -7,24 +7,30 @@
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::import::Phase;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::Import;
 use crate::instance::QueryError;
-use crate::moves::programs::run_with_text;
+use crate::moves::programs::{quoted, run_with_text};
 use crate::moves::publications::KEYS;
-use crate::moves::run::{Stop, as_json, from_json};
+use crate::moves::run::{Stop, as_json, from_json, number};
 use crate::moves::{check, subscriptions};
 
 /// The connection string for all programs and for the subscription.
 pub(super) const CONNECTION: &str = "service=import";
-/// With row security, a query fails instead of leaving out rows.
-pub(super) const OPTIONS: &str = "-c row_security=off -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
-    -c default_transaction_read_only=off -c lc_monetary=C -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3";
-const SETTINGS: &str = "SET search_path = pg_catalog, pg_temp; SET client_encoding = UTF8; SET standard_conforming_strings = on; \
-    SET client_min_messages = error; SET lock_timeout = '10s'; SET TimeZone = UTC; SET bytea_output = hex; SET jit = off; \
-    SET quote_all_identifiers = off; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = local;";
+/// They override what the database's owner has set. With row security, a query fails instead of leaving out rows.
+pub(super) const OPTIONS: &str = "-c role=none -c search_path=pg_catalog,pg_temp -c local_preload_libraries= -c row_security=off \
+    -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off \
+    -c lc_monetary=C -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3";
+/// The start of each script. It first undoes the other settings of the database and the user.
+pub(super) const SETTINGS: &str = "SET standard_conforming_strings = on; \
+    SELECT set_config(name, boot_val, false) FROM pg_settings WHERE context = 'user' AND boot_val IS NOT NULL \
+    AND source IN ('global', 'database', 'user', 'database user') \\g /dev/null\n\
+    SET client_encoding = UTF8; SET client_min_messages = error; SET lock_timeout = '10s'; SET TimeZone = UTC; SET bytea_output = hex; \
+    SET jit = off; SET quote_all_identifiers = off; SET array_nulls = on; SET default_transaction_isolation = 'read committed'; \
+    SET synchronous_commit = local;";
 /// Ends each value with a zero byte, which no text contains.
-const PSQL: &str = "psql -XwqAtz0 -v ON_ERROR_STOP=1";
+pub(super) const PSQL: &str = "psql -XwqAtz0 -v ON_ERROR_STOP=1";
 
 /// Whether another user than the import's can decide what a name means, or what runs for a table.
 const HAS_OTHER_OWNERS: &str = "SELECT EXISTS (SELECT FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user \
@@ -42,20 +48,28 @@ pub(super) struct SourceState {
     pub(super) kept_from: Option<u64>,
     /// The names of the import's slots.
     pub(super) slots: Vec<String>,
-    /// The publication and its slot exist.
-    pub(super) is_published: bool,
+    /// The publications that have a slot with their name.
+    pub(super) published: Vec<String>,
     /// The watchdog runs.
     pub(super) is_watched: bool,
     pub(super) bytes: u64,
     /// A digest of the schema.
     pub(super) catalog: String,
+    /// Digests of the versions of all columns, and of the files of all tables.
+    pub(super) columns: String,
+    pub(super) files: String,
 }
 
 impl Import<'_> {
-    /// The name of the publication, the slot, the subscription and the watchdog's session.
+    /// The name of the first stream, and of the watchdog's session.
     pub(super) fn name(&self) -> String {
         let id: String = self.record.id.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
         format!("quartet_import_{}", id.to_ascii_lowercase())
+    }
+
+    /// The name of a stream's publication, slot and subscription.
+    pub(super) fn stream(&self, number: usize) -> String {
+        if number == 0 { self.name() } else { format!("{}s{number}", self.name()) }
     }
 
     /// Writes the files that [`CONNECTION`] refers to.
@@ -86,14 +100,17 @@ impl Import<'_> {
     pub(super) fn sql(&self, template: &str) -> String {
         // PostgreSQL names the slots for the first copy of each table after the subscribing server.
         let slots = format!(
-            "pg_replication_slots WHERE slot_name ~ '^({{NAME}}|pg_[0-9]+_sync_[0-9]+_{})$'",
+            "pg_replication_slots WHERE slot_name ~ '^({{STREAMS}}|pg_[0-9]+_sync_[0-9]+_{})$'",
             self.system
         );
         template
             .replace("{HAS_OTHER_OWNERS}", HAS_OTHER_OWNERS)
+            .replace("{CODE}", include_str!("code.sql"))
+            .replace("{INCOMPARABLE}", check::INCOMPARABLE)
             .replace("{RELATIONS}", include_str!("relations.sql"))
             .replace("{KEYS}", KEYS)
             .replace("{SLOTS}", &slots)
+            .replace("{STREAMS}", "{NAME}(s[0-9]+)?")
             .replace("{NAME}", &self.name())
             .replace("{WAL_BYTES}", &self.request.max_source_wal_bytes.to_string())
     }
@@ -111,7 +128,16 @@ impl Import<'_> {
 
     /// Runs statements, each in its own transaction. Returns the rows of all of them, which must have `N` columns.
     pub(super) async fn ask<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>, Stop> {
-        let output = self.on_source(&format!("{PSQL} {CONNECTION}"), &format!("{SETTINGS}\n{sql};")).await?;
+        self.ask_with(CONNECTION, &format!("{SETTINGS}\n{sql};")).await
+    }
+
+    /// Like [`Self::ask`], with another connection string and without [`SETTINGS`].
+    pub(super) async fn ask_with<const N: usize>(
+        &mut self,
+        connection: &str,
+        script: &str,
+    ) -> Result<Vec<[String; N]>, Stop> {
+        let output = self.on_source(&format!("{PSQL} {}", quoted(connection)), script).await?;
         let values: Vec<_> = output.split_terminator('\0').map(str::to_owned).collect();
         match values.as_chunks() {
             (rows, []) => Ok(rows.to_vec()),
@@ -124,21 +150,47 @@ impl Import<'_> {
         Ok(self.ask::<1>(sql).await?.into_flattened())
     }
 
+    /// The rows of one query, by the names of its columns.
+    pub(super) async fn ask_typed<T: DeserializeOwned>(&mut self, sql: &str) -> Result<Vec<T>, Stop> {
+        let rows = self.list(&as_json(sql)).await?;
+        Ok(rows.iter().map(|row| from_json(row)).collect::<Result<_, _>>()?)
+    }
+
     /// Like [`Self::ask`], for queries that each read one table, or only sequences.
     pub(super) async fn ask_owners<const N: usize>(
         &mut self,
         queries: &[String],
     ) -> Result<Vec<[String; N]>, Stop> {
-        let mut statements = queries.to_vec();
-        if self.list(HAS_OTHER_OWNERS).await? != ["f"] {
-            for statement in &mut statements {
-                *statement = include_str!("as_owner.sql").replace("{QUERY}", statement);
-            }
+        if queries.is_empty() {
+            return Ok(Vec::new());
         }
+        let script = self.as_owners(queries, str::to_owned).await?;
 
         // A lock ends a statement on the source after `lock_timeout`.
         let clock = self.clock;
-        clock.during(self.ask(&statements.join(";\n"))).await
+        clock.during(self.ask(&script)).await
+    }
+
+    /// A script that runs each query with the rights of its table's owner. `statement` says what is done with the rows.
+    pub(super) async fn as_owners(
+        &mut self,
+        queries: &[String],
+        statement: fn(&str) -> String,
+    ) -> Result<String, Stop> {
+        let has_other_owners = self.list(HAS_OTHER_OWNERS).await? != ["f"];
+        let wrapper = include_str!("as_owner.sql")
+            .replace("{STATEMENT}", &statement("SELECT * FROM pg_temp.quartet_query()"));
+        let wrap = |query: &String| {
+            if has_other_owners { wrapper.replace("{QUERY}", query) } else { statement(query) }
+        };
+        Ok(queries.iter().map(wrap).collect::<Vec<_>>().join(";\n"))
+    }
+
+    /// The source's major version. This works with any.
+    pub(super) async fn source_version(&mut self) -> Result<u32, Stop> {
+        let version =
+            self.ask_with::<1>(CONNECTION, "SHOW server_version_num").await?.into_flattened().concat();
+        Ok(number::<u32>(&version)? / 10_000)
     }
 
     /// The obstacles of [`check::inlined`]. The check for each owner runs in a function of that owner.

@@ -1,16 +1,17 @@
 -- The source's state. See `SourceState` for the columns.
---
--- The digest has the `xmin` of columns, because ALTER TYPE can change rows and leave the definition as it was.
+
 WITH relations AS ({RELATIONS})
 SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn - '0/0') FROM {SLOTS}) AS kept_from,
     ARRAY(SELECT slot_name FROM {SLOTS}) AS slots,
-    EXISTS (SELECT FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name
-        WHERE slot_name = '{NAME}' AND restart_lsn IS NOT NULL) AS is_published,
+    ARRAY(SELECT pubname FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE restart_lsn IS NOT NULL) AS published,
     EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{NAME}' AND usename = session_user) AS is_watched,
+    (SELECT coalesce(sum(hashtextextended((attrelid, attnum, pg_attribute.xmin)::text COLLATE "C", 0)), 0)::text
+        FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0) AS columns,
+    (SELECT coalesce(sum(hashtextextended((oid, relfilenode)::text COLLATE "C", 0)), 0)::text FROM relations WHERE relkind = 'r') AS files,
     pg_database_size(current_database()) AS bytes, coalesce(sum(hashtextextended(item COLLATE "C", 0)), 0)::text AS catalog
 FROM (
     SELECT (oid, name, relpersistence, relreplident, identified, relrowsecurity, relforcerowsecurity, relispartition)::text FROM relations
-    UNION ALL SELECT (attrelid, attnum, pg_attribute.xmin)::text FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0
+    UNION ALL SELECT (attrelid, attnum, attname, atttypid, atttypmod, attnotnull)::text FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0
     UNION ALL SELECT DISTINCT (indrelid, indkey, indisunique)::text FROM pg_index JOIN relations ON oid = indrelid WHERE indisvalid
     UNION ALL SELECT (c.oid, conname)::text FROM pg_constraint AS c JOIN relations ON relations.oid = conrelid
     UNION ALL SELECT (t.oid, tgenabled)::text FROM pg_trigger AS t JOIN relations ON relations.oid = tgrelid

@@ -5,17 +5,21 @@ use quartet_client::import::Phase;
 use tokio::time::sleep;
 
 use super::{APPLICATION, INTERVAL, Import};
+use crate::guard;
 use crate::instance::{Instance, QueryError};
+use crate::moves::database::Table;
 use crate::moves::roles::{self, Job};
 use crate::moves::run::Stop;
 use crate::moves::subscriptions;
-use crate::moves::user_code::DATABASE_OWNER;
 use crate::shards::Shards;
 
 pub(super) const READ_ONLY: &str = include_str!("read_only.sql");
 const CONTENTS: &str = include_str!("contents.sql");
 const END_TRANSACTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() \
     AND usename !~ '^quartet( |$)' AND xact_start IS NOT NULL";
+/// The roles that work on the tables have got the privileges that owners have revoked from themselves.
+const REVOKE: &str = "DO $$ DECLARE role regrole; BEGIN FOR role IN SELECT oid FROM pg_roles WHERE rolname ~ '^quartet move ' LOOP \
+    BEGIN EXECUTE format('DROP OWNED BY %s', role); EXCEPTION WHEN dependent_objects_still_exist THEN NULL; END; END LOOP; END $$";
 const TRIGGERS: &str = "SELECT 'DROP TRIGGER IF EXISTS quartet_import ON ' || tgrelid::regclass FROM pg_trigger WHERE tgname = 'quartet_import'";
 
 /// Why no import can begin in this database.
@@ -57,10 +61,19 @@ impl Import<'_> {
         Ok(crate::moves::switch::replicated(&mut self.admin).await?)
     }
 
-    /// A session with the rights of the database's owner, who gets all imported objects.
-    pub(super) async fn log_in(&mut self, job: Job) -> Result<Instance, QueryError> {
-        let owner = self.admin.value(DATABASE_OWNER).await?;
-        roles::log_in(&self.mover.router.shards(), &mut self.admin, job, &owner).await
+    /// A session with the rights of this owner.
+    pub(super) async fn log_in(&mut self, job: Job, owner: &str) -> Result<Instance, QueryError> {
+        roles::log_in(&self.mover.router.shards(), &mut self.admin, job, owner).await
+    }
+
+    /// The tables that have rows of their own.
+    pub(super) async fn tables(&mut self) -> Result<Vec<Table>, QueryError> {
+        let owners = roles::owners(&mut self.admin).await?;
+        let snapshot = guard::snapshot(&mut self.admin).await?;
+        let with_rows = snapshot.relations.iter().filter(|relation| relation.table && !relation.partitioned);
+        Ok(with_rows
+            .filter_map(|relation| Some(Table::new(relation, owners.get(&relation.oid)?, None)))
+            .collect())
     }
 
     /// Ends the driver's transaction, if it has one.
@@ -85,6 +98,7 @@ impl Import<'_> {
         for name in self.admin.query(all).await?.concat() {
             subscriptions::remove(&mut self.admin, &name).await?;
         }
+        self.admin.query(REVOKE).await?;
         self.admin.query(DISMISS).await.map(drop)
     }
 
@@ -104,8 +118,24 @@ impl Import<'_> {
         Ok(())
     }
 
+    /// Like [`Self::change`], for a statement that PostgreSQL may refuse. Returns whether it has succeeded.
+    pub(super) async fn attempt(&mut self, sql: &str) -> Result<bool, Stop> {
+        let outcome = self.change(sql).await;
+        self.has_succeeded(outcome).await
+    }
+
+    /// Fails only if the error may pass.
+    pub(super) async fn has_succeeded(&mut self, outcome: Result<(), QueryError>) -> Result<bool, Stop> {
+        self.roll_back().await?;
+        match outcome.map_err(Stop::from) {
+            Ok(()) => Ok(true),
+            Err(Stop::Blocked(..)) => Ok(false),
+            Err(interrupted) => Err(interrupted),
+        }
+    }
+
     /// Commits without waiting for the replicas. The next record waits for them.
-    async fn change(&mut self, sql: &str) -> Result<(), QueryError> {
+    pub(super) async fn change(&mut self, sql: &str) -> Result<(), QueryError> {
         self.admin.query(&format!("SET LOCAL synchronous_commit = off; {sql}")).await.map(drop)
     }
 }

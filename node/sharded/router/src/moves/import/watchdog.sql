@@ -1,10 +1,11 @@
--- Runs on the source, without a client, and removes the import's publication and slots when they could do harm or are
+-- Runs on the source, without a client, and removes the import's publications and slots when they could do harm or are
 -- no longer used. So the source is safe while the importing side is down, and after it was deleted.
 DO $watchdog$
 DECLARE
     used timestamptz := clock_timestamp();
     checked timestamptz := used;
     is_due boolean := {AT_ONCE};
+    publication name;
 BEGIN
     PERFORM set_config(name, '0', false) FROM pg_settings WHERE name = 'client_connection_check_interval';
     RAISE INFO 'quartet watches';
@@ -21,11 +22,11 @@ BEGIN
             OR EXISTS (SELECT FROM {SLOTS} AND pg_current_wal_lsn() - restart_lsn > {WAL_BYTES})
             OR NOT EXISTS (SELECT FROM pg_publication WHERE pubname = '{NAME}')
             OR EXISTS (SELECT FROM ({RELATIONS}) AS tables JOIN pg_publication_rel ON prrelid = tables.oid
-                JOIN pg_publication ON pg_publication.oid = prpubid WHERE pubname = '{NAME}' AND NOT identified);
+                JOIN pg_publication ON pg_publication.oid = prpubid WHERE pubname ~ '^{STREAMS}$' AND NOT identified);
     END LOOP;
-    IF EXISTS (SELECT FROM pg_publication WHERE pubname = '{NAME}') THEN
-        DROP PUBLICATION IF EXISTS {NAME};
-    END IF;
+    FOR publication IN SELECT pubname FROM pg_publication WHERE pubname ~ '^{STREAMS}$' LOOP
+        EXECUTE format('DROP PUBLICATION IF EXISTS %I', publication);
+    END LOOP;
     WHILE EXISTS (SELECT FROM {SLOTS}) LOOP
         COMMIT;
         BEGIN

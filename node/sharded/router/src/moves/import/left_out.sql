@@ -1,0 +1,24 @@
+-- What the source has, and neither a dump of its schema nor logical replication brings here. See `LeftOut` for the columns.
+WITH relations AS ({RELATIONS}), unfollowed (name, why) AS (
+    SELECT name, 'It has no replica identity, so publishing it would make its updates fail' FROM relations
+    WHERE relkind = 'r' AND relpersistence = 'p' AND NOT identified
+    UNION ALL SELECT name, format('It has no key, and values of its column %I cannot be compared', min(attname::text))
+    FROM ({INCOMPARABLE}) AS columns JOIN relations USING (name) WHERE identified GROUP BY name
+)
+SELECT 'table' AS kind, name::text AS object, format('The changes of table %s cannot be followed. %s. If you accept this, it is copied after '
+    'finish, while the writers are stopped. A table is followed if it has a primary key, or comparable columns and REPLICA IDENTITY FULL.',
+    name, why) AS message, true AS blocking FROM unfollowed
+UNION ALL SELECT 'table', name::text, format('The unlogged table %s has more than 8 MiB. It is copied after finish, while the writers are stopped.',
+    name), false FROM relations WHERE relkind = 'r' AND relpersistence = 'u' AND pg_relation_size(oid) > 8 << 20
+UNION ALL SELECT 'database', 'large-objects', 'Large objects are not imported. Copy them afterwards with pg_dump --blobs.', true
+WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
+UNION ALL SELECT 'user-mapping', format('%s on %s', usename, srvname), 'User mappings are not imported, because they have passwords.', false
+FROM pg_user_mappings
+UNION ALL SELECT 'subscription', subname, 'Subscriptions are not imported. Its tables get no more rows after the import.', false
+FROM pg_subscription JOIN pg_database ON pg_database.oid = subdbid WHERE datname = current_database()
+UNION ALL SELECT 'slot', slot_name, 'Replication slots are not imported. Its consumer must start again with a new slot.', false
+FROM pg_replication_slots WHERE database = current_database() AND NOT temporary AND slot_name !~ '^(quartet_import_|pg_[0-9]+_sync_)'
+UNION ALL SELECT 'publication', pubname, 'A publication FOR ALL TABLES is not imported. Create one that lists the tables.', false
+FROM pg_publication WHERE puballtables
+UNION ALL SELECT DISTINCT 'security-labels', provider, 'Security labels are not imported. If they mask or hide rows, users see more here.', true
+FROM pg_seclabel

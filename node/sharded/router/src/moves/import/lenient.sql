@@ -1,0 +1,12 @@
+-- The changes that let a table store all rows that the source has, as they are. See `Change` for the columns.
+--
+-- Older rows may violate a check that is NOT VALID. Adding it at the end would evaluate its expression, so it gets the type of
+-- a constraint that has none meanwhile.
+SELECT conname AS subject, format(change, 't', oid, conrelid) AS apply, format(change, 'c', oid, conrelid) AS undo
+FROM pg_constraint, concat('UPDATE pg_constraint SET contype = %L WHERE oid = %s; ',
+    'UPDATE pg_class SET relchecks = (SELECT count(*) FROM pg_constraint WHERE (conrelid, contype) = (%3$s, ''c'')) WHERE oid = %3$s') AS change
+WHERE contype = 'c' AND NOT convalidated
+-- The source has already run these triggers.
+UNION ALL SELECT tgname, format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
+    format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', tgrelid::regclass, CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END, tgname)
+FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND relkind = 'r' AND relnamespace <> 'quartet'::regnamespace

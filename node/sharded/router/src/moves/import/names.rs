@@ -1,0 +1,260 @@
+//! The source's roles, and their names here.
+//!
+//! Each role keeps its name, its objects and its privileges, but can log in only if it is in `spec.users`. One role can get
+//! another name: if the source does not know the owner of our database, that user takes the place of the role with most
+//! tables. Two roles never become one, because each would gain the rights of the other.
+
+use std::collections::BTreeMap;
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_client::import::Difference;
+use serde::{Deserialize, Serialize};
+
+use super::Import;
+use crate::moves::run::{Stop, typed_rows};
+use crate::moves::user_code::DATABASE_OWNER;
+
+/// `is_limited`: the user has a level, which says all that it may do.
+const OUR_ROLES: &str = "SELECT rolname AS name, rolcanlogin AS is_user, EXISTS (SELECT FROM pg_auth_members \
+    WHERE member = pg_roles.oid AND pg_get_userbyid(roleid) ~ '^read(Only|Write):') AS is_limited, \
+    EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database ON pg_database.oid = setdatabase WHERE setrole = pg_roles.oid \
+    AND datname = current_database() AND 'role=' || pg_get_userbyid(datdba) = ANY (setconfig)) AS acts_as_owner FROM pg_roles";
+/// The beginnings of the names of PostgreSQL's roles, and of ours.
+const RESERVED: [&str; 7] =
+    ["pg_", "quartet ", "quartet-console", "owner:", "readOnly:", "readWrite:", "granted:"];
+const USES_NAME: &str = r"\m(current_user|session_user|current_role)\M";
+
+/// A row of `roles.sql`.
+#[derive(Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
+struct SourceRole {
+    name: String,
+    is_superuser: bool,
+    is_importer: bool,
+    can_log_in: bool,
+    owns_database: bool,
+    owns_objects: bool,
+    tables: u64,
+    /// It owns views, or functions with `SECURITY DEFINER`.
+    lends_rights: bool,
+}
+
+/// A row of [`OUR_ROLES`].
+#[derive(Deserialize)]
+struct OurRole {
+    name: String,
+    is_user: bool,
+    is_limited: bool,
+    /// Its sessions have the role of the database's owner.
+    acts_as_owner: bool,
+}
+
+/// A row of `roles` in the queries that describe one side.
+#[derive(Default, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the columns of a query")]
+struct Listed<'a> {
+    /// Its name on that side.
+    there: &'a str,
+    name: &'a str,
+    is_user: bool,
+    is_limited: bool,
+    /// Statements can run with its rights.
+    is_actor: bool,
+    was_superuser: bool,
+    owns_objects: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Source,
+    Here,
+}
+
+pub(super) struct Names {
+    source: Vec<SourceRole>,
+    ours: BTreeMap<String, OurRole>,
+    /// The owner of our database.
+    pub(super) owner: String,
+    /// The source's role that has the name of `owner` here, if it has another one there.
+    pub(super) renamed: Option<String>,
+    database: String,
+    source_version: u32,
+}
+
+fn is_reserved(name: &str) -> bool {
+    name == "quartet" || RESERVED.iter().any(|start| name.starts_with(start))
+}
+
+impl Names {
+    /// The name that a role of the source has here. None if it is not imported.
+    pub(super) fn here<'a>(&'a self, there: &'a str) -> Option<&'a str> {
+        if self.renamed.as_deref() == Some(there) {
+            return Some(&self.owner);
+        }
+        Some(there).filter(|name| !is_reserved(name))
+    }
+
+    /// The names on the source.
+    pub(super) fn all(&self) -> impl Iterator<Item = &str> {
+        self.source.iter().map(|role| role.name.as_str())
+    }
+
+    /// The source's roles that can log in here, by their names here.
+    pub(super) fn users(&self) -> impl Iterator<Item = &str> {
+        self.all().filter_map(|there| self.here(there)).filter(|name| self.is_user(name))
+    }
+
+    pub(super) fn owners_of_tables(&self) -> usize {
+        self.source.iter().filter(|role| role.tables > 0).count()
+    }
+
+    pub(super) fn is_user(&self, name: &str) -> bool {
+        self.ours.get(name).is_some_and(|role| role.is_user)
+    }
+
+    /// Whether neither a user nor one of our own roles has this name.
+    pub(super) fn is_free(&self, name: &str) -> bool {
+        !self.is_user(name) && !is_reserved(name)
+    }
+
+    pub(super) fn is_limited(&self, name: &str) -> bool {
+        self.ours.get(name).is_some_and(|role| role.is_limited)
+    }
+
+    pub(super) fn obstacles(&self) -> Vec<String> {
+        let owners = self.source.iter().filter(|role| role.owns_objects);
+        let obstacle = |SourceRole { name, .. }: &SourceRole| match self.here(name) {
+            None => Some(format!(
+                "The role {name} owns objects, but its name is reserved. Copy the database with pg_dump."
+            )),
+            Some(here) if self.is_limited(here) => Some(format!(
+                "The user {name} owns objects on the source. Give it access: granted in spec.users."
+            )),
+            Some(_) => None,
+        };
+        owners.filter_map(obstacle).collect()
+    }
+
+    /// The start of a `WITH` that defines `roles` and `database` for one side.
+    pub(super) fn prelude(&self, side: Side) -> String {
+        let imported = self.source.iter().filter_map(|role| {
+            let name = self.here(&role.name)?;
+            Some(Listed {
+                there: &role.name,
+                name,
+                is_user: self.is_user(name),
+                is_limited: self.is_limited(name),
+                is_actor: self.is_user(name) || role.lends_rights,
+                was_superuser: role.is_superuser,
+                owns_objects: role.owns_objects,
+            })
+        });
+        let mut listed: Vec<_> = imported.collect();
+        if matches!(side, Side::Here) {
+            let actors: Vec<_> = listed.iter().filter(|role| role.is_actor).map(|role| role.name).collect();
+            let own = self.ours.values().map(|OurRole { name, is_user, .. }| Listed {
+                there: name,
+                name,
+                is_user: *is_user,
+                is_actor: actors.contains(&name.as_str()),
+                ..Listed::default()
+            });
+            listed = own.collect();
+        }
+
+        format!(
+            "WITH roles AS (SELECT oid, listed.* FROM json_to_recordset({}) AS listed (there text, name text, is_user bool, \
+             is_limited bool, is_actor bool, was_superuser bool, owns_objects bool) JOIN pg_roles ON rolname = there), \
+             database (here, owner, source_version) AS (SELECT {}::text, {}::text, {}),\n",
+            escape_literal(&serde_json::json!(listed).to_string()),
+            escape_literal(&escape_identifier(&self.database)),
+            escape_literal(&self.owner),
+            self.source_version
+        )
+    }
+
+    /// The roles that can log in only on the source. The import's own user and mere administrators do not count.
+    fn missing_users(&self) -> impl Iterator<Item = Difference> {
+        let missing = self.source.iter().filter(|role| {
+            let matters = role.owns_objects || role.can_log_in && !role.is_superuser && !role.is_importer;
+            let is_missing = self.here(&role.name).is_none_or(|name| !self.is_user(name));
+            matters && is_missing && (role.can_log_in || role.is_superuser)
+        });
+        missing.map(|SourceRole { name, .. }| {
+            let message = format!(
+                "The role {name} cannot log in here. It keeps its objects and privileges. To use it, add it to spec.users with \
+                 access: granted."
+            );
+            Difference::new("role", name, &message, false)
+        })
+    }
+}
+
+impl Import<'_> {
+    pub(super) async fn names(&mut self) -> Result<Names, Stop> {
+        let source: Vec<SourceRole> = self.ask_typed(&self.sql(include_str!("roles.sql"))).await?;
+        let ours: Vec<OurRole> = typed_rows(&mut self.admin, OUR_ROLES).await?;
+        let ours = ours.into_iter().filter(|role| !is_reserved(&role.name));
+        let mut names = Names {
+            source,
+            ours: ours.map(|role| (role.name.clone(), role)).collect(),
+            owner: self.admin.value(DATABASE_OWNER).await?,
+            renamed: None,
+            database: self.database.clone(),
+            source_version: self.source_version().await?,
+        };
+
+        if names.all().all(|name| name != names.owner) {
+            let owners = names.source.iter().filter(|role| role.tables > 0 || role.owns_database);
+            let unlisted = owners.filter(|role| !names.is_user(&role.name));
+            let first = unlisted.max_by_key(|role| (role.tables, role.owns_database, role.is_importer));
+            names.renamed = first.map(|role| role.name.clone());
+        }
+        Ok(names)
+    }
+
+    /// Creates the roles that are missing here, without a login.
+    pub(super) async fn create_roles(&mut self, names: &mut Names) -> Result<(), Stop> {
+        let missing =
+            names.all().filter_map(|there| names.here(there)).filter(|name| !names.ours.contains_key(*name));
+        for name in missing.map(str::to_owned).collect::<Vec<_>>() {
+            self.change(&format!("CREATE ROLE {}", escape_identifier(&name))).await?;
+            names.ours.insert(
+                name.clone(),
+                OurRole { name, is_user: false, is_limited: false, acts_as_owner: false },
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) async fn differences_of_names(&mut self, names: &Names) -> Result<Vec<Difference>, Stop> {
+        let owner = &names.owner;
+        let mut renamed = Vec::new();
+        if let Some(old) = &names.renamed {
+            let why = format!(
+                "The role {old} has the name {owner} here. To keep its name, call the owner in spec.users {old}."
+            );
+            renamed.push((old.as_str(), why));
+        }
+        for user in names.users().filter(|user| user != owner && names.ours[*user].acts_as_owner) {
+            renamed.push((
+                user,
+                format!("The current_user of {user} is {owner} here, as for all users with access: owner."),
+            ));
+        }
+
+        let uses = format!(
+            "SELECT 1 FROM ({{CODE}}) AS stored WHERE decides_rows AND code ~* '{USES_NAME}' LIMIT 1"
+        );
+        let decides_rows = !renamed.is_empty() && !self.list(&self.sql(&uses)).await?.is_empty();
+        let effect = if decides_rows {
+            " Policies or views use the user's name, and may show other rows."
+        } else {
+            ""
+        };
+        let renamed = renamed
+            .into_iter()
+            .map(|(role, why)| Difference::new("role-name", role, &(why + effect), decides_rows));
+        Ok(renamed.chain(names.missing_users()).collect())
+    }
+}

@@ -1,0 +1,210 @@
+//! Dumps the source's schema, and restores it before any row is copied.
+//!
+//! The restore is also a rehearsal: it goes on after an error, so that it can name all objects that our server refuses.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use quartet_client::database::INTERNAL_USER;
+use quartet_client::import::Difference;
+use sha2::{Digest, Sha256};
+
+use super::Import;
+use super::names::Names;
+use super::source::{CONNECTION, OPTIONS};
+use crate::moves::programs::{NEUTRAL_OPTIONS, copy_step, decoded, encoded, quoted};
+use crate::moves::restore::{self, Dump, Entry, INERT, Restorer, Turn};
+use crate::moves::run::Stop;
+
+/// The OIDs of catalogs, as `pg_restore --list` shows them.
+const EXTENSIONS: &str = "3079";
+const EVENT_TRIGGERS: &str = "3466";
+const SCHEMAS: &str = "2615";
+const PUBLICATIONS: &str = "6104";
+/// They would also publish our own tables.
+const OF_ALL_TABLES: &str = "SELECT oid FROM pg_publication WHERE puballtables";
+/// The record has each of these messages.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// An entry of the dump that our server has refused.
+#[derive(Debug, PartialEq, Eq)]
+struct Refusal {
+    catalog: String,
+    oid: u32,
+    /// The kind, the name and the owner.
+    entry: String,
+    error: String,
+}
+
+impl Import<'_> {
+    /// Writes the source's schema to `move.dump`, and returns a digest of all that only a new copy can change.
+    pub(super) async fn dump(&mut self, names: &Names) -> Result<String, Stop> {
+        let neutral = self.list(NEUTRAL_OPTIONS).await?.concat();
+        let connection = quoted(&format!("{CONNECTION} options='{neutral} {OPTIONS}'"));
+        // It gives up a lock before the source would look for a deadlock, and perhaps end one of its own transactions.
+        let command = format!(
+            "cat; pg_dump -w --format=custom --schema-only --no-privileges --no-subscriptions --no-security-labels \
+             --encoding=UTF8 --lock-wait-timeout=500 --file=move.dump {connection} && pg_restore --file=- move.dump"
+        );
+        let clock = self.clock;
+        let text = clock.during(self.on_source(&command, "")).await?;
+
+        let all = format!("{} {:?}\n{}", names.owner, names.renamed, definitions(&text));
+        Ok(base64::engine::general_purpose::STANDARD.encode(Sha256::digest(all)))
+    }
+
+    /// Restores `move.dump`. Returns the objects that our server has refused.
+    pub(super) async fn restore(&mut self, names: &Names) -> Result<Vec<Difference>, Stop> {
+        let needs = self.ask_typed(&restore::needs()).await?;
+        let dump = Dump::of_source(names.all(), needs);
+        let list = restore::list(&mut self.admin, "cat; pg_restore", "").await?;
+        let inert = self.admin.query(INERT).await?.concat();
+        let of_all_tables = self.list(OF_ALL_TABLES).await?;
+
+        let wanted = list.iter().filter(|line| is_imported(line, &of_all_tables));
+        let mut entries: Vec<_> = wanted.map(|line| dump.entry_of_source(line, &inert)).collect();
+        entries.sort_by_key(|entry| (entry.turn != Turn::First, entry.turn == Turn::Last));
+
+        // Policies name the role as the source does, until their roles are carried over.
+        if let Some(old) = &names.renamed {
+            self.attempt(&format!("CREATE ROLE {}", escape_identifier(old))).await?;
+        }
+
+        let mut restorers = BTreeMap::new();
+        let mut refusals = Vec::new();
+        for series in entries.chunk_by(|one, next| (one.turn, one.owner) == (next.turn, next.owner)) {
+            let Entry { turn, owner, .. } = series[0];
+            let admin = &mut self.admin;
+            let login = if turn == Turn::Unprivileged {
+                // Entries without an owner, and those of `pg_database_owner`, go to the owner of our database.
+                let here = names.here(owner).unwrap_or(&names.owner);
+                if !restorers.contains_key(here) {
+                    let restorer = Restorer::create(admin, here, restorers.len()).await?;
+                    restorers.insert(here, restorer);
+                }
+                let login = restorers[here].prepare(admin, &dump, owner).await?;
+                format!("--role={} {}", quoted(here), restore::target(admin, login, &self.database).await?)
+            } else {
+                restore::target(admin, INTERNAL_USER, &self.database).await?
+            };
+            refusals.extend(self.rehearse(&login, series).await?);
+            self.clock.note_work();
+        }
+
+        for restorer in restorers.into_values() {
+            restorer.dismiss(&mut self.admin).await?;
+        }
+        let own_extensions = "UPDATE pg_extension SET extowner = datdba FROM pg_database \
+            WHERE datname = current_database() AND extname <> 'plpgsql'";
+        self.admin.query(own_extensions).await?;
+        self.name_refusals(&refusals).await
+    }
+
+    async fn rehearse(&mut self, login: &str, entries: &[Entry<'_>]) -> Result<Vec<Refusal>, Stop> {
+        let command = format!(
+            "LC_ALL=C pg_restore --verbose --use-list=/dev/stdin --no-owner --no-tablespaces {login} move.dump 2>move.errors; status=$?; \
+             cat move.errors; tail -n 3 move.errors >&2; [ $status = 0 ] || tail -n 1 move.errors | grep -q 'errors ignored on restore'"
+        );
+        let lines: Vec<_> = entries.iter().map(|entry| entry.line).collect();
+        let errors = decoded(&copy_step(&mut self.admin, &command, &encoded(&lines.join("\n"))).await?)?;
+
+        let found = refusals(&errors);
+        if found.is_empty() && errors.contains("errors ignored on restore") {
+            return Err(Stop::error(format!("Cannot copy the schema: {errors}")));
+        }
+        Ok(found)
+    }
+
+    /// Gives them the names that they have in the comparison of all objects.
+    async fn name_refusals(&mut self, refusals: &[Refusal]) -> Result<Vec<Difference>, Stop> {
+        // Comments fail with their objects. A schema may exist already, for an extension in the spec.
+        let refusals: Vec<_> = refusals
+            .iter()
+            .filter(|refusal| !refusal.entry.starts_with("COMMENT ") && refusal.catalog != SCHEMAS)
+            .collect();
+        let identify = |Refusal { catalog, oid, entry, .. }: &&Refusal| match catalog.as_str() {
+            "0" => format!("SELECT 'definition', {}", escape_literal(entry)),
+            _ => format!(
+                "SELECT replace(type, ' ', '-'), identity FROM pg_identify_object({}, {oid}, 0)",
+                escape_literal(catalog)
+            ),
+        };
+        let queries: Vec<_> = refusals.iter().map(identify).collect();
+        let identities = self.ask::<2>(&queries.join(";\n")).await?;
+
+        let difference = |([kind, object], refusal): ([String; 2], &Refusal)| {
+            let message =
+                format!("The {} {object} cannot be created here: {}.", kind.replace('-', " "), refusal.error);
+            // An extension matters by the objects that need it, and by its rows.
+            Difference::new(&kind, &object, &message, refusal.catalog != EXTENSIONS)
+        };
+        Ok(identities.into_iter().zip(refusals).map(difference).collect())
+    }
+}
+
+/// Whether to restore a line of `pg_restore --list`. Event triggers would run users' code in the superuser's commands.
+fn is_imported(line: &str, of_all_tables: &[String]) -> bool {
+    match line.split(' ').skip(1).collect::<Vec<_>>()[..] {
+        [EVENT_TRIGGERS, ..]
+        | ["0", _, "USER", "MAPPING", ..]
+        | ["0", _, "COMMENT", "-", "EXTENSION" | "EVENT", ..] => false,
+        [PUBLICATIONS, oid, ..] if of_all_tables.iter().any(|other| other == oid) => false,
+        [_, _, "PUBLICATION", ..] => !line.contains(" quartet_import_"),
+        _ => true,
+    }
+}
+
+/// A dump without what varies, without the import's own publications, and without the storage parameters of tables.
+fn definitions(dump: &str) -> String {
+    let ignored = [
+        "--",
+        "\\restrict ",
+        "\\unrestrict ",
+        "CREATE PUBLICATION quartet_import_",
+        "ALTER PUBLICATION quartet_import_",
+    ];
+    let lines =
+        dump.lines().filter(|line| !line.is_empty() && !ignored.iter().any(|start| line.starts_with(start)));
+
+    let mut text = String::new();
+    let mut is_table = false;
+    for line in lines {
+        is_table |= line.starts_with("CREATE TABLE ") || line.starts_with("CREATE UNLOGGED TABLE ");
+        text += if is_table && line.starts_with("WITH (") && line.ends_with(");") { ";" } else { line };
+        is_table &= !line.ends_with(';');
+    }
+    text
+}
+
+/// Reads the errors that `pg_restore` has printed.
+fn refusals(errors: &str) -> Vec<Refusal> {
+    let refusal = |report: &str| {
+        let (line, rest) = report.split_once('\n')?;
+        let [_, catalog, oid, entry] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
+        let first = rest.lines().next()?;
+        let error = first.split_once("ERROR:").map_or(first, |(_, message)| message).trim();
+        Some(Refusal {
+            catalog: catalog.to_owned(),
+            oid: oid.parse().ok()?,
+            entry: entry.trim().to_owned(),
+            error: error.chars().take(ERROR_CHARS_MAX).collect(),
+        })
+    };
+    errors.split("pg_restore: from TOC entry ").skip(1).filter_map(refusal).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_storage_parameters_of_tables_are_left_out_of_the_digest() {
+        let table = |end: &str| definitions(&format!("CREATE TABLE public.t (\n    id integer\n){end}\n"));
+        assert_eq!(table(";"), table("\nWITH (fillfactor='70');"));
+
+        let view =
+            |end: &str| definitions(&format!("CREATE TABLE public.t (\n);\nCREATE VIEW public.v\n{end}\n"));
+        assert_ne!(view("WITH (security_invoker='on');"), view("WITH (security_invoker='off');"));
+    }
+}
