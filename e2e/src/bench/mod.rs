@@ -53,7 +53,7 @@ const BENCHMARKS: &[Benchmark] = benchmarks! {
     "operator" = operator::run:
         "reads, memory and CPU time of the operator with 500 resources, and a recovery while members are silent (QUARTET_RESOURCES)";
     "router" = router::run:
-        "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients";
+        "selects, TPC-B and COPY through the router, with and without TLS, compared with PgBouncer; memory of idle clients; 1, 2 and 8 distant shards";
     "router-lookups" = router::lookups::run:
         "index lookups that need two shards, in 20,000 and 200,000 rows, compared with one server; the rows that move";
     "router-tpch" = router::tpch::run:

@@ -4,6 +4,7 @@
 //! Each shard has an asynchronous replica.
 //! The other two use the server of shard 0. They get unsharded tables where the router writes on both shards.
 
+mod distance;
 pub(super) mod lookups;
 pub(super) mod moves;
 mod servers;
@@ -26,7 +27,9 @@ use crate::wait::until;
 use servers::{Database, Layout, Process, start_pgbouncer};
 
 const PROGRAMS: &[(&str, &str)] = &[("pgbench", "postgresql"), ("pgbouncer", "pgbouncer")];
-const PARTS: [&str; 5] = ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows"];
+const PARTS: [&str; 6] =
+    ["idle_clients", "select_prepared", "select_new_text", "tpc_b", "copy_rows", DISTANT];
+const DISTANT: &str = "distant";
 const ROUNDS: usize = 3;
 const IDLE_CLIENTS: u32 = 5000;
 const COPIED_ROWS: u32 = 300_000;
@@ -81,7 +84,17 @@ pub(super) async fn run(paths: &Paths, progress: &Progress) -> Result<Value> {
     let wanted = settings::selected(settings::TABLES, &PARTS)?;
     packages::install(paths, PROGRAMS).await?;
     let node = settings::node(progress, rust::installed_node(paths)).await?;
-    in_folder(async |folder| measure(&node, folder, &wanted, progress).await).await
+    in_folder(async |folder| {
+        let mut result = json!({});
+        if wanted.iter().any(|part| *part != DISTANT) {
+            result = measure(&node, folder, &wanted, progress).await?;
+        }
+        if wanted.contains(&DISTANT) {
+            distance::measure(&node, folder, progress, &mut result).await?;
+        }
+        Ok(result)
+    })
+    .await
 }
 
 /// The folder is kept after an error.

@@ -1,7 +1,7 @@
 //! Runs a ShardedDatabase and PgBouncer as local processes.
 
 use std::fs::Permissions;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::security::{CA, KEY};
+use quartet_test_support::{free_port, loopback};
 use serde_json::json;
 
 use super::super::tls;
@@ -26,7 +27,7 @@ pub(super) struct Layout {
     pub(super) is_secured: bool,
 }
 
-/// One router and up to four instances. The user, password and database are `app`.
+/// One router and its instances. The user, password and database are `app`.
 pub(super) struct Database {
     /// Stopped first, because a primary needs its lease to shut down cleanly.
     _shards: Vec<Process>,
@@ -34,11 +35,23 @@ pub(super) struct Database {
     pub(super) port: u16,
     /// With TLS, the file with the CA.
     pub(super) ca: Option<PathBuf>,
+    /// For each instance, the address that it gives to others, and the one where it listens.
+    pub(super) addresses: Vec<(SocketAddr, SocketAddr)>,
 }
 
 impl Database {
     pub(super) fn start(node: &Path, folder: &Path, layout: Layout) -> Result<Self> {
-        let [port, http, peer, instances @ ..] = free_ports::<15>()?;
+        Self::start_at(node, folder, layout, |own| own)
+    }
+
+    /// `advertised`: gives the address of an instance for others. The caller must relay from there.
+    pub(super) fn start_at(
+        node: &Path,
+        folder: &Path,
+        layout: Layout,
+        advertised: impl Fn(SocketAddr) -> SocketAddr,
+    ) -> Result<Self> {
+        let [port, http, peer] = free_ports()?;
         write_settings(folder, layout, &format!("127.0.0.1:{http}"))?;
         let mut common = "--passwords passwords --drain-timeout 1s".to_owned();
         if layout.is_secured {
@@ -62,20 +75,20 @@ impl Database {
                  --postgres 127.0.0.1:{port} --settings router.json --topology-token-file token"
             ),
         )?;
-        let shards = instances.chunks(3).take(layout.shards * layout.instances).enumerate().map(|(at, ports)| { let (shard, id) = (at / layout.instances, at % layout.instances);
-            let [sql, http, admin] = [0, 1, 2].map(|at| format!("127.0.0.1:{}", ports[at]));
+
+        let (mut shards, mut addresses) = (Vec::new(), Vec::new());
+        for at in 0..layout.shards * layout.instances {
+            let (shard, id) = (at / layout.instances, at % layout.instances);
+            let [sql, http, admin] = std::array::from_fn(|_| loopback(free_port()));
+            let address = advertised(sql);
             let words = format!(
-                "postgres --shard {shard} --id {id} --address {sql} --listen {sql} --http {http} --admin {admin} \
+                "postgres --shard {shard} --id {id} --address {address} --listen {sql} --http {http} --admin {admin} \
                  --settings instances.json --admin-token-file token"
             );
-            start(&format!("shard-{shard}-{id}"), words)
-        });
-        Ok(Self {
-            _shards: shards.collect::<Result<_>>()?,
-            router,
-            port,
-            ca: layout.is_secured.then(|| folder.join(CA)),
-        })
+            shards.push(start(&format!("shard-{shard}-{id}"), words)?);
+            addresses.push((address, sql));
+        }
+        Ok(Self { _shards: shards, router, port, ca: layout.is_secured.then(|| folder.join(CA)), addresses })
     }
 }
 
