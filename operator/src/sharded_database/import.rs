@@ -96,13 +96,17 @@ impl ObservedImport {
         Request::check_target(u16::try_from(spec.shards).unwrap_or(0), has_owner, has_init_sql)
             .map_err(|(field, why)| fault(field, Reason::SpecInvalid, why))?;
         let bytes = |size: &Bytes| u64::try_from(size.bytes()?).ok();
+        let volume_bytes = bytes(&spec.storage.size);
+        // A larger copy takes longer, and the source keeps its WAL meanwhile.
+        let default_wal_bytes = SOURCE_WAL_BYTES.max(volume_bytes.unwrap_or(0) / 8);
+
         Ok(Request {
             id: self.id.clone(),
             source,
             database: database.to_owned(),
             finish: import.finish,
-            max_source_wal_bytes: import.max_source_wal.as_ref().and_then(bytes).unwrap_or(SOURCE_WAL_BYTES),
-            volume_bytes: bytes(&spec.storage.size),
+            max_source_wal_bytes: import.max_source_wal.as_ref().and_then(bytes).unwrap_or(default_wal_bytes),
+            volume_bytes,
         })
     }
 

@@ -1,8 +1,15 @@
 //! How the space of a volume is divided, and when it is full. Pure.
 //!
 //! PostgreSQL crashes if it cannot write WAL, and deleting rows writes WAL, too. So a part of the volume never gets data.
+//! On a large volume, WAL may also use a part of the *spare* space: all that has no data yet. That shrinks as the data
+//! grows, so it takes no room from it.
 
 const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+/// The spare space counts in steps, because each new limit needs a reload.
+const SPARE_STEP: u64 = 4 * GIB;
+/// More would only make the recovery after a crash longer.
+const WAL_MAX: u64 = 32 * GIB;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +27,7 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
+    /// The sizes without spare space.
     pub(crate) fn of(volume_bytes: u64) -> Self {
         let eighth = (volume_bytes / 8).clamp(64 * MIB, 1024 * MIB);
         Self {
@@ -28,6 +36,17 @@ impl Sizes {
             headroom: eighth,
             floor: (eighth / 4).max(32 * MIB),
             reserve: (eighth / 2).clamp(48 * MIB, 128 * MIB),
+        }
+    }
+
+    /// Slots get at most half of the spare space: decoding may need as much again, and only a checkpoint frees their WAL.
+    pub(crate) fn with_spare(volume_bytes: u64, spare_bytes: u64) -> Self {
+        let least = Self::of(volume_bytes);
+        let spare = spare_bytes / SPARE_STEP * SPARE_STEP;
+        Self {
+            wal: (spare / 32).clamp(least.wal, WAL_MAX),
+            slots: (spare / 2).min(volume_bytes / 3).max(least.slots),
+            ..least
         }
     }
 }
@@ -111,6 +130,15 @@ mod tests {
         assert!(!Space::default().is_full(0, false));
     }
 
+    #[test]
+    fn the_limits_of_wal_follow_the_spare_space_of_a_large_volume() {
+        let limits = |spare: u64| {
+            let sizes = Sizes::with_spare(1024 * GIB, spare * GIB);
+            (sizes.wal / GIB, sizes.slots / GIB)
+        };
+        assert_eq!([1024, 512, 128, 32, 0].map(limits), [(32, 341), (16, 256), (4, 64), (1, 16), (1, 16)]);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -120,6 +148,16 @@ mod tests {
             let sizes = Sizes::of(total);
             prop_assert!(sizes.wal + sizes.headroom + sizes.reserve < total / 2);
             prop_assert!(sizes.floor < sizes.headroom && sizes.wal <= sizes.slots);
+        }
+
+        #[test]
+        fn larger_limits_never_make_a_volume_tight(power in 0..20_u32, size in 450..900_u64, percent in 0..=100_u64) {
+            let total = (size * MIB) << power;
+            let spare = total / 100 * percent;
+            let sizes = Sizes::with_spare(total, spare);
+            let left = Space { total, free: spare.saturating_sub(sizes.wal + sizes.slots), reserved: true };
+            prop_assert!(sizes == Sizes::of(total) || left.pressure() == Pressure::None);
+            prop_assert!(sizes.wal <= sizes.slots);
         }
 
         #[test]

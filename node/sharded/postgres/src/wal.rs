@@ -2,12 +2,24 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use quartet_client::database::Lsn;
 
 /// `initdb`'s default.
 pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
+
+/// The space that all segments take, including unused ones.
+pub(crate) fn size(data: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for file in fs::read_dir(data.join("pg_wal"))? {
+        if file?.file_name().to_str().and_then(segment).is_some() {
+            bytes += SEGMENT_BYTES;
+        }
+    }
+    Ok(bytes)
+}
 
 /// Whether rewound data lacks WAL between its last common checkpoint with the primary and `consistent_at`. `pg_rewind`
 /// succeeds even then. It has copied all WAL of the primary, so the server would wait for the rest without end.

@@ -231,6 +231,14 @@ fn an_import_has_its_source_and_port_until_it_is_done() {
     let plan = store.reconcile();
     assert_eq!(access(&plan), (Reason::Importing, true, true));
 
+    for (size, gibibytes) in [("2Gi", 4), ("1Ti", 128)] {
+        let mut large = Store { obj: store.obj.clone(), seen: store.seen.clone() };
+        large.obj.spec.storage = serde_json::from_value(json!({"size": size})).unwrap();
+        let file = super::text(&super::secret(&large.reconcile(), "store-passwords"), import::FILE);
+        let request: import::Request = serde_json::from_str(&file).unwrap();
+        assert_eq!(request.max_source_wal_bytes, gibibytes << 30);
+    }
+
     store.seen.own_secrets.insert("store-passwords".into(), super::secret(&plan, "store-passwords"));
     let (secret, accepted) =
         (store.seen.moves.import.secret.take(), ShardedDatabases::restore(&store.obj, &inputs(100)).unwrap());
