@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quartet_postgres::inputs::Sources;
-use quartet_postgres::{AdminOptions, Options, Supervisor, contents};
+use quartet_postgres::{AdminOptions, Options, Supervisor, contents, run_with_shared_memory};
 use quartet_supervise::files;
 
 use crate::member::BackupFiles;
@@ -34,6 +34,9 @@ pub(crate) struct Postgres {
     /// Folder for PostgreSQL's configuration and socket
     #[arg(long, env = "QUARTET_RUN_DIR", default_value = "/run/postgresql")]
     run_dir: PathBuf,
+    /// Folder of PostgreSQL's shared memory, if nothing else uses it. Its files are deleted before each start
+    #[arg(long, env = "QUARTET_SHARED_MEMORY")]
+    shared_memory: Option<PathBuf>,
     /// File with the settings from the operator; changes are applied
     #[arg(long, env = "QUARTET_SETTINGS", default_value = "/etc/quartet/settings/settings.json")]
     settings: PathBuf,
@@ -95,5 +98,6 @@ pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
     }
     tokio::spawn(contents::keep_record(record, options.data.clone()));
     let inputs = files::follow(move || sources.read())?;
-    Ok(quartet_postgres::run(options, inputs, Supervisor::FirstProcess, stops()?).await?)
+    Ok(run_with_shared_memory(options, inputs, Supervisor::FirstProcess, stops()?, postgres.shared_memory)
+        .await?)
 }

@@ -5,6 +5,7 @@ use k8s_openapi::api::{
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quartet_client::{
     admin,
     database::{self, CHECK_PORT, VERSIONS},
@@ -33,6 +34,7 @@ const USER: i64 = 999;
 const DATA: &str = "/data";
 const ADMIN: &str = "/etc/quartet/admin";
 const RUN: &str = "/run/postgresql";
+const SHARED_MEMORY: &str = "/dev/shm";
 /// The default request.
 const MEMORY: &str = "512Mi";
 /// Longer than the handover to another instance and the shutdown of the server.
@@ -45,9 +47,7 @@ pub fn template<'a>(valid: &'a Valid, set: &'a Set, number: u16) -> Template<'a>
 
 /// Shares of the memory limit, or else of the request.
 pub fn memory_parameters(resources: &Resources) -> [(String, String); 4] {
-    let mut given = [&resources.limits, &resources.requests].into_iter().flatten();
-    let memory = given.find_map(|amounts| amounts.memory.as_ref()).map_or(MEMORY, |memory| &memory.0);
-    let mebibytes = (quantity::milli(memory).unwrap_or(0) / 1000) >> 20;
+    let mebibytes = memory_mebibytes(resources);
     [
         ("shared_buffers", (mebibytes / 4).max(16)),
         ("effective_cache_size", (mebibytes * 3 / 4).max(16)),
@@ -57,9 +57,24 @@ pub fn memory_parameters(resources: &Resources) -> [(String, String); 4] {
     .map(|(name, mebibytes)| (name.to_owned(), format!("{mebibytes}MB")))
 }
 
-/// Parallel queries need more than the 64 MB that a container has. This counts towards the memory limit.
-fn shared_memory() -> Volume {
-    let memory = EmptyDirVolumeSource { medium: Some("Memory".to_owned()), size_limit: None };
+/// The limit, or else the request.
+fn memory_mebibytes(resources: &Resources) -> u128 {
+    let mut given = [&resources.limits, &resources.requests].into_iter().flatten();
+    let memory = given.find_map(|amounts| amounts.memory.as_ref()).map_or(MEMORY, |memory| &memory.0);
+    (quantity::milli(memory).unwrap_or(0) / 1000) >> 20
+}
+
+/// Parallel queries need more than the 64 MB that a container has. This counts towards the memory limit, so it must leave
+/// room for the processes, also when it is full.
+pub(super) fn shared_memory(resources: &Resources) -> Volume {
+    let has_limit = resources.limits.as_ref().is_some_and(|limits| limits.memory.is_some());
+    let mebibytes = memory_mebibytes(resources);
+    let size = if has_limit { (mebibytes / 2).max(16) } else { mebibytes.max(1024) };
+
+    // As the API server would write it.
+    let size = if size.is_multiple_of(1024) { format!("{}Gi", size / 1024) } else { format!("{size}Mi") };
+    let size_limit = Some(Quantity(size));
+    let memory = EmptyDirVolumeSource { medium: Some("Memory".to_owned()), size_limit };
     Volume { empty_dir: Some(memory), ..pod::empty_dir("shm") }
 }
 
@@ -74,7 +89,7 @@ fn pod(valid: &Valid, set: &Set, number: u16) -> PodTemplateSpec {
             pod::empty_dir("node"),
             pod::empty_dir("run"),
             pod::empty_dir("tmp"),
-            shared_memory(),
+            shared_memory(&valid.spec.resources),
             pod::config("settings", names::settings(&parent.name)),
             pod::secret("passwords", names::passwords(&parent.name)),
             pod::secret("admin", names::admin(&parent.name)),
@@ -110,7 +125,7 @@ fn instance(valid: &Valid, set: &Set, number: u16) -> Container {
             read_only("node", NODE),
             mount("run", RUN),
             mount("tmp", "/tmp"),
-            mount("shm", "/dev/shm"),
+            mount("shm", SHARED_MEMORY),
             read_only("settings", SETTINGS),
             read_only("passwords", PASSWORDS),
             read_only("admin", ADMIN),
@@ -136,6 +151,7 @@ fn environment(set: &Set, id: u32) -> Vec<EnvVar> {
         variable("QUARTET_LISTEN", listen(POSTGRES_PORT)),
         variable("QUARTET_DATA", DATA),
         variable("QUARTET_RUN_DIR", RUN),
+        variable("QUARTET_SHARED_MEMORY", SHARED_MEMORY),
         variable("QUARTET_SETTINGS", format!("{SETTINGS}/{}", settings::INSTANCES)),
         variable("QUARTET_PASSWORDS", PASSWORDS),
         variable("QUARTET_HTTP", listen(CHECK_PORT)),

@@ -356,16 +356,19 @@ fn a_full_volume_is_reported_with_its_pod() {
 }
 
 #[test]
-fn the_cache_of_postgresql_follows_its_memory() {
-    for (resources, cache) in [
-        (json!({}), "128MB"),
-        (json!({"limits": {"cpu": "1"}, "requests": {"memory": "4Gi"}}), "1024MB"),
-        (json!({"limits": {"memory": "256Mi"}, "requests": {"memory": "128Mi"}}), "64MB"),
+fn the_cache_and_the_shared_memory_of_postgresql_follow_its_memory() {
+    for (resources, cache, shared) in [
+        (json!({}), "128MB", "1Gi"),
+        (json!({"limits": {"cpu": "1"}, "requests": {"memory": "4Gi"}}), "1024MB", "4Gi"),
+        (json!({"limits": {"memory": "256Mi"}, "requests": {"memory": "128Mi"}}), "64MB", "128Mi"),
     ] {
         let valid = ShardedDatabases::restore(&store(&json!({"resources": resources})), &inputs(0)).unwrap();
         let files = super::settings::config_map(&valid, None).data.unwrap();
         let settings: Value = serde_json::from_str(&files["settings.json"]).unwrap();
         assert_eq!(settings["parameters"]["shared_buffers"], cache);
+
+        let volume = super::instances::shared_memory(&valid.spec.resources);
+        assert_eq!(volume.empty_dir.unwrap().size_limit.unwrap().0, shared);
     }
 }
 

@@ -37,7 +37,10 @@ impl Filled for Rows {
 
     async fn fill(cluster: &Cluster) -> Result<Self> {
         let shared = cluster.stage.exec("full-shard-0-0", &["df", "--output=size", "-m", "/dev/shm"]).await?;
-        ensure!(shared.split_whitespace().last() == Some("512"), "parallel queries lack memory: {shared}");
+        ensure!(
+            shared.split_whitespace().last() == Some("256"),
+            "/dev/shm is not half of the memory: {shared}"
+        );
         let (mut client, mut batches) = (client(cluster).await?, 0);
         let mut refused = Instant::now();
         // A checkpoint after the first refusal can make room for some more.

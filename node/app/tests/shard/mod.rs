@@ -14,6 +14,7 @@ mod operation;
 mod overload;
 #[cfg(feature = "long")]
 mod parameters;
+mod pauses;
 mod rebuild;
 mod rights;
 mod router;

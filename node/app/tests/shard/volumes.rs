@@ -50,3 +50,22 @@ async fn volumes_record_their_shards_and_a_router_with_fewer_serves_nobody() {
     assert_eq!((found.record, found.version.is_some()), (Some(record), true));
     assert_eq!(instance.report().await, None, "no manager runs");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_memory_is_cleared_before_each_start_of_the_server() {
+    let mut cluster = Cluster::new(&Layout { shards: vec![1], ..Layout::default() });
+    let memory = tempfile::tempdir().unwrap();
+    let leftover = memory.path().join("PostgreSQL.1");
+    std::fs::write(&leftover, "").unwrap();
+    cluster.shards[0][0].process.command.env("QUARTET_SHARED_MEMORY", memory.path());
+    cluster.start_all().await;
+    assert!(!leftover.exists());
+
+    std::fs::write(&leftover, "").unwrap();
+    cluster.session().await.batch_execute("INSERT INTO data VALUES (1)").await.unwrap();
+    assert!(leftover.exists(), "a running server needs its files");
+
+    cluster.shards[0][0].kill_server();
+    until_true("the server is back", async || cluster.shards[0][0].serves().await).await;
+    assert!(!leftover.exists());
+}

@@ -20,7 +20,7 @@ pub enum Data {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Server {
     Down,
-    /// The process runs, but does not accept connections yet.
+    /// The process exists, but does not serve: it is starting, or the fence hides it.
     Starting,
     Standby,
     Primary,
@@ -91,7 +91,7 @@ pub fn decide(situation: &Situation) -> Step {
         },
         // A running standby can report its WAL position and be promoted.
         (Duty::Wait, Server::Down) if data == Data::Standby => Step::StartStandby,
-        // Without an assignment, a primary continues until its lease expires.
+        // The fence pauses a primary without a lease.
         (Duty::Found | Duty::Lead | Duty::Follow | Duty::Wait, _) => Step::Wait,
     }
 }

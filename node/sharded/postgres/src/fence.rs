@@ -1,156 +1,188 @@
-//! Kills PostgreSQL when the lease expires.
+//! Pauses, continues and kills a primary's PostgreSQL, by the rules of [`quartet_topology::fence`].
 //!
 //! A separate thread checks the time, so that a busy runtime or a blocked manager cannot keep a primary running.
-//! PostgreSQL is killed, because clients could still write during a shutdown.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::server::kill_all;
+use quartet_topology::fence::{Action, FenceState};
+use quartet_topology::message::Assignment;
+use rustix::process::Signal;
 
-/// PostgreSQL is killed this long before the lease expires, so that no process is left when it does.
+use crate::server::{kill_all, signal_all};
+
+/// PostgreSQL is paused this long before the lease expires, so that no process runs when it does.
 const MARGIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Fence(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    state: Mutex<State>,
+    /// The working directory of PostgreSQL's processes.
+    data: PathBuf,
+    /// The time 0 of the state.
+    created: Instant,
+    /// None after the last [`Fence`] was dropped.
+    state: Mutex<Option<FenceState>>,
     changed: Condvar,
 }
 
-#[derive(Debug)]
-struct State {
-    until: Instant,
-    /// PostgreSQL is a primary or may become one.
-    armed: bool,
-    closed: bool,
-}
-
 impl Fence {
-    /// `data`: the working directory of PostgreSQL's processes.
     pub(crate) fn new(data: PathBuf) -> std::io::Result<Self> {
-        let state = State { until: Instant::now(), armed: false, closed: false };
-        let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
+        let state = Mutex::new(Some(FenceState::default()));
+        let shared = Arc::new(Shared { data, created: Instant::now(), state, changed: Condvar::new() });
+
         let watched = Arc::clone(&shared);
-        thread::Builder::new().name("lease".into()).spawn(move || watched.watch(&data))?;
+        thread::Builder::new().name("lease".into()).spawn(move || watched.watch())?;
         Ok(Self(shared))
     }
 
-    /// Sets the end of the lease, as a time of the monotonic clock. It may be earlier than that of a released lease.
-    pub(crate) fn extend(&self, until: Instant) {
-        let mut state = self.0.lock();
-        if let Some(until) = until.checked_sub(MARGIN) {
-            state.until = until;
-            self.0.changed.notify_all();
-        }
+    /// Replaces the lease with that of an assignment.
+    pub(crate) fn record(&self, assignment: &Assignment, lease_until: Option<Instant>) {
+        let until = lease_until.and_then(|until| until.checked_sub(MARGIN));
+        let until = until.map_or(0, |until| self.0.millis(until));
+        self.change(|state| state.record(assignment, until));
     }
 
-    /// Runs `act`, which makes PostgreSQL a primary, if the lease is valid. PostgreSQL is killed when it expires.
-    pub(crate) fn run_with_lease<T>(&self, act: impl FnOnce() -> T) -> Option<T> {
-        let mut state = self.0.lock();
-        if Instant::now() >= state.until {
-            return None;
-        }
-        state.armed = true;
-        self.0.changed.notify_all();
+    /// Runs `spawn` if the instance has the lease of this term.
+    pub(crate) fn start_primary<T>(&self, term: u64, spawn: impl FnOnce() -> T) -> Option<T> {
         // The lock is held, so that the lease cannot expire before the process exists.
-        Some(act())
+        self.change(|state| state.begin_start(self.0.now(), term).then(spawn))
     }
 
-    /// Ends the lease now.
-    pub(crate) fn revoke(&self) {
-        self.0.lock().until = Instant::now();
+    /// Whether the instance has the lease of this term, so that its standby may be promoted.
+    pub(crate) fn begin_promotion(&self, term: u64) -> bool {
+        self.change(|state| state.begin_promotion(self.0.now(), term))
+    }
+
+    /// Changes the state, and carries out the action that follows from it.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut FenceState) -> T) -> T {
+        let mut locked = self.0.lock();
+        let state = locked.get_or_insert_default();
+        let result = change(state);
+
+        self.0.act(state);
         self.0.changed.notify_all();
+        result
     }
 
-    /// PostgreSQL has exited or is a standby.
-    pub(crate) fn disarm(&self) {
-        self.0.lock().armed = false;
+    pub(crate) fn state(&self) -> FenceState {
+        self.0.lock().unwrap_or_default()
+    }
+
+    pub(crate) async fn until_leased(&self) {
+        while !self.state().has_lease(self.0.now()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
 impl Drop for Fence {
     fn drop(&mut self) {
         // The thread holds the other reference.
-        if Arc::strong_count(&self.0) == 2 {
-            self.0.lock().closed = true;
-            self.0.changed.notify_all();
+        if Arc::strong_count(&self.0) > 2 {
+            return;
         }
+
+        // Paused processes would never notice that their main process has ended.
+        if self.0.lock().take().is_some_and(|state| state.is_paused()) {
+            kill_all(&self.0.data);
+        }
+        self.0.changed.notify_all();
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Option<FenceState>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn watch(&self, data: &Path) {
-        let mut state = self.lock();
-        while !state.closed {
-            if !state.armed {
-                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-                continue;
+    fn millis(&self, time: Instant) -> u64 {
+        time.saturating_duration_since(self.created).as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
+    fn now(&self) -> u64 {
+        self.millis(Instant::now())
+    }
+
+    fn watch(&self) {
+        let mut locked = self.lock();
+        while let Some(state) = locked.as_mut() {
+            self.act(state);
+
+            locked = match state.deadline() {
+                Some(deadline) => {
+                    let left = Duration::from_millis(deadline.saturating_sub(self.now()));
+                    self.changed.wait_timeout(locked, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+                None => self.changed.wait(locked).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
+    }
+
+    /// The signals come first, because writing the log can block.
+    fn act(&self, state: &mut FenceState) {
+        match state.next_action(self.now()) {
+            Some(Action::Pause) => {
+                signal_all(&self.data, Signal::STOP);
+                tracing::warn!("the lease has expired, PostgreSQL is paused");
             }
-            let left = state.until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                tracing::warn!("the lease has expired, stopping PostgreSQL");
-                kill_all(data);
-                state.armed = false;
-            } else {
-                let waited = self.changed.wait_timeout(state, left);
-                state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            Some(Action::Continue) => {
+                signal_all(&self.data, Signal::CONT);
+                tracing::info!("the instance has a lease again, PostgreSQL continues");
             }
+            Some(Action::Kill) => {
+                kill_all(&self.data);
+                tracing::warn!("the instance has no lease, PostgreSQL was killed");
+            }
+            None => {}
         }
     }
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
     use std::process::{Child, Command};
+
+    use quartet_topology::message::Duty;
 
     use super::*;
 
-    fn start(folder: &Path) -> Child {
-        Command::new("sleep").arg("1000").current_dir(folder).spawn().unwrap()
+    fn wait_for_state(child: &Child, state: &str) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        let status = || std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+        while !status().contains(&format!("State:\t{state}")) {
+            assert!(Instant::now() < deadline, "{}", status());
+            thread::sleep(Duration::from_millis(5));
+        }
     }
 
     #[test]
-    fn a_primary_needs_a_lease_and_is_killed_before_it_expires() {
+    fn processes_run_only_with_a_lease_and_are_killed_for_a_successor() {
         let folder = tempfile::tempdir().unwrap();
         let fence = Fence::new(folder.path().canonicalize().unwrap()).unwrap();
-        assert!(fence.run_with_lease(|| ()).is_none());
-        let lease = Instant::now() + Duration::from_millis(700);
-        fence.extend(lease);
-        let mut child = fence.run_with_lease(|| start(folder.path())).unwrap();
-        assert!(child.try_wait().unwrap().is_none());
-        child.wait().unwrap();
-        assert!(Instant::now() < lease, "it was killed too late");
-        assert!(fence.run_with_lease(|| ()).is_none());
-    }
-
-    #[test]
-    fn renewing_the_lease_or_disarming_keeps_the_process_running() {
-        let folder = tempfile::tempdir().unwrap();
-        let fence = Fence::new(folder.path().canonicalize().unwrap()).unwrap();
-        let first = Instant::now() + MARGIN + Duration::from_millis(500);
-        fence.extend(first);
-        let mut child = fence.run_with_lease(|| start(folder.path())).unwrap();
-        fence.extend(first + Duration::from_mins(1));
-        let lives_until = |child: &mut Child, until: Instant| {
-            while Instant::now() < until {
-                assert!(child.try_wait().unwrap().is_none());
-                thread::sleep(Duration::from_millis(5));
-            }
+        let assign = |duty: Duty, lease: Duration| {
+            let assignment = Assignment { term: 1, duty: duty.into(), ..Assignment::default() };
+            fence.record(&assignment, Some(Instant::now() + lease));
         };
-        lives_until(&mut child, first);
-        fence.disarm();
-        fence.revoke();
-        lives_until(&mut child, Instant::now() + Duration::from_millis(200));
-        child.kill().unwrap();
-        child.wait().unwrap();
+        let spawn = || Command::new("sleep").arg("1000").current_dir(folder.path()).spawn().unwrap();
+        assert!(fence.start_primary(1, spawn).is_none());
+
+        assign(Duty::Lead, Duration::from_hours(1));
+        let mut child = fence.start_primary(1, spawn).unwrap();
+        assign(Duty::Lead, 2 * MARGIN);
+        wait_for_state(&child, "T");
+
+        assign(Duty::Lead, Duration::from_hours(1));
+        wait_for_state(&child, "S");
+
+        assign(Duty::Follow, Duration::ZERO);
+        assert_eq!(child.wait().unwrap().signal(), Some(9));
     }
 }

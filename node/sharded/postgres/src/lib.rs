@@ -7,11 +7,11 @@
 //! |---|---|
 //! | [`decide`] | decides the next step; pure |
 //! | [`config`] | PostgreSQL's configuration files; pure |
-//! | `fence` | kills PostgreSQL when the lease expires |
+//! | `fence` | pauses a primary while it has no lease |
 //! | `reporter`, `prober`, `memory` | reports to the topology; the state of PostgreSQL for them; what is saved of the answers |
 //! | `manager` | the task that runs the steps |
 //! | `volume` | data, identity and unfinished operations on the volume |
-//! | [`space`], `reserve` | when the volume is full; what can be freed then |
+//! | [`space`], `reserve`, `shared_memory` | when the volume is full; what can be freed then; what a killed server leaves in memory |
 //! | `slots` | WAL for instances that are away |
 //! | `archive` | WAL and base backups in a bucket, with pgBackRest |
 //! | `server`, `tools`, `sql`, `control` | PostgreSQL's processes, programs, SQL connections and control file |
@@ -39,6 +39,7 @@ mod run;
 mod schema;
 mod server;
 mod service;
+mod shared_memory;
 mod slots;
 pub mod space;
 mod sql;
@@ -51,5 +52,5 @@ mod watchdog;
 
 pub use collations::REBUILDING;
 pub use inputs::Inputs;
-pub use run::{AdminOptions, Options, RunError, Supervisor, run};
+pub use run::{AdminOptions, Options, RunError, Supervisor, run, run_with_shared_memory};
 pub use tools::{Programs, ToolError};

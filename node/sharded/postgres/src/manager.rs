@@ -8,11 +8,13 @@ mod room;
 mod state;
 mod steps;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_client::database::InstanceReport;
 use quartet_supervise::Children;
+use quartet_topology::fence::FenceState;
 use quartet_topology::message::{Assignment, Duty, Id, Role, Upstream};
 use tokio::sync::watch;
 
@@ -30,6 +32,7 @@ use crate::tools::{Programs, ToolError};
 use crate::volume::{Volume, VolumeError};
 use jobs::Jobs;
 use parameters::Parameters;
+use room::Spare;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
@@ -55,6 +58,8 @@ pub(crate) enum StepError {
 
 pub(crate) struct Parts {
     pub(crate) options: Arc<Options>,
+    /// A folder for shared memory that only this instance uses.
+    pub(crate) shared_memory: Option<PathBuf>,
     pub(crate) programs: Programs,
     pub(crate) children: Children,
     pub(crate) volume: Volume,
@@ -94,6 +99,9 @@ pub(crate) struct Manager {
     has_served: bool,
     failed_starts: u32,
     space: Space,
+    spare: Spare,
+    /// The last copy of the primary did not fit beside the old data.
+    copy_lacked_room: bool,
     /// The volume has no room for more data.
     full: bool,
     failures: u32,
@@ -130,6 +138,8 @@ impl Manager {
             has_served: false,
             failed_starts: 0,
             space: Space::default(),
+            spare: Spare::default(),
+            copy_lacked_room: false,
             full: false,
             failures: 0,
             running_step: None,
@@ -163,6 +173,7 @@ impl Manager {
 
     async fn run_next_step(&mut self) -> Result<(), StepError> {
         self.check_exit()?;
+        self.clear_shared_memory();
         let status = self.parts.status.borrow_and_update().clone();
         self.check_space(&status).await;
         self.check_server(&status)?;
@@ -223,7 +234,7 @@ impl Manager {
         self.server = None;
         // Backends of a killed server continue until they notice it.
         kill_all(&self.parts.volume.pgdata());
-        self.parts.fence.disarm();
+        self.parts.fence.change(FenceState::record_exit);
         self.update_facts();
         if self.has_served {
             return Ok(());
@@ -240,6 +251,7 @@ impl Manager {
             (self.has_served, self.failed_starts) = (true, 0);
         }
         if role == Role::Primary {
+            self.parts.fence.change(FenceState::end_promotion);
             self.parts.volume.save(|saved| saved.promoting = false)?;
         }
         let Some(primary) = upstream(&status.assignment) else {
@@ -312,7 +324,7 @@ impl Manager {
             standbys: &self.standbys,
             tls: security.mode,
         }
-        .text();
+        .text_with_spare(self.spare.bytes);
         let password = config::password_file(inputs.internal_password());
         let (access, data) = (config::access(security.mode), self.parts.volume.pgdata());
         let mut files = Vec::new();

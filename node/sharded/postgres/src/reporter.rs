@@ -113,7 +113,8 @@ impl Reporter {
             let facts = self.facts.borrow_and_update().clone();
             let (configured, term) = (self.inputs.borrow().lease_ms(), self.status.borrow().assignment.term);
             let wanted = length.ms(configured);
-            known.update(facts.server, term, PROBE_GRACE.max(Duration::from_millis(2 * wanted))).await;
+            let server = facts.server.filter(|_| !self.fence.state().hides_server());
+            known.update(server, term, PROBE_GRACE.max(Duration::from_millis(2 * wanted))).await;
             sequence += 1;
             let mut report = self.report(&facts, &known, sequence);
             if support.borrow().unwrap_or(self.memory.saved().longest_lease_ms > 0) {
@@ -171,13 +172,12 @@ impl Reporter {
         (status.probe, status.server) = (known.probe.clone(), facts.server);
         match answer {
             Ok(assignment) => {
-                if assignment.lease_ms > 0
-                    && facts.released.is_none_or(|released| released.term != assignment.term)
-                {
-                    // Under the load that needs a longer lease, stopping PostgreSQL takes longer, too.
-                    let margin = assignment.lease_ms.saturating_sub(LEASE_MS) / 10;
-                    self.fence.extend(sent + Duration::from_millis(assignment.lease_ms - margin));
-                }
+                let is_released = facts.released.is_some_and(|released| released.term == assignment.term);
+                // Under the load that needs a longer lease, pausing PostgreSQL takes longer, too.
+                let margin = assignment.lease_ms.saturating_sub(LEASE_MS) / 10;
+                let until = sent + Duration::from_millis(assignment.lease_ms - margin);
+                self.fence.record(&assignment, (assignment.lease_ms > 0 && !is_released).then_some(until));
+
                 (status.assignment, status.at, status.error) = (assignment, Some(sent), None);
             }
             Err(error) => status.error = Some(error),

@@ -104,6 +104,17 @@ pub async fn run(
     supervisor: Supervisor,
     stops: watch::Receiver<u32>,
 ) -> Result<(), RunError> {
+    run_with_shared_memory(options, inputs, supervisor, stops, None).await
+}
+
+/// Like [`run`]. The files in the folder `shared_memory` are deleted before each start of PostgreSQL.
+pub async fn run_with_shared_memory(
+    options: Options,
+    inputs: watch::Receiver<Inputs>,
+    supervisor: Supervisor,
+    stops: watch::Receiver<u32>,
+    shared_memory: Option<PathBuf>,
+) -> Result<(), RunError> {
     let children = Children::default();
     if supervisor == Supervisor::FirstProcess {
         children.adopt();
@@ -141,6 +152,7 @@ pub async fn run(
             data: volume.pgdata(),
         },
         incarnation: saved.incarnation,
+        fence: fence.clone(),
         facts: facts.clone(),
         status: status.clone(),
         report: watch::Sender::default(),
@@ -170,6 +182,7 @@ pub async fn run(
     let slots = slots::keep(local.clone(), options.ordinal, inputs.clone(), status.clone());
     let manager = Manager::new(Parts {
         options,
+        shared_memory,
         programs,
         children,
         volume,

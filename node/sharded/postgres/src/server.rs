@@ -1,5 +1,6 @@
 //! PostgreSQL's server process.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -12,6 +13,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process};
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use crate::fence::Fence;
 use crate::tools::Programs;
 use crate::{config, watchdog};
 
@@ -31,6 +33,7 @@ impl Server {
     pub(crate) fn spawn(
         children: &Children,
         programs: &Programs,
+        fence: &Fence,
         data: &Path,
         socket: &Path,
         log: Option<&Path>,
@@ -66,10 +69,10 @@ impl Server {
             tracing::warn!(%error, "cannot lower the priority of PostgreSQL");
         }
         let (sender, ended) = watch::channel(None);
-        let (children, socket) = (children.clone(), socket.to_owned());
+        let (children, socket, fence) = (children.clone(), socket.to_owned(), fence.clone());
         tokio::spawn(async move {
             let kill_if_hung = async {
-                watchdog::until_hung(&socket).await;
+                watchdog::until_hung(&socket, &fence).await;
                 tracing::error!("PostgreSQL does not answer new connections, killing it");
                 if let Some(process) = process {
                     let _ = kill_process(process, Signal::KILL);
@@ -142,6 +145,26 @@ pub(crate) fn kill_all(folder: &Path) {
             let _ = kill_process(process, Signal::KILL);
         }
         std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Sends a signal to each process of the server in `folder`, including those that are started meanwhile.
+pub(crate) fn signal_all(folder: &Path, signal: Signal) {
+    let mut signaled = HashSet::new();
+    loop {
+        let Ok(mut processes) = processes_in(folder) else {
+            std::thread::sleep(Duration::from_millis(2));
+            continue;
+        };
+
+        processes.retain(|process| signaled.insert(*process));
+        for process in &processes {
+            let _ = kill_process(*process, signal);
+        }
+        // A server that continues may start processes all the time, and these need no signal.
+        if processes.is_empty() || signal == Signal::CONT {
+            return;
+        }
     }
 }
 

@@ -11,27 +11,31 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
+use crate::fence::Fence;
+
 const EVERY: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 const HUNG_AFTER_SECONDS: u32 = 60;
 
 /// Returns when the server has answered once, and later leaves a connection without an answer.
-pub(crate) async fn until_hung(socket: &Path) {
+pub(crate) async fn until_hung(socket: &Path, fence: &Fence) {
     while ping(socket).await.is_err() {
         sleep(SECOND / 10).await;
     }
-    while reacts(socket).await {
+    while reacts(socket, fence).await {
         sleep(EVERY).await;
     }
 }
 
 /// A refusal is a reaction too. Seconds are counted one by one, so that a pause of the whole pod counts as one.
-async fn reacts(socket: &Path) -> bool {
+async fn reacts(socket: &Path, fence: &Fence) -> bool {
     let mut answer = pin!(ping(socket));
-    for _ in 0..HUNG_AFTER_SECONDS {
+    let mut seconds = 0;
+    while seconds < HUNG_AFTER_SECONDS {
         if timeout(SECOND, &mut answer).await.is_ok() {
             return true;
         }
+        seconds = if fence.state().is_paused() { 0 } else { seconds + 1 };
     }
     false
 }

@@ -22,6 +22,7 @@ use quartet_topology::message::Role;
 pub(crate) use repository::{Instance, Repository, cause};
 use tokio::sync::watch;
 
+use crate::fence::Fence;
 use crate::reporter::{Facts, Status};
 use crate::run::Options;
 
@@ -33,6 +34,7 @@ pub(crate) struct Archiver {
     pub(crate) options: Arc<Options>,
     pub(crate) instance: Instance,
     pub(crate) incarnation: u64,
+    pub(crate) fence: Fence,
     pub(crate) facts: watch::Receiver<Facts>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) report: watch::Sender<Report>,

@@ -43,6 +43,8 @@ impl Archiver {
         let mut is_working = false;
         loop {
             let (start, complete) = (end.position.0, position(&session).await?.1);
+            // The server may have written this WAL without a lease, while the manager was hanging.
+            self.fence.until_leased().await;
             let count = (complete.saturating_sub(start) / SEGMENT_BYTES).min(SEGMENTS_AT_ONCE);
             let files = (0..count).map(|number| self.wal(&history.segment(start + number * SEGMENT_BYTES)));
             let pushes = files.map(async |file| {
@@ -115,6 +117,7 @@ impl Archiver {
     }
 
     async fn store(&self, cluster: &Folder, end: &End) -> Result<(), Error> {
+        self.fence.until_leased().await;
         cluster.put(&self.key(), serde_json::json!(end).to_string()).await
     }
 

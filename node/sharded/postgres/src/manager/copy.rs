@@ -11,6 +11,7 @@ use crate::decide::{Data, Step};
 use crate::reporter::Status;
 use crate::space::Space;
 use crate::sql::connect_to;
+use crate::tools::ToolError;
 use crate::{config, reserve, wal};
 
 /// Space for the WAL that is written during a copy, in addition to the databases.
@@ -34,6 +35,12 @@ fn repair(data: Data, own: Control, primary_timeline: u32) -> Repair {
     } else {
         Repair::Rewind
     }
+}
+
+/// Whether `pg_basebackup` has filled its own volume. The primary's messages have their severity in capitals.
+fn lacked_room(output: &str) -> bool {
+    let is_from_primary = ["ERROR:", "FATAL:", "PANIC:"].iter().any(|severity| output.contains(severity));
+    output.contains("No space left on device") && !is_from_primary
 }
 
 impl Manager {
@@ -155,7 +162,7 @@ impl Manager {
         let new = self.parts.volume.create_new()?;
         let Space { total, free, .. } = self.parts.volume.space();
         // A volume that cannot be measured is not known to be full.
-        if total > 0 && size + SPARE_BYTES > free {
+        if total > 0 && size + SPARE_BYTES > free || self.copy_lacked_room {
             tracing::warn!(size, free, "not enough space for two copies, deleting the old data first");
             self.parts.volume.delete_data()?;
             reserve::release(self.parts.volume.root());
@@ -167,10 +174,16 @@ impl Manager {
             &self.source(address),
             "--wal-method=stream",
             "--checkpoint=fast",
+            "--status-interval=1",
             "--no-password",
             "--no-sync",
         ];
-        self.parts.programs.run(&self.parts.children, "pg_basebackup", &arguments).await?;
+        let copied = self.parts.programs.run(&self.parts.children, "pg_basebackup", &arguments).await;
+        // Nobody knows in advance how much WAL is written during the copy.
+        self.copy_lacked_room =
+            matches!(&copied, Err(ToolError::Failed { output, .. }) if lacked_room(output));
+        copied?;
+
         self.parts.volume.flush().await?;
         self.parts.volume.make_standby(&new)?;
         self.parts.volume.save(|saved| saved.joined = false)?;
@@ -182,7 +195,9 @@ impl Manager {
 
     fn source(&self, address: &str) -> String {
         let (host, port) = config::address(address).unwrap_or((address, 0));
-        config::connection(host, port, &self.parts.options.run_dir, self.parts.options.security.mode())
+        let options = &self.parts.options;
+        let connection = config::connection(host, port, &options.run_dir, options.security.mode());
+        format!("{connection} {}", config::for_transfer(options.ordinal))
     }
 
     /// Checks that the primary responds, before local data is changed. Returns the size of its databases in bytes.
@@ -205,6 +220,15 @@ impl Manager {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_primary_is_no_reason_to_delete_the_old_data() {
+        assert!(lacked_room("pg_basebackup: error: could not write to file \"x\": No space left on device"));
+        assert!(!lacked_room(
+            "pg_basebackup: error: could not send command: ERROR:  No space left on device"
+        ));
+        assert!(!lacked_room("pg_basebackup: error: connection refused"));
+    }
 
     #[test]
     fn data_is_rewound_only_from_an_older_timeline_that_its_checkpoint_shows() {

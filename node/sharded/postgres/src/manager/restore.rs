@@ -87,6 +87,7 @@ impl Manager {
             Server::spawn(
                 &parts.children,
                 &parts.programs,
+                &parts.fence,
                 data,
                 &socket(&local.run_dir, local.port),
                 Some(&log),

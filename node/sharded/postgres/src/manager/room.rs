@@ -1,6 +1,6 @@
-//! Keeps the volume from filling up, and PostgreSQL able to start if it does.
+//! Keeps the volume from filling up, and PostgreSQL able to start if it or its shared memory does.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quartet_topology::message::Role;
 use tokio::sync::watch;
@@ -8,12 +8,14 @@ use tokio::sync::watch;
 use super::Manager;
 use crate::inputs::Inputs;
 use crate::reporter::Status;
-use crate::reserve;
 use crate::space::Pressure;
 use crate::sql::{Local, SqlError};
+use crate::{reserve, shared_memory, wal};
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// There can be 20,000 files of WAL to count.
+const SPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Spares short statements, such as those of a commit, and those that wait or free space.
 const CANCEL: &str = r"
@@ -40,6 +42,13 @@ const REUSABLE: &str = "
          LATERAL (SELECT pg_temp.free_space(oid, page) AS free FROM generate_series(0, pages - 1, step) AS page) AS sample
     WHERE pages >= 128";
 
+/// The space of the volume that is free or has WAL.
+#[derive(Default)]
+pub(super) struct Spare {
+    pub(super) bytes: u64,
+    measured: Option<Instant>,
+}
+
 impl Manager {
     pub(super) async fn check_space(&mut self, status: &Status) {
         let leads = status.probe.role == Role::Primary;
@@ -65,6 +74,8 @@ impl Manager {
             tracing::warn!(%error, "cannot reserve space on the volume");
         }
         self.space = self.parts.volume.space();
+        self.measure_spare();
+
         // A standby cannot measure its tables, so it relies on the primary as long as it can.
         let full = if leads {
             self.space.is_full(*self.jobs.reusable.borrow(), self.full)
@@ -77,6 +88,25 @@ impl Manager {
             _ => {}
         }
         self.full = full;
+    }
+
+    pub(super) fn clear_shared_memory(&self) {
+        if let Some(folder) = self.parts.shared_memory.as_ref().filter(|_| self.server.is_none())
+            && let Err(error) = shared_memory::clear(folder)
+        {
+            tracing::warn!(%error, path = %folder.display(), "cannot delete leftover shared memory");
+        }
+    }
+
+    fn measure_spare(&mut self) {
+        if self.spare.measured.is_some_and(|at| at.elapsed() < SPARE_INTERVAL) {
+            return;
+        }
+
+        // After an error, the last value stays: a lower one would give up WAL that a replica needs.
+        if let Ok(wal_bytes) = wal::size(&self.parts.volume.pgdata()) {
+            self.spare = Spare { bytes: self.space.free + wal_bytes, measured: Some(Instant::now()) };
+        }
     }
 }
 

@@ -7,6 +7,8 @@ use super::{Manager, upstream};
 use crate::decide::{Data, Step};
 use crate::reporter::Status;
 
+const PAUSED: &str = "PostgreSQL is paused until the instance has a lease again";
+
 impl Manager {
     pub(super) fn publish(&self, status: &Status) {
         let options = &self.parts.options;
@@ -14,6 +16,11 @@ impl Manager {
         let unreadable = self.parts.volume.inspect().err().map(|error| error.to_string());
         let refused = self.parameters.error.clone().or_else(|| self.jobs.schema_error.clone());
         let refused = self.collations.problem().or(refused);
+        let mut message = self.message.clone().or(unreadable).or_else(|| status.error.clone()).or(reason);
+        if self.parts.fence.state().is_paused() {
+            message = Some(message.map_or_else(|| PAUSED.into(), |why| format!("{PAUSED}. {why}")));
+        }
+
         let report = InstanceReport {
             shard: options.shard,
             ordinal: options.ordinal,
@@ -24,7 +31,7 @@ impl Manager {
             timeline: status.probe.timeline,
             received: Lsn(status.probe.received),
             replayed: Lsn(status.probe.replayed),
-            message: self.message.clone().or(unreadable).or_else(|| status.error.clone()).or(reason),
+            message,
             draining: self.parts.facts.borrow().leaving,
             schema_error: refused.or_else(|| self.jobs.problem.borrow().clone()),
             pending_restart: status.probe.pending_restart
@@ -59,6 +66,7 @@ impl Manager {
         }
         match status.probe.role {
             _ if status.server != self.current_server() => InstanceState::Stopped,
+            _ if self.parts.fence.state().hides_server() => InstanceState::Stopped,
             Role::Stopped => InstanceState::Stopped,
             Role::Primary => InstanceState::Primary,
             Role::Standby if upstream(&status.assignment).is_some_and(|primary| primary.streaming) => {

@@ -1,15 +1,18 @@
-//! The steps that start, promote and stop PostgreSQL.
+//! The steps that start, promote, resume and stop PostgreSQL.
 
 use std::time::{Duration, Instant};
 
+use quartet_topology::fence::FenceState;
 use quartet_topology::message::{Assignment, Duty, Role};
+use tokio_postgres::error::SqlState;
 
+use super::jobs::Jobs;
 use super::{Manager, StepError, upstream};
 use crate::control::Control;
 use crate::decide::{Data, Step};
 use crate::reporter::Released;
 use crate::server::{Server, kill_all};
-use crate::sql::socket;
+use crate::sql::{Local, SqlError, socket};
 
 /// Longer than a normal shutdown, whose checkpoint is short because one was made just before.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,6 +22,14 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Timeout of the last report, which releases the lease.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A server whose sessions do not end within this time is killed.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns one row for each session of a router that began before this one. Replication continues.
+const END_OLD_SESSIONS: &str = "
+    SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
+      AND backend_start < (SELECT backend_start FROM pg_stat_activity WHERE pid = pg_backend_pid())";
 
 impl Manager {
     pub(super) async fn execute(&mut self, step: Step, assignment: &Assignment) -> Result<(), StepError> {
@@ -40,6 +51,11 @@ impl Manager {
                 Ok(())
             }
             (Step::Rewind | Step::Clone, Some(primary)) => self.resynchronize(step, primary).await,
+            (Step::Wait, _)
+                if assignment.duty() == Duty::Lead && self.parts.fence.state().has_old_sessions() =>
+            {
+                self.resume(assignment.term).await
+            }
             (Step::Wait | Step::Rewind | Step::Clone, _) => Ok(()),
         }
     }
@@ -48,8 +64,7 @@ impl Manager {
         self.record_term(term)?;
         // Processes of a previous manager or a killed server.
         kill_all(&self.parts.volume.pgdata());
-        let fence = self.parts.fence.clone();
-        let server = fence.run_with_lease(|| self.spawn()).ok_or(StepError::NoLease)??;
+        let server = self.parts.fence.start_primary(term, || self.spawn()).ok_or(StepError::NoLease)??;
         self.started(server);
         Ok(())
     }
@@ -74,7 +89,7 @@ impl Manager {
         let (options, data) = (&parts.options, parts.volume.pgdata());
         parts.volume.restrict_access().map_err(StepError::Start)?;
         let socket = socket(&options.run_dir, options.listen.port());
-        Server::spawn(&parts.children, &parts.programs, &data, &socket, options.log.as_deref())
+        Server::spawn(&parts.children, &parts.programs, &parts.fence, &data, &socket, options.log.as_deref())
             .map_err(StepError::Start)
     }
 
@@ -89,10 +104,13 @@ impl Manager {
     async fn promote(&mut self, term: u64) -> Result<(), StepError> {
         self.record_term(term)?;
         self.parts.volume.save(|saved| saved.promoting = true)?;
-        self.parts.fence.run_with_lease(|| ()).ok_or(StepError::NoLease)?;
+        if !self.parts.fence.begin_promotion(term) {
+            return Err(StepError::NoLease);
+        }
+
         let started = Instant::now();
         let session = self.parts.local.connect("postgres").await?;
-        session.batch_execute("SELECT pg_promote(false)").await.map_err(crate::sql::SqlError::from)?;
+        session.batch_execute("SELECT pg_promote(false)").await.map_err(SqlError::from)?;
         while session.is_standby().await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -103,6 +121,28 @@ impl Manager {
         Ok(())
     }
 
+    /// Lets a primary that was paused serve in a later term.
+    async fn resume(&mut self, term: u64) -> Result<(), StepError> {
+        self.record_term(term)?;
+        // The standbys of this term cover no writes yet.
+        self.jobs = Jobs::default();
+        self.update_facts();
+
+        match tokio::time::timeout(RESUME_TIMEOUT, end_old_sessions(&self.parts.local)).await {
+            Ok(ended) => {
+                ended?;
+                self.parts.fence.change(|fence| fence.record_ended_sessions(term));
+                tracing::info!(term, "resumed");
+            }
+            Err(_) if self.parts.fence.state().is_paused() => return Err(StepError::NoLease),
+            Err(_) => {
+                tracing::warn!("the sessions of the last term do not end, killing PostgreSQL");
+                self.stop_server(false).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Shuts down and releases the lease, so that a standby can take over. The shutdown sends all WAL to the standbys.
     /// Returns the time of the release; the next report contains it.
     async fn release(&mut self, term: u64) -> Instant {
@@ -110,7 +150,7 @@ impl Manager {
         let control = self.control().await.filter(|control| control.shut_down);
         let (timeline, position) = control.map_or((0, 0), |control| (control.timeline, control.checkpoint));
         let at = Released { term, timeline, position };
-        self.parts.fence.revoke();
+        self.parts.fence.change(FenceState::revoke);
         let released = Instant::now();
         self.parts.facts.send_modify(|facts| (facts.released, facts.server) = (Some(at), None));
         released
@@ -118,6 +158,7 @@ impl Manager {
 
     /// Shuts down the server if it accepts connections, else kills it.
     pub(super) async fn stop(&mut self) {
+        self.parts.fence.change(FenceState::begin_shutdown);
         let serves = self.parts.status.borrow().server == self.current_server();
         let role = self.parts.status.borrow().probe.role;
         if serves && role == Role::Primary {
@@ -139,7 +180,7 @@ impl Manager {
             None => kill_all(&data),
         }
         self.server = None;
-        self.parts.fence.disarm();
+        self.parts.fence.change(FenceState::record_exit);
     }
 
     pub(super) async fn control(&self) -> Option<Control> {
@@ -191,4 +232,19 @@ impl Manager {
             }
         }
     }
+}
+
+async fn end_old_sessions(local: &Local) -> Result<(), SqlError> {
+    let session = match local.connect("postgres").await {
+        // A server that is still recovering has no sessions.
+        Err(SqlError::Postgres(error)) if error.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {
+            return Ok(());
+        }
+        other => other?,
+    };
+
+    while session.execute(END_OLD_SESSIONS, &[]).await? > 0 {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
