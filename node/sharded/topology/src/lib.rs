@@ -9,6 +9,7 @@
 //! | [`machine`] | the replicated state machine |
 //! | `elect` | chooses the next primary |
 //! | [`lease`] | the length of leases, which grows under load |
+//! | [`fence`] | when a manager pauses, continues or kills the server of a primary |
 //! | `rebuild` | finds the last primary after the routers have lost their state |
 //! | `standbys` | the standbys that must acknowledge writes in `mode: sync` |
 //! | [`moves`] | which generation of shards serves, and the steps to the next |
@@ -20,6 +21,7 @@
 
 pub mod client;
 mod elect;
+pub mod fence;
 mod follow;
 mod lag;
 pub mod lease;

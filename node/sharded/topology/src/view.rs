@@ -26,8 +26,8 @@ pub struct Shard {
 pub struct Primary {
     /// `HOST:PORT` of PostgreSQL.
     pub address: String,
-    /// Routers send writes and confirm them to clients only before this time. After it, another instance may be the
-    /// primary, and a paused manager cannot stop its PostgreSQL. Renewed several times per second.
+    /// Routers send statements, confirm writes and pass on rows only before this time. After it, another instance may be
+    /// the primary, and a manager that hangs cannot pause its PostgreSQL. Renewed several times per second.
     pub lease_until: Instant,
     /// The primary, or a replica that its writes wait for, is short of space. Routers refuse statements that add data.
     pub full: bool,

@@ -1,5 +1,6 @@
 //! A PostgreSQL instance with its manager, as far as the topology sees them.
 
+use quartet_topology::fence::{Action, FenceState};
 use quartet_topology::message::{Assignment, Duty, Id, Report, Role, StandbySet};
 
 use crate::queue::Micros;
@@ -16,13 +17,14 @@ pub(super) struct Record {
 
 #[derive(Default)]
 pub(super) struct Instance {
+    /// A server that is paused has the role of one that is stopped.
     pub(super) report: Report,
     pub(super) wal: Vec<Record>,
     pub(super) down_until: Micros,
     /// Until then it reaches the topology, but no other instance.
     pub(super) cut_until: Micros,
     pub(super) leaving_until: Micros,
-    pub(super) lease_until: Micros,
+    pub(super) fence: FenceState,
     pub(super) upstream: Option<Id>,
     /// A primary's standbys, of which one must have each write.
     pub(super) standbys: StandbySet,
@@ -36,8 +38,24 @@ pub(super) fn lease_end(sent: Micros, lease_ms: u64) -> Micros {
 }
 
 impl Instance {
-    pub(super) fn is_primary(&self, now: Micros) -> bool {
-        self.report.role() == Role::Primary && now < self.lease_until
+    /// Whether its server runs as a primary.
+    pub(super) fn is_primary(&self) -> bool {
+        self.report.role() == Role::Primary
+    }
+
+    /// Carries out the actions of the fence.
+    pub(super) fn watch_lease(&mut self, now: Micros) {
+        match self.fence.next_action(now / 1000) {
+            Some(Action::Pause | Action::Kill) => self.report.set_role(Role::Stopped),
+            Some(Action::Continue) => self.report.set_role(Role::Primary),
+            None => {}
+        }
+    }
+
+    /// Lets a primary that was paused serve in the current term.
+    pub(super) fn end_old_sessions(&mut self) {
+        self.report.synced = 0;
+        self.fence.record_ended_sessions(self.report.term);
     }
 
     /// Kills the manager and the server. The volume stays.
@@ -53,9 +71,6 @@ impl Instance {
     }
 
     pub(super) fn next_report(&mut self, now: Micros) -> Report {
-        if self.report.role() == Role::Primary && !self.is_primary(now) {
-            self.report.set_role(Role::Stopped);
-        }
         let report = &mut self.report;
         report.sequence += 1;
         // After a clean shutdown, the position is the start of the last checkpoint.
@@ -63,12 +78,17 @@ impl Instance {
         report.replayed = report.received;
         report.promotable = report.role() == Role::Standby;
         report.leaving = now < self.leaving_until;
-        report.clone()
+
+        let mut sent = report.clone();
+        if self.fence.hides_server() {
+            sent.set_role(Role::Stopped);
+        }
+        sent
     }
 
     /// Starts as the primary, or continues. `number`: for the record that begins a new timeline.
-    pub(super) fn lead(&mut self, assignment: &Assignment, lease_until: Micros, number: u64) {
-        if self.report.role() != Role::Primary {
+    pub(super) fn lead(&mut self, assignment: &Assignment, now: Micros, number: u64) {
+        if !self.is_primary() && self.fence.begin_start(now / 1000, assignment.term) {
             if self.report.led == 0 {
                 self.report.timeline += 1;
                 self.write(number);
@@ -76,7 +96,7 @@ impl Instance {
             self.report.set_role(Role::Primary);
             (self.standbys, self.report.synced, self.upstream) = (StandbySet::default(), 0, None);
         }
-        (self.lease_until, self.report.led, self.report.checkpointed) = (lease_until, assignment.term, true);
+        (self.report.led, self.report.checkpointed) = (assignment.term, true);
         if let Some(standbys) =
             assignment.standbys.as_ref().filter(|it| it.revision != self.standbys.revision)
         {

@@ -2,11 +2,15 @@
 //!
 //! A shard has one primary at a time and one per term, also in the router's view. Terms never go back. A primary has
 //! data, and in `mode: sync` every confirmed write. In the end, every shard confirms writes and all its standbys stream.
+//!
+//! Routers of version 0.3 pass on the rows and notifications of any server that runs. So a primary counts as long as it
+//! runs, with or without a lease, and one that was paused must never run again after another has led.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
+use quartet_topology::fence::FenceState;
 use quartet_topology::message::{
     Answer, Assignment, Command, Duty, Id, Kind, Memory, Outcome, Overview, Report, Role,
 };
@@ -57,6 +61,13 @@ impl Shards {
         Self { all: (0..count).map(shard).collect(), instances, asked: BTreeMap::new() }
     }
 
+    /// Each manager's fence has acted at its deadline.
+    fn watch_leases(&mut self, now: Micros) {
+        for instance in self.all.iter_mut().flat_map(|shard| &mut shard.instances) {
+            instance.watch_lease(now);
+        }
+    }
+
     /// None for the router.
     fn instance_of(&mut self, client: u32) -> Option<(&mut Shard, usize)> {
         Some((self.all.get_mut((client / self.instances) as usize)?, (client % self.instances) as usize))
@@ -78,13 +89,13 @@ impl Shard {
         Err(Violation::new(Invariant::Primaries, format!("shard {}: {}", self.number, otherwise())))
     }
 
-    fn primary(&self, now: Micros) -> Option<usize> {
-        self.instances.iter().position(|instance| instance.is_primary(now))
+    fn primary(&self) -> Option<usize> {
+        self.instances.iter().position(Instance::is_primary)
     }
 
     /// A volume is lost only while another instance is the primary, so that the data exists somewhere.
     fn fault(&mut self, at: usize, step: &mut Step<'_>) {
-        let primary = self.primary(step.now);
+        let primary = self.primary();
         let instance = &mut self.instances[at];
         if step.fault(if primary == Some(at) { 15 } else { 4 }) {
             instance.crash(step.later(6_000_000));
@@ -92,6 +103,9 @@ impl Shard {
             let lease_ms = step.rng.between(2000, 4400);
             let memory = Memory { longest_lease_ms: lease_ms, ..Memory::default() };
             (instance.report.lease_ms, instance.report.memory) = (lease_ms, Some(memory));
+        } else if primary == Some(at) && step.fault(20) {
+            // Its reports stop, and its server is left to the fence.
+            instance.down_until = step.later(5_000_000);
         } else if step.fault(6) {
             instance.cut_until = step.later(5_000_000);
         } else if primary == Some(at) && step.fault(10) {
@@ -104,7 +118,11 @@ impl Shard {
     }
 
     fn work(&mut self, at: usize, step: &mut Step<'_>) {
-        match self.primary(step.now) {
+        if self.instances[at].fence.has_old_sessions() && !step.fault(300) {
+            self.instances[at].end_old_sessions();
+        }
+
+        match self.primary() {
             Some(primary) if primary == at => self.write(at, step),
             Some(primary) if !step.fault(400) => {
                 self.replicate(primary, at, step.now, step.rng.between(1, 30));
@@ -135,7 +153,9 @@ impl Shard {
         let primary = &mut self.instances[at];
         let members = &primary.standbys.members;
         let received = members.iter().filter_map(|id| streaming.get(id).copied()).max();
-        if let Some(length) = if members.is_empty() { Some(primary.wal.len()) } else { received } {
+        let durable = if members.is_empty() { Some(primary.wal.len()) } else { received };
+        // Old sessions may still write, but no router confirms that.
+        if let Some(length) = durable.filter(|_| !primary.fence.has_old_sessions()) {
             if length >= primary.standbys_since {
                 primary.report.synced = primary.standbys.revision;
             }
@@ -156,25 +176,30 @@ impl Shard {
         step: &mut Step<'_>,
     ) -> Verdict {
         let (term, now, id) = (assignment.term, step.now, self.instances[at].report.id);
-        let lease_until = lease_end(sent, assignment.lease_ms);
         self.records += 1;
         let instance = &mut self.instances[at];
         instance.report.released &= instance.report.term == term;
         instance.report.term = term;
+        let has_lease = assignment.lease_ms > 0 && !instance.report.released;
+        let lease_until = if has_lease { lease_end(sent, assignment.lease_ms) } else { 0 };
+        instance.fence.record(assignment, lease_until / 1000);
+        instance.watch_lease(now);
+
         match assignment.duty() {
             Duty::Found => {
                 instance.report.system = step.rng.next() | 1;
                 self.require(self.confirmed.is_empty(), || format!("{id} initializes it again"))
             }
-            Duty::Lead if now < lease_until && !instance.report.released => {
+            Duty::Lead if instance.fence.has_lease(now / 1000) => {
                 let has_all =
                     instance.report.system != 0 && (!self.sync || instance.wal.starts_with(&self.confirmed));
-                instance.lead(assignment, lease_until, self.records);
+                instance.lead(assignment, now, self.records);
                 let first = *self.leaders.entry(term).or_insert(id);
                 self.require(first == id, || format!("{first} and {id} both lead in term {term}"))?;
                 self.require(has_all, || format!("{id} leads in term {term} without all confirmed writes"))
             }
-            Duty::Yield if instance.is_primary(now) => {
+            Duty::Yield if instance.is_primary() => {
+                instance.fence = FenceState::default();
                 instance.write(self.records);
                 instance.report.set_role(Role::Stopped);
                 (instance.report.released, self.released) = (true, term);
@@ -196,7 +221,12 @@ impl Shard {
     }
 
     fn check_one_primary(&self, now: Micros) -> Verdict {
-        let primaries = self.instances.iter().filter(|instance| instance.is_primary(now));
+        if let Some(running) = self.primary().map(|at| self.instances[at].report.id) {
+            let last = self.leaders.values().next_back();
+            self.require(last == Some(&running), || format!("{running} runs, but {last:?} has led since"))?;
+        }
+
+        let primaries = self.instances.iter().filter(|instance| instance.is_primary());
         let mut primaries: Vec<u32> = primaries.map(|instance| instance.report.id.ordinal).collect();
         self.require(primaries.len() <= 1, || format!("the instances {primaries:?} are primaries at once"))?;
         let routed = self.routed.filter(|(term, _, until)| *term > self.released && now < *until);
@@ -214,6 +244,7 @@ impl System for Shards {
     }
 
     fn next(&mut self, client: u32, step: &mut Step<'_>) -> Option<Call> {
+        self.watch_leases(step.now);
         self.asked.insert(client, (step.now, self.all.iter().map(|shard| shard.term).collect()));
         let Some((shard, at)) = self.instance_of(client) else { return Some(Call::Query(Bytes::new())) };
         shard.fault(at, step);
@@ -226,6 +257,7 @@ impl System for Shards {
     }
 
     fn handle_reply(&mut self, client: u32, reply: Reply<'_>, step: &mut Step<'_>) -> Verdict {
+        self.watch_leases(step.now);
         let Some((sent, terms)) = self.asked.remove(&client) else { return Ok(()) };
         if let Some((shard, at)) = self.instance_of(client) {
             if let Some(Answer { outcome: Some(Outcome::Assignment(assignment)) }) = reply.decode() {
