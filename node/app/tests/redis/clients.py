@@ -118,7 +118,7 @@ for message, request in [
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * (2**20 + 1))),
     ("at most 1048576 bytes", lambda: a.set("k", b"x" * 2**20) and a.append("k", "x")),
     ("at most 1048576 bytes", lambda: a.setrange("k", 2**40, "x")),
-    ("at most 1048576 bytes", lambda: a.hset("h", mapping=dict.fromkeys("abcd", large))),
+    ("half of cache.maxBytes", lambda: a.hset("h", mapping=dict.fromkeys("abcdefghijklmn", large))),
     ("at most 1048576 bytes", lambda: a.publish("c", b"x" * (2**20 + 1))),
     ("at most 8 MiB", lambda: a.mget(["k"] * 9)),
     ("at most 1024 bytes", lambda: a.get("k" * 1025)),

@@ -75,6 +75,16 @@ impl Cache {
         self.home.items()
     }
 
+    /// The size of the values and lines on this member, as counted towards its limit.
+    pub fn bytes(&self) -> usize {
+        self.home.bytes() + self.lines.bytes()
+    }
+
+    /// Number of values that this member has dropped as their home, to make room.
+    pub fn evictions(&self) -> u64 {
+        self.home.evictions()
+    }
+
     /// Number of lines of this member that a write has invalidated.
     pub fn invalidated(&self) -> u64 {
         self.lines.invalidated()

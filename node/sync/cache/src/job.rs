@@ -10,6 +10,7 @@ use quartet_raft::MemberId;
 
 use crate::home::Request;
 use crate::message::Refusal;
+use crate::structure::Structure;
 
 /// Whether the log of a partition has a key. Must not block.
 pub type IsDurable = Box<dyn Fn(u32, &str) -> bool + Send>;
@@ -28,12 +29,14 @@ pub struct Job {
     pub value: Option<Value>,
     /// The home has no value, but the log may have one.
     pub must_load: bool,
+    /// The structure that belongs to `value`. Before the caller finishes the job, it sets the one of [`Done::value`].
+    pub structure: Option<Structure>,
     /// A write must not begin from then on.
     pub times_out_at: Duration,
     /// For the update of a [transaction](crate::message::Transaction): one for each of its keys, in their order.
     pub parts: Vec<Job>,
     /// For a part: the value after the transaction's previous update. It may have expired or been evicted since.
-    pub seen: Option<Value>,
+    pub seen: Option<(Value, Option<Structure>)>,
     /// The transaction that the parts belong to.
     pub(crate) transaction: Option<String>,
     pub(crate) from: MemberId,

@@ -25,6 +25,7 @@ pub mod message;
 mod pending;
 mod reads;
 mod shared_lease;
+pub mod structure;
 #[cfg(test)]
 mod tests;
 

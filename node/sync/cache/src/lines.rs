@@ -88,6 +88,10 @@ impl Lines {
         self.cleared.get(&partition).is_some_and(|cleared| term < *cleared)
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.held.bytes()
+    }
+
     pub(crate) fn limit(&mut self, bytes_max: usize) {
         self.held.limit(bytes_max);
     }

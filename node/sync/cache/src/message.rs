@@ -134,6 +134,10 @@ pub struct Transaction {
     /// the update.
     #[prost(bool, tag = "3")]
     pub is_locked: bool,
+    /// The positions of keys that the update does not change. If they are locked only for the update, their lines stay
+    /// valid.
+    #[prost(uint32, repeated, tag = "4")]
+    pub only_read: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -321,6 +325,12 @@ pub(crate) struct PageDetails {
     /// Locked keys, each with its transaction.
     #[prost(btree_map = "string, string", tag = "2")]
     pub(crate) locks: BTreeMap<String, String>,
+    /// The next bytes of each encoded [structure](crate::structure), by the position of its head in the page.
+    #[prost(btree_map = "uint64, bytes", tag = "3")]
+    pub(crate) structures: BTreeMap<u64, Vec<u8>>,
+    /// The next page begins with the last value of this one, and continues its structure.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_continued: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

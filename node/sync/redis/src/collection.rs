@@ -1,23 +1,38 @@
-//! Hashes, sets and sorted sets. To the cache and the log, each is a value like any other: the mark of its type, and
-//! then pairs of items, each item after its length. No string may begin with a mark. Never change this format.
+//! Hashes, sets and sorted sets.
+//!
+//! The *stored form* of each is the mark of its type, and then pairs of items, each item after its length. No string may
+//! begin with a mark. Never change this format.
+//!
+//! A small collection is a value in this form, which members copy like any other. A *large* one is a structure of
+//! [`Elements`] at its home and in the state of the log. Its value is only a [head](is_head). Commands change a collection
+//! by an [`Edit`], and the log holds that. Until all members support this, every collection is one value of limited size.
 
-use std::collections::HashSet;
-use std::hash::{BuildHasher, RandomState};
+mod commands;
+mod edit;
+mod elements;
+mod sequence;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 
-use crate::operation::{Slot, number};
-use crate::program::{Filter, cursor};
-use crate::{Reply, key};
+use crate::Reply;
+use crate::operation::{Slot, check_length};
+use crate::purpose::LARGE_VALUE;
+pub(crate) use commands::{bulk, limited, pick, pop_count};
+pub use edit::Edit;
+pub use elements::Elements;
 
-const MARK_BYTES: usize = 16;
-const PICKS_MAX: u64 = 1 << 16;
+/// A collection whose stored form has more bytes is large. This is part of the replicated rules.
+pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
+pub(crate) const MARK_BYTES: usize = 16;
+const LENGTH_BYTES: usize = 4;
 
 pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Collection {
-    /// Fields and their values, in the order of insertion.
+    /// Fields and their values.
     Hash,
     /// Members, each with an empty item.
     Set,
@@ -28,6 +43,11 @@ pub(crate) enum Collection {
 /// False for a string.
 pub fn is_collection(value: &[u8]) -> bool {
     Collection::of(value).is_some()
+}
+
+/// Whether the value stands for a large collection, which only its home can read. It is a mark without pairs.
+pub fn is_head(value: &[u8]) -> bool {
+    value.len() == MARK_BYTES && is_collection(value)
 }
 
 /// The reply to `TYPE`.
@@ -56,126 +76,134 @@ impl Collection {
 }
 
 impl Slot {
-    /// The value, which must have this type. Empty if there is none.
-    pub(crate) fn collection(&self, kind: Collection) -> Result<Bytes, Reply> {
-        match &self.value {
-            Some(value) if Collection::of(value) != Some(kind) => Err(Reply::wrong_type()),
-            value => Ok(value.clone().unwrap_or_default()),
+    /// The size of the value in its stored form.
+    pub fn value_bytes(&self) -> usize {
+        self.large.as_ref().map_or(self.value.as_ref().map_or(0, Bytes::len), Elements::bytes)
+    }
+
+    /// The value in its stored form.
+    pub fn stored_value(&self) -> Option<Bytes> {
+        self.large.as_ref().map(Elements::encode).or_else(|| self.value.clone())
+    }
+
+    /// What the [purpose](crate::purpose) of the key is guessed from.
+    pub fn judged_value(&self) -> &[u8] {
+        if self.large.is_some() { &LARGE_VALUE } else { self.value.as_deref().unwrap_or_default() }
+    }
+
+    /// The edit, if the log can take it instead of the whole value, and it is smaller.
+    pub fn logged_edit(&self) -> Option<&Edit> {
+        self.edit.as_ref().filter(|edit| edit.bytes() < self.value_bytes())
+    }
+
+    /// What the value takes in an entry of the log.
+    pub fn logged_bytes(&self) -> usize {
+        self.logged_edit().map_or(self.value_bytes(), Edit::bytes)
+    }
+
+    /// Builds the structure of a large collection that is in its stored form. This is no change.
+    pub fn build_structure(&mut self) {
+        if let Some(large) = self.value.as_ref().and_then(|value| self.as_large(value)) {
+            self.value = Some(large.head());
+            self.large = Some(large);
         }
     }
 
-    /// Deletes the key if there are no pairs.
-    pub(crate) fn store_pairs(&mut self, kind: Collection, pairs: &[Pair]) -> Result<(), Reply> {
-        if pairs.is_empty() {
+    /// The value, which must have this type. Empty if there is none.
+    pub(crate) fn collection(&self, kind: Collection) -> Result<Elements, Reply> {
+        match &self.value {
+            None => Ok(Elements::new(kind, Vec::new())),
+            Some(value) if Collection::of(value) != Some(kind) => Err(Reply::wrong_type()),
+            Some(value) if is_head(value) => self.large.clone().ok_or_else(Reply::unknown),
+            Some(value) => Elements::decode(value).ok_or_else(Reply::wrong_type),
+        }
+    }
+
+    /// `before`: the result of [`Self::collection`]. Deletes the key if no pair remains.
+    pub(crate) fn change(&mut self, before: Elements, edit: &Edit) -> Result<(), Reply> {
+        if edit.bytes() == 0 {
+            return Ok(());
+        }
+        let after = before.edited(edit);
+        if after.len() == 0 {
             self.set_ttl(Some(0));
             return Ok(());
         }
-        let items = pairs.iter().flat_map(|(name, value)| [name, value]);
-        let mut value =
-            Vec::with_capacity(MARK_BYTES + items.clone().map(|item| 4 + item.len()).sum::<usize>());
-        value.extend_from_slice(kind.mark());
-        for item in items {
-            value.extend_from_slice(&u32::try_from(item.len()).unwrap_or(u32::MAX).to_le_bytes());
-            value.extend_from_slice(item);
+
+        self.store_collection(after)?;
+        if let Some(earlier) = &mut self.edit {
+            earlier.append(edit);
         }
-        self.store(value.into())
+        Ok(())
     }
 
-    /// Removes fields or members, and replies how many of them existed.
-    pub(crate) fn remove_pairs<'a>(
-        &mut self,
-        kind: Collection,
-        names: impl Iterator<Item = &'a [u8]>,
-    ) -> Result<Reply, Reply> {
-        let value = self.collection(kind)?;
-        let names: HashSet<&[u8]> = names.collect();
-        let (gone, kept): (Vec<_>, Vec<_>) = pairs(&value).partition(|(name, _)| names.contains(*name));
-        if !gone.is_empty() {
-            self.store_pairs(kind, &kept)?;
-        }
-        Ok(Reply::count(gone.len()))
+    /// Replaces the value with a string or a collection in its stored form.
+    pub(crate) fn store_any(&mut self, value: Bytes) -> Result<(), Reply> {
+        let Some(large) = self.as_large(&value) else { return self.store(value) };
+        self.store_collection(large)?;
+        self.edit = None;
+        Ok(())
     }
 
-    /// Returns all matching pairs at once. `second` gives the reply for the second item of a pair, if it has one.
-    pub(crate) fn scan_pairs(
-        &self,
-        kind: Collection,
-        arguments: &[Bytes],
-        second: fn(Bytes) -> Option<Reply>,
-    ) -> Result<Reply, Reply> {
-        let (position, options) = arguments.split_first().ok_or_else(Reply::syntax_error)?;
-        let value = cursor(position).and_then(|_| self.collection(kind))?;
-        let pattern = Filter::parse(if value.is_empty() { &[] } else { options }, false)?.pattern;
-        let found = pairs(&value).filter(|(name, _)| key::matches(&pattern, name));
-        let items = found.flat_map(|(name, item)| {
-            [Some(Reply::Bulk(value.slice_ref(name))), second(value.slice_ref(item))]
-        });
-        Ok(Reply::array([Reply::bulk("0"), Reply::array(items.flatten())]))
+    fn as_large(&self, value: &Bytes) -> Option<Elements> {
+        self.collection_bytes_max
+            .filter(|_| value.len() > SMALL_BYTES_MAX)
+            .and_then(|_| Elements::decode(value))
     }
 
-    /// Answers `HRANDFIELD` and its like. With `option`, the reply has the second items too.
-    pub(crate) fn random_pairs(
-        &self,
-        kind: Collection,
-        arguments: &[Bytes],
-        option: &[u8],
-        second: fn(Bytes) -> Reply,
-    ) -> Result<Reply, Reply> {
-        let count = arguments.first().map_or(Ok(1), |count| number(count))?;
-        if arguments.len() > 2 || arguments.get(1).is_some_and(|given| !given.eq_ignore_ascii_case(option)) {
-            return Err(Reply::syntax_error());
+    fn store_collection(&mut self, elements: Elements) -> Result<(), Reply> {
+        self.check_growth(&elements)?;
+
+        if elements.is_large() && self.collection_bytes_max.is_some() {
+            self.value = Some(elements.head());
+            self.large = Some(elements);
+        } else {
+            self.value = Some(elements.encode());
+            self.large = None;
         }
-        let value = self.collection(kind)?;
-        let mut picks = pick(&value, count)?.into_iter();
-        let name = |(name, _): Pair| Reply::Bulk(value.slice_ref(name));
-        Ok(match arguments {
-            [] => picks.next().map_or(Reply::NIL, name),
-            [_] => Reply::array(picks.map(name)),
-            _ => Reply::Pairs(picks.flat_map(|pair| [name(pair), second(value.slice_ref(pair.1))]).collect()),
-        })
+        self.is_changed = true;
+        Ok(())
+    }
+
+    /// The log checks the room of a durable collection.
+    fn check_growth(&self, elements: &Elements) -> Result<(), Reply> {
+        let Some(bytes_max) = self.collection_bytes_max else {
+            return check_length(elements.bytes(), self.value_bytes_max);
+        };
+        let grows = elements.bytes() > self.value_bytes().max(self.value_bytes_max);
+        if grows && !self.is_durable && elements.memory_bytes() > bytes_max {
+            return Err(Reply::Error(format!(
+                "OOM an evictable hash or set may use at most {bytes_max} bytes, which is half of cache.maxBytes; \
+                 the command had no effect"
+            )));
+        }
+        Ok(())
     }
 }
 
-/// `value` is a collection, or empty.
+/// `value` is a collection in its stored form, or empty.
 pub(crate) fn pairs(value: &[u8]) -> impl Iterator<Item = Pair<'_>> {
-    let mut rest = value.get(MARK_BYTES..).unwrap_or_default();
-    let mut next = move || {
-        let (length, after) = rest.split_first_chunk()?;
-        let item;
-        (item, rest) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        Some(item)
-    };
-    std::iter::from_fn(move || Some((next()?, next()?)))
+    unpack(value.get(MARK_BYTES..).unwrap_or_default())
 }
 
-pub(crate) fn get<'a>(value: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
-    pairs(value).find(|(name, _)| *name == wanted).map(|(_, item)| item)
+fn unpack(mut packed: &[u8]) -> impl Iterator<Item = Pair<'_>> {
+    std::iter::from_fn(move || Some((take_item(&mut packed)?, take_item(&mut packed)?)))
 }
 
-/// Random pairs. With a negative count, they may repeat.
-pub(crate) fn pick(value: &[u8], count: i64) -> Result<Vec<Pair<'_>>, Reply> {
-    let (mut all, random) = (pairs(value).collect::<Vec<_>>(), RandomState::new());
-    if let Ok(count) = usize::try_from(count) {
-        all.sort_by_cached_key(|(name, _)| random.hash_one(name));
-        all.truncate(count);
-        return Ok(all);
-    }
-    if count.unsigned_abs() > PICKS_MAX {
-        return Err(Reply::error(format!("the count must be at least -{PICKS_MAX}")));
-    }
-    let one =
-        |at| all.get(usize::try_from(random.hash_one(at).checked_rem(all.len() as u64)?).ok()?).copied();
-    Ok((count..0).filter_map(one).collect())
+fn take_item<'a>(packed: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, after) = packed.split_first_chunk::<LENGTH_BYTES>()?;
+    let (item, rest) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *packed = rest;
+    Some(item)
 }
 
-/// The optional count of `SPOP`, `ZPOPMIN` and `ZPOPMAX`.
-pub(crate) fn pop_count(arguments: &[Bytes]) -> Result<i64, Reply> {
-    match arguments {
-        [] => Ok(1),
-        [count] => number(count)
-            .ok()
-            .filter(|count| *count >= 0)
-            .ok_or_else(|| Reply::error("value is out of range, must be positive")),
-        _ => Err(Reply::syntax_error()),
+fn pack((name, item): Pair, out: &mut Vec<u8>) {
+    for part in [name, item] {
+        out.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
+        out.extend_from_slice(part);
     }
+}
+
+fn packed_bytes((name, item): Pair) -> usize {
+    2 * LENGTH_BYTES + name.len() + item.len()
 }

@@ -250,6 +250,21 @@ impl Step {
         self.arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(command.as_bytes()))
     }
 
+    /// Whether it is a command for hashes, sets or sorted sets.
+    pub fn is_for_collection(&self) -> bool {
+        let name = self.arguments.first().and_then(|name| Command::named(name)).map_or("", |it| it.name);
+        name.starts_with(['h', 'z']) || crate::set::COMMANDS.contains(&name)
+    }
+
+    /// Whether it touches only a few pairs, however large the collection is.
+    pub fn touches_few(&self) -> bool {
+        const ARGUMENTS_MAX: usize = 64;
+        const FOR_MANY: [&str; 8] = ["range", "scan", "rand", "pop", "hgetall", "hkeys", "hvals", "smembers"];
+        let command = self.arguments.first().and_then(|name| Command::named(name));
+        self.arguments.len() <= ARGUMENTS_MAX
+            && command.is_some_and(|command| !FOR_MANY.iter().any(|part| command.name.contains(part)))
+    }
+
     pub fn is_script(&self) -> bool {
         self.arguments.first().is_some_and(|name| name == "eval")
     }

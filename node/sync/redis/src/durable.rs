@@ -3,15 +3,19 @@
 //! Only the home of the keys writes them. It first *opens* a new epoch, and commands of other epochs are refused. So a
 //! late command of an earlier home cannot change a value that the new home has read. Never reuse a tag.
 
+mod keys;
 mod prefix;
+#[cfg(test)]
+mod tests;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::purpose::is_large_data;
+use crate::collection::Edit;
+use keys::Kept;
+pub use keys::Keys;
 pub use usage::Usage;
 
 /// Memory of a key, besides its value and two copies of its name.
@@ -60,6 +64,9 @@ pub struct Writes {
     /// Instead of puts.
     #[prost(message, optional, tag = "3")]
     pub probe: Option<Probe>,
+    /// By name, for puts without a value: they change a collection instead of deleting it.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub edits: BTreeMap<String, Edit>,
 }
 
 /// Changes nothing, but a member without capacity refuses it like a new key.
@@ -99,7 +106,7 @@ pub struct Answer {
     /// 0: it has expired, but the log does not say so yet.
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: Option<u64>,
-    /// Empty after a command.
+    /// Empty after a command. For a large collection, its head: see [`Keys::large`].
     #[prost(bytes = "bytes", tag = "5")]
     pub value: Bytes,
 }
@@ -133,72 +140,62 @@ struct Entry {
     expires_at: Option<u64>,
 }
 
-/// The keys of a table. Other threads can read their names.
-#[derive(Clone, Debug, Default)]
-pub struct Keys {
-    entries: Arc<Mutex<BTreeMap<String, Entry>>>,
-    usage: Arc<Mutex<Usage>>,
-}
-
-impl Keys {
-    pub fn contains(&self, name: &str) -> bool {
-        self.entries().contains_key(name)
-    }
-
-    pub fn with_names<T>(&self, read: impl FnOnce(Vec<&str>) -> T) -> T {
-        read(self.entries().keys().map(String::as_str).collect())
-    }
-
-    /// Names of the largest keys that cannot be locks.
-    pub fn largest_data(&self, count: usize) -> Vec<String> {
-        let entries = self.entries();
-        let mut data: Vec<_> =
-            entries.iter().filter(|(name, entry)| is_large_data(name, &entry.value)).collect();
-        data.sort_unstable_by_key(|(_, entry)| entry.value.len());
-        data.into_iter().rev().take(count).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// A pattern for the keys that use the most room.
-    pub fn largest_pattern(&self) -> String {
-        const SAMPLES: u64 = 512;
-        let interval = self.usage().bytes / SAMPLES + 1;
-        let (mut samples, mut bytes) = (Vec::new(), 0);
-        for (name, entry) in self.entries().iter() {
-            bytes += size(name, &entry.value);
-            samples.extend((0..bytes / interval).filter_map(|_| crate::key::key(name)));
-            bytes %= interval;
-        }
-        prefix::most_common_pattern(samples)
-    }
-
-    pub fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[derive(Debug, Default)]
 pub struct Table {
     epoch: u64,
     revision: u64,
     keys: Keys,
     expiring: BTreeSet<(u64, String)>,
+    /// See [`Self::build_structures`].
+    has_structures: bool,
+    /// See [`Self::structure_bytes`].
+    structure_bytes: u64,
+}
+
+/// A put, and its part of [`Writes::edits`].
+type Write<'a> = (&'a Put, Option<&'a Edit>);
+
+impl Writes {
+    fn each(&self) -> impl Iterator<Item = Write<'_>> {
+        self.puts.iter().map(|put| (put, self.edits.get(&put.name)))
+    }
 }
 
 impl Table {
     pub fn restored(Snapshot { epoch, revision, entries }: Snapshot) -> Self {
         let mut table = Self { epoch, revision, ..Self::default() };
-        for (name, entry) in entries {
-            table.insert(name, Entry { value: Bytes::copy_from_slice(&entry.value), ..entry });
+        for (name, Entry { value, revision, expires_at }) in entries {
+            table.insert(
+                name,
+                Kept { value: Bytes::copy_from_slice(&value), large: None, revision, expires_at },
+            );
         }
         table
     }
 
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot { epoch: self.epoch, revision: self.revision, entries: self.keys.entries().clone() }
+        let entry = |kept: &Kept| Entry {
+            value: kept.stored_value(),
+            revision: kept.revision,
+            expires_at: kept.expires_at,
+        };
+        let entries = self.keys.entries().iter().map(|(name, kept)| (name.clone(), entry(kept))).collect();
+        Snapshot { epoch: self.epoch, revision: self.revision, entries }
+    }
+
+    /// From now on, large collections are structures. This changes the order of their pairs in snapshots, so all members
+    /// must do it at the same place of the log.
+    pub fn build_structures(&mut self) {
+        self.has_structures = true;
+        for kept in self.keys.entries().values_mut().filter(|kept| kept.large.is_none()) {
+            kept.build_structure();
+            self.structure_bytes += kept.structure_bytes();
+        }
+    }
+
+    /// The memory that large collections need beyond [`Self::bytes`].
+    pub fn structure_bytes(&self) -> u64 {
+        self.structure_bytes
     }
 
     pub fn keys(&self) -> Keys {
@@ -216,12 +213,12 @@ impl Table {
     }
 
     pub fn adds_backlog(&self, command: &Command) -> bool {
-        command.put.as_ref().is_some_and(|put| self.is_backlog(put))
+        command.put.as_ref().is_some_and(|put| self.is_backlog((put, None)))
     }
 
     pub fn writes_add_backlog(&self, writes: &Writes) -> bool {
         writes.probe.is_some_and(|probe| probe.is_backlog)
-            || writes.puts.iter().any(|put| self.growth(put) > 0 && self.is_backlog(put))
+            || writes.each().any(|write| self.growth([write]) > 0 && self.is_backlog(write))
     }
 
     pub fn deadline(&self) -> Option<u64> {
@@ -237,21 +234,21 @@ impl Table {
     }
 
     pub fn may_grow(&self, command: &Command) -> bool {
-        command.put.as_ref().is_some_and(|put| self.growth(put) > 0)
+        command.put.as_ref().is_some_and(|put| self.growth([(put, None)]) > 0)
     }
 
     /// Whether a member without capacity refuses them.
     pub fn writes_may_grow(&self, writes: &Writes) -> bool {
-        writes.probe.is_some() || (writes.bytes_max.is_some() && self.total_growth(&writes.puts) > 0)
+        writes.probe.is_some() || (writes.bytes_max.is_some() && self.growth(writes.each()) > 0)
     }
 
-    pub fn apply_writes(&mut self, now: u64, Writes { puts, bytes_max, .. }: Writes) -> Written {
-        let verdict = self.check(&puts, bytes_max.unwrap_or(u64::MAX));
+    pub fn apply_writes(&mut self, now: u64, writes: Writes) -> Written {
+        let verdict = self.check(&writes.each().collect::<Vec<_>>(), writes.bytes_max.unwrap_or(u64::MAX));
         let mut keys = Vec::new();
         if verdict == Verdict::Done {
-            for put in puts {
+            for put in writes.puts {
                 let name = put.name.clone();
-                self.store(now, put);
+                self.store(now, put, writes.edits.get(&name));
                 keys.push(Answer { value: Bytes::new(), ..self.query(now, &name) });
             }
         }
@@ -271,141 +268,103 @@ impl Table {
     }
 
     pub fn query(&self, now: u64, name: &str) -> Answer {
-        let Entry { value, revision, expires_at } =
+        let Kept { value, revision, expires_at, .. } =
             self.keys.entries().get(name).cloned().unwrap_or_default();
         let ttl_ms = expires_at.map(|at| at.saturating_sub(now));
         Answer { verdict: Verdict::Done.into(), epoch: self.epoch, revision, ttl_ms, value }
     }
 
     fn put(&mut self, now: u64, put: Put) -> Verdict {
-        let verdict = self.check(std::slice::from_ref(&put), put.bytes_max);
+        let verdict = self.check(&[(&put, None)], put.bytes_max);
         if verdict == Verdict::Done {
-            self.store(now, put);
+            self.store(now, put, None);
         }
         verdict
     }
 
-    fn check(&self, puts: &[Put], bytes_max: u64) -> Verdict {
-        let revision = |name: &str| self.keys.entries().get(name).map_or(0, |entry| entry.revision);
-        if puts.iter().any(|put| put.epoch != self.epoch || put.revision != revision(&put.name)) {
+    fn check(&self, writes: &[Write], bytes_max: u64) -> Verdict {
+        let is_current = |(put, edit): &Write| {
+            let entries = self.keys.entries();
+            let kept = entries.get(&put.name);
+            put.epoch == self.epoch
+                && put.revision == kept.map_or(0, |kept| kept.revision)
+                && (edit.is_none() || kept.is_some_and(Kept::is_collection))
+        };
+        if !writes.iter().all(is_current) {
             return Verdict::Conflict;
         }
 
-        let growth = self.total_growth(puts);
+        let growth = self.growth(writes.iter().copied());
         if growth > 0 && self.bytes() + growth > bytes_max { Verdict::Full } else { Verdict::Done }
     }
 
-    fn store(&mut self, now: u64, put: Put) {
-        let before = self.remove(&put.name).and_then(|entry| entry.expires_at);
-        if let Some(value) = put.value {
-            self.revision += 1;
-            // Replicated time is rounded down. One more, so that a key never expires early.
-            let after = put.ttl_ms.map(|ttl_ms| now.saturating_add(ttl_ms).saturating_add(1));
-            let expires_at = if put.keeps_ttl { before } else { after };
-            self.insert(put.name, Entry { value: value.into(), revision: self.revision, expires_at });
+    fn store(&mut self, now: u64, put: Put, edit: Option<&Edit>) {
+        let before = self.remove(&put.name);
+        let earlier_expiry = before.as_ref().and_then(|kept| kept.expires_at);
+        let after = match edit {
+            Some(edit) => before.and_then(|kept| kept.edited(edit)),
+            None => put.value.map(|value| Kept { value: value.into(), ..Kept::default() }),
+        };
+        let Some(mut kept) = after else { return };
+
+        if self.has_structures {
+            kept.build_structure();
         }
+        self.revision += 1;
+        kept.revision = self.revision;
+        // Replicated time is rounded down. One more, so that a key never expires early.
+        let expires_at = put.ttl_ms.map(|ttl_ms| now.saturating_add(ttl_ms).saturating_add(1));
+        kept.expires_at = if put.keeps_ttl { earlier_expiry } else { expires_at };
+        self.insert(put.name, kept);
     }
 
-    fn is_backlog(&self, put: &Put) -> bool {
-        put.value.as_ref().is_some_and(|value| self.keys.usage().rank(&put.name, value) == 0)
+    /// An edit is judged by the value before it.
+    fn is_backlog(&self, (put, edit): Write) -> bool {
+        let edited = edit.and_then(|_| self.keys.entries().get(&put.name).cloned());
+        let value = edited.as_ref().map(Kept::judged_value).or(put.value.as_deref());
+        value.is_some_and(|value| self.keys.usage().rank(&put.name, value) == 0)
     }
 
-    fn growth(&self, put: &Put) -> u64 {
-        self.total_growth(std::slice::from_ref(put))
-    }
-
-    /// What one put frees, another one may use.
-    fn total_growth(&self, puts: &[Put]) -> u64 {
+    /// What one write frees, another one may use.
+    fn growth<'a>(&self, writes: impl IntoIterator<Item = Write<'a>>) -> u64 {
         let entries = self.keys.entries();
-        let before = puts.iter().filter_map(|put| Some(size(&put.name, &entries.get(&put.name)?.value)));
-        let after = puts.iter().filter_map(|put| Some(size(&put.name, put.value.as_ref()?)));
-        after.sum::<u64>().saturating_sub(before.sum())
+        let (mut before, mut after) = (0, 0);
+        for (put, edit) in writes {
+            let kept = entries.get(&put.name);
+            let value_bytes = match edit {
+                Some(edit) => kept.and_then(|kept| kept.bytes_after(edit)),
+                None => put.value.as_ref().map(Vec::len),
+            };
+            before += kept.map_or(0, |kept| counted_bytes(&put.name, kept.bytes()));
+            after += value_bytes.map_or(0, |bytes| counted_bytes(&put.name, bytes));
+        }
+        after.saturating_sub(before)
     }
 
-    fn insert(&mut self, name: String, entry: Entry) {
-        self.keys.usage().count(&name, &entry.value, u64::saturating_add);
-        self.expiring.extend(entry.expires_at.map(|at| (at, name.clone())));
-        self.keys.entries().insert(name, entry);
+    fn insert(&mut self, name: String, kept: Kept) {
+        self.keys.usage().count(&name, kept.judged_value(), kept.bytes(), u64::saturating_add);
+        self.structure_bytes += kept.structure_bytes();
+        self.expiring.extend(kept.expires_at.map(|at| (at, name.clone())));
+        self.keys.entries().insert(name, kept);
     }
 
-    fn remove(&mut self, name: &str) -> Option<Entry> {
-        let entry = self.keys.entries().remove(name)?;
-        self.keys.usage().count(name, &entry.value, u64::saturating_sub);
-        if let Some(at) = entry.expires_at {
+    fn remove(&mut self, name: &str) -> Option<Kept> {
+        let kept = self.keys.entries().remove(name)?;
+        self.keys.usage().count(name, kept.judged_value(), kept.bytes(), u64::saturating_sub);
+        self.structure_bytes -= kept.structure_bytes();
+        if let Some(at) = kept.expires_at {
             self.expiring.remove(&(at, name.to_owned()));
         }
-        Some(entry)
+        Some(kept)
     }
 }
 
 /// What a key counts as.
 pub fn size(name: &str, value: &[u8]) -> u64 {
-    (2 * name.len() + value.len() + OVERHEAD_BYTES) as u64
+    counted_bytes(name, value.len())
 }
 
-#[cfg(test)]
-mod tests {
-    use proptest::collection::{btree_map, vec};
-    use proptest::option;
-    use proptest::prelude::*;
-    use prost::Message;
-
-    use super::*;
-
-    const BYTES_MAX: u64 = 900;
-
-    proptest! {
-        #[test]
-        fn several_writes_apply_together_and_are_refused_only_for_growth(
-            rounds in vec((btree_map("[a-e]", option::of(0..200_usize), 1..4), 0..8_u8), 0..40),
-        ) {
-            let mut table = Table::default();
-            for (lengths, kind) in rounds {
-                let (is_stale, is_admitted) = (kind == 0, kind == 1);
-                let mut puts: Vec<_> = lengths.into_iter().map(|(name, length)| {
-                    let revision = table.query(0, &name).revision;
-                    Put { name, revision, value: length.map(|length| vec![7; length]), ..Put::default() }
-                }).collect();
-
-                let before = table.snapshot();
-                let mut one_by_one = Table::restored(before.clone());
-                for put in &puts {
-                    one_by_one.put(0, Put { bytes_max: u64::MAX, ..put.clone() });
-                }
-                let fits = is_admitted || one_by_one.bytes() <= BYTES_MAX.max(table.bytes());
-
-                puts.last_mut().unwrap().revision += u64::from(is_stale);
-                let writes = Writes { puts, bytes_max: (!is_admitted).then_some(BYTES_MAX), probe: None };
-                let is_done = table.apply_writes(0, writes).verdict() == Verdict::Done;
-                prop_assert_eq!(is_done, fits && !is_stale);
-                prop_assert_eq!(table.snapshot(), if is_done { one_by_one.snapshot() } else { before });
-            }
-        }
-
-        /// `wrong`: 0 is a command of another epoch, 1 one for another revision, 2 opens an epoch.
-        #[test]
-        fn only_current_commands_apply_and_a_snapshot_keeps_everything(
-            steps in vec(("[a-d]", option::of(0..200_usize), option::of(1..30_u64), any::<bool>(), 0..10_u8), 0..60),
-        ) {
-            let (mut table, mut restored) = (Table::default(), Table::default());
-            for (now, (name, length, ttl_ms, keeps_ttl, wrong)) in (0..).step_by(3).zip(steps) {
-                table.advance(now);
-                restored.advance(now);
-                let (before, old) = (table.snapshot(), table.query(now, &name));
-                prop_assert_ne!(old.ttl_ms, Some(0));
-                let (epoch, revision) = (old.epoch ^ u64::from(wrong == 0), old.revision ^ u64::from(wrong == 1));
-                let value = length.map(|length| vec![7; length]);
-                let put = Put { epoch, name, revision, value, ttl_ms, keeps_ttl, bytes_max: BYTES_MAX };
-                let command = Command { open: Some(epoch), put: (wrong != 2).then_some(put) };
-                let answer = table.apply(now, command.clone());
-                prop_assert_eq!(&restored.apply(now, command), &answer);
-                prop_assert_eq!(answer.verdict() == Verdict::Conflict, wrong < 2);
-                prop_assert!(answer.verdict() == Verdict::Done || table.snapshot() == before);
-                prop_assert!(table.bytes() <= BYTES_MAX);
-                restored = Table::restored(Snapshot::decode(&*table.snapshot().encode_to_vec()).unwrap());
-                prop_assert_eq!(restored.deadline(), table.deadline());
-                prop_assert!(*restored.keys.usage() == *table.keys.usage());
-            }
-        }
-    }
+/// The same, for a value with so many bytes in its stored form.
+pub fn counted_bytes(name: &str, value_bytes: usize) -> u64 {
+    (2 * name.len() + value_bytes + OVERHEAD_BYTES) as u64
 }

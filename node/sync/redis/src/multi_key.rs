@@ -69,6 +69,12 @@ pub fn decide(command: &Action, answers: &[Reply]) -> (Vec<Action>, Reply) {
         return (writes.collect(), flag(true));
     }
 
+    if answers.first() == Some(&Reply::too_large()) {
+        return (
+            Vec::new(),
+            Reply::error("a value that is renamed to another partition may have at most 8 MiB"),
+        );
+    }
     let (&[from, to], [Reply::Bulk(dump), target_exists]) = (&command.keys[..], answers) else {
         return (Vec::new(), Reply::error("no such key"));
     };
@@ -93,7 +99,7 @@ impl Slot {
     pub(crate) fn apply_internal_step(&mut self, arguments: &[Bytes]) -> Option<Result<Reply, Reply>> {
         Some(match (str::from_utf8(arguments.first()?).ok()?, arguments.get(2..)?) {
             (name @ (DUMP | TAKE), []) => {
-                let dump = self.value.clone().map(|value| Dump {
+                let dump = self.stored_value().map(|value| Dump {
                     value,
                     ttl_ms: self.ttl_ms,
                     is_durable: self.is_durable,
@@ -106,7 +112,7 @@ impl Slot {
             (RESTORE_NEW, [_]) if self.value.is_some() => Ok(flag(false)),
             (RESTORE | RESTORE_NEW, [dump]) => {
                 let Dump { value, ttl_ms, is_durable } = Dump::decode(&**dump).ok()?;
-                self.store(value).map(|()| {
+                self.store_any(value).map(|()| {
                     self.set_ttl(ttl_ms);
                     self.becomes_durable |= is_durable;
                     flag(true)

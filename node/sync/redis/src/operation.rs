@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::collection::{is_collection, type_name};
+use crate::collection::{Edit, Elements, is_collection, type_name};
 use crate::command::{Command, Step, lowercase, shown};
 use crate::float::Float;
 use crate::request::integer;
@@ -23,6 +23,12 @@ pub struct Slot {
     pub is_durable: bool,
     /// The key was made with `NX`, or by a script that may take a lock.
     pub becomes_durable: bool,
+    /// The structure of a large collection. `value` is then its head.
+    pub large: Option<Elements>,
+    /// The memory that an evictable collection may use. None until all members support large ones.
+    pub collection_bytes_max: Option<usize>,
+    /// The changes of a collection so far, if the caller has set it. None after the value was replaced or deleted.
+    pub edit: Option<Edit>,
 }
 
 /// A step that the cache can do without a program.
@@ -309,8 +315,16 @@ impl Slot {
 
     pub(crate) fn store(&mut self, value: Bytes) -> Result<(), Reply> {
         check_size(&value, self.value_bytes_max)?;
-        (self.value, self.is_changed) = (Some(value), true);
+        self.replace(Some(value));
         Ok(())
+    }
+
+    /// Writes a string, or deletes the value. Nothing is checked, and the TTL stays.
+    pub fn replace(&mut self, value: Option<Bytes>) {
+        self.value = value;
+        self.large = None;
+        self.edit = None;
+        self.is_changed = true;
     }
 
     /// A time that has passed deletes the value.
@@ -320,7 +334,8 @@ impl Slot {
         }
         (self.ttl_ms, self.is_changed, self.is_ttl_changed) = (ttl_ms, true, true);
         if ttl_ms.is_some_and(|ms| ms <= 0) {
-            (self.value, self.ttl_ms) = (None, None);
+            self.replace(None);
+            self.ttl_ms = None;
         }
     }
 
@@ -338,7 +353,7 @@ pub fn check_size(value: &[u8], bytes_max: usize) -> Result<(), Reply> {
     check_length(value.len(), bytes_max)
 }
 
-fn check_length(bytes: usize, bytes_max: usize) -> Result<(), Reply> {
+pub(crate) fn check_length(bytes: usize, bytes_max: usize) -> Result<(), Reply> {
     match bytes {
         bytes if bytes <= bytes_max => Ok(()),
         bytes => Err(Reply::error(format!("a value may have at most {bytes_max} bytes, not {bytes}"))),

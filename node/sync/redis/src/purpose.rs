@@ -27,6 +27,9 @@ const FAMILIES_MAX: usize = 256;
 /// A later read may be that of a holder who checks its lock.
 const READ_BACK_WITHIN: Duration = Duration::from_secs(1);
 
+/// Stands for a large collection. Only its size matters.
+pub(crate) static LARGE_VALUE: [u8; NAMED_LOCK_BYTES_MAX + 1] = [0; _];
+
 pub fn is_large_data(name: &str, value: &[u8]) -> bool {
     value.len() > LOCK_BYTES_MAX && (value.len() > NAMED_LOCK_BYTES_MAX || !names_lock(name))
 }

@@ -118,8 +118,15 @@ impl Reply {
         Self::Array(items.into_iter().collect())
     }
 
-    pub(crate) fn set(members: impl Iterator<Item = Self>) -> Self {
-        Self::Array(List { shape: Shape::Set.into(), ..members.collect() })
+    pub(crate) fn set(members: List) -> Self {
+        Self::Array(List { shape: Shape::Set.into(), ..members })
+    }
+
+    /// The text of an error, or of each error in the reply to `EXEC`.
+    pub fn errors(&self) -> impl Iterator<Item = &str> {
+        let items = if let Self::Array(list) = self { &list.items[..] } else { &[] };
+        let replies = items.iter().filter_map(|item| item.reply.as_ref()).chain([self]);
+        replies.filter_map(|reply| if let Self::Error(text) = reply { Some(text.as_str()) } else { None })
     }
 
     pub(crate) fn double(number: f64) -> Self {

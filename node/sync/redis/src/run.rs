@@ -11,6 +11,8 @@ use crate::{List, Reply, script};
 
 /// By how much the values of a run may grow together.
 const GROWTH_BYTES_MAX: usize = 16 << 20;
+/// A run of a pipeline ends when its values have grown by this.
+const PIPELINE_GROWTH_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Run {
@@ -32,6 +34,9 @@ pub enum Mode {
     Checked = 1,
     /// Takes effect also in a full room, because the trials of its transaction have passed.
     Admitted = 2,
+    /// The actions are separate commands, each for one key and without scripts. The first of them take effect, as many as
+    /// the report has replies, and each as if it had been sent alone.
+    Pipeline = 3,
 }
 
 /// A step for one key, or a whole `RENAME`, `RENAMENX` or `MSETNX`.
@@ -62,7 +67,7 @@ pub struct Report {
     /// After a trial: by how much the durable keys would grow.
     #[prost(sint64, tag = "4")]
     pub growth_bytes: i64,
-    /// After a trial: there is no room for that.
+    /// After a trial: there is no room for that. For a pipeline: it had no effect, because a command may lack room.
     #[prost(bool, tag = "5")]
     pub is_full: bool,
 }
@@ -78,6 +83,12 @@ pub struct KeyState {
     pub is_never_data: bool,
     /// The size of the largest value that was written.
     pub written_bytes_max: usize,
+    /// The most that the key would have taken in an entry of the log, after any step.
+    pub logged_bytes_max: usize,
+    /// A command of a pipeline has deleted the key, so its later value is durable only for its own reasons.
+    pub was_deleted: bool,
+    /// The size of the largest value that a command of a pipeline has written while the key was durable.
+    pub durable_bytes_max: Option<usize>,
 }
 
 /// Why the changes of a run must be discarded.
@@ -97,6 +108,10 @@ impl Run {
 
     /// No action starts after the deadline.
     pub fn execute(&self, keys: &mut [KeyState], deadline: Instant) -> Result<List, Stop> {
+        if self.mode() == Mode::Pipeline {
+            return self.execute_pipeline(keys, deadline);
+        }
+
         let mut execution = Execution { keys, grown_bytes: 0 };
         let mut replies = Vec::with_capacity(self.actions.len());
         let mut bytes = 0;
@@ -113,6 +128,31 @@ impl Run {
 
         if bytes as u64 > self.reply_bytes_max {
             return Err(Stop::Oversize(bytes as u64));
+        }
+        Ok(replies.into_iter().collect())
+    }
+
+    fn execute_pipeline(&self, keys: &mut [KeyState], deadline: Instant) -> Result<List, Stop> {
+        let mut replies = Vec::with_capacity(self.actions.len());
+        let mut reply_bytes = 0;
+        let mut grown_bytes = 0;
+        for action in &self.actions {
+            if Instant::now() >= deadline || grown_bytes > PIPELINE_GROWTH_BYTES_MAX {
+                break;
+            }
+
+            let key = key_of(action, keys)?;
+            let before = key.slot.clone();
+            let reply = key.slot.apply(&action.step);
+            reply_bytes += reply.size_bytes() as u64;
+            if reply_bytes > self.reply_bytes_max {
+                key.slot = before;
+                break;
+            }
+
+            grown_bytes += key.slot.value_bytes().saturating_sub(before.value_bytes());
+            key.end_command();
+            replies.push(reply);
         }
         Ok(replies.into_iter().collect())
     }
@@ -136,13 +176,13 @@ impl Execution<'_> {
         Ok(reply)
     }
 
-    fn step(&mut self, Action { keys, step, .. }: &Action) -> Result<Reply, Stop> {
-        let key = keys.first().and_then(|at| self.keys.get_mut(*at as usize));
-        let key = key.ok_or_else(|| Stop::Invalid("ERR a command has no key".into()))?;
-        let bytes_before = key.bytes().max(key.written_bytes_max);
+    fn step(&mut self, action: &Action) -> Result<Reply, Stop> {
+        let step = &action.step;
+        let key = key_of(action, self.keys)?;
+        let bytes_before = key.slot.value_bytes().max(key.written_bytes_max);
 
         let reply = key.apply(step);
-        let is_no_data = key.slot.value.as_ref().is_some_and(|value| !is_large_data(&key.name, value));
+        let is_no_data = key.slot.value.is_some() && !is_large_data(&key.name, key.slot.judged_value());
         key.is_never_data |= step.is(RESTORE) || (key.slot.becomes_durable && is_no_data);
         if let Reply::Error(error) = &reply
             && step.is(RESTORE)
@@ -151,10 +191,8 @@ impl Execution<'_> {
             return Err(Stop::Invalid(error.clone()));
         }
 
-        if key.slot.is_changed {
-            key.written_bytes_max = key.written_bytes_max.max(key.bytes());
-        }
-        self.grown_bytes += key.bytes().saturating_sub(bytes_before);
+        key.measure();
+        self.grown_bytes += key.slot.value_bytes().saturating_sub(bytes_before);
         if self.grown_bytes > GROWTH_BYTES_MAX {
             return Err(Stop::Invalid("ERR a transaction may add at most 16 MiB to one partition".into()));
         }
@@ -179,7 +217,26 @@ impl KeyState {
         self.slot.apply(step)
     }
 
-    fn bytes(&self) -> usize {
-        self.slot.value.as_ref().map_or(0, bytes::Bytes::len)
+    fn measure(&mut self) {
+        if self.slot.is_changed {
+            self.written_bytes_max = self.written_bytes_max.max(self.slot.value_bytes());
+            self.logged_bytes_max = self.logged_bytes_max.max(self.slot.logged_bytes());
+        }
     }
+
+    /// After a command of a pipeline.
+    fn end_command(&mut self) {
+        self.measure();
+        if self.slot.value.is_none() {
+            self.was_deleted = true;
+            self.slot.becomes_durable = false;
+        } else if self.slot.is_changed && (self.slot.is_durable || self.slot.becomes_durable) {
+            self.durable_bytes_max = self.durable_bytes_max.max(Some(self.slot.value_bytes()));
+        }
+    }
+}
+
+fn key_of<'a>(action: &Action, keys: &'a mut [KeyState]) -> Result<&'a mut KeyState, Stop> {
+    let key = action.keys.first().and_then(|at| keys.get_mut(*at as usize));
+    key.ok_or_else(|| Stop::Invalid("ERR a command has no key".into()))
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::Reply;
 use crate::collection::Collection::Set;
-use crate::collection::{Pair, get, pairs, pick, pop_count};
+use crate::collection::{Edit, bulk, limited, pick, pop_count};
 use crate::operation::{Slot, flag};
 
 pub(crate) const COMMANDS: [&str; 9] =
@@ -14,44 +14,50 @@ pub(crate) const COMMANDS: [&str; 9] =
 
 impl Slot {
     pub(crate) fn apply_to_set(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let given = arguments.iter().map(|member| &**member);
         Ok(match (name, arguments) {
-            ("sadd", _) => {
-                let set = self.collection(Set)?;
-                let mut new: HashSet<&[u8]> = given.clone().collect();
-                let mut all: Vec<Pair> = pairs(&set).collect();
-                for (member, _) in &all {
-                    new.remove(*member);
-                }
-                let added = new.len();
-                all.extend(given.filter(|member| new.remove(*member)).map(|member| (member, &b""[..])));
-                if added > 0 {
-                    self.store_pairs(Set, &all)?;
-                }
-                Reply::count(added)
-            }
-            ("srem", _) => self.remove_pairs(Set, given)?,
+            ("sadd", _) => Reply::count(self.add_members(arguments)?),
+            ("srem", _) => self.remove_names(Set, arguments)?,
             ("spop", _) => {
                 let (count, set) = (pop_count(arguments)?, self.collection(Set)?);
                 let picks = pick(&set, count)?;
-                self.remove_pairs(Set, picks.iter().map(|(member, _)| *member))?;
-                let mut picks = picks.iter().map(|(member, _)| Reply::bulk(member.to_vec()));
-                if arguments.is_empty() { picks.next().unwrap_or(Reply::NIL) } else { Reply::set(picks) }
+                let members: Vec<_> = limited(picks.iter().map(|(member, _)| bulk(member)))?;
+                self.remove_pairs(&set, picks)?;
+
+                let mut members = members.into_iter();
+                if arguments.is_empty() {
+                    members.next().unwrap_or(Reply::NIL)
+                } else {
+                    Reply::set(members.collect())
+                }
             }
-            ("scard", []) => Reply::count(pairs(&self.collection(Set)?).count()),
-            ("sismember", [member]) => flag(get(&self.collection(Set)?, member).is_some()),
+            ("scard", []) => Reply::count(self.collection(Set)?.len()),
+            ("sismember", [member]) => flag(self.collection(Set)?.get(member).is_some()),
             ("smismember", _) => {
                 let set = self.collection(Set)?;
-                let all: HashSet<_> = pairs(&set).map(|(member, _)| member).collect();
-                Reply::array(given.map(|member| flag(all.contains(member))))
+                let items = set.get_all(arguments.iter().map(|member| &**member));
+                Reply::array(items.into_iter().map(|item| flag(item.is_some())))
             }
             ("smembers", []) => {
-                let set = self.collection(Set)?;
-                Reply::set(pairs(&set).map(|(member, _)| Reply::Bulk(set.slice_ref(member))))
+                Reply::set(limited(self.collection(Set)?.iter().map(|(member, _)| bulk(member)))?)
             }
-            ("srandmember", [] | [_]) => self.random_pairs(Set, arguments, b"", Reply::Bulk)?,
+            ("srandmember", [] | [_]) => self.random_pairs(Set, arguments, b"", bulk)?,
             ("sscan", _) => self.scan_pairs(Set, arguments, |_| None)?,
             _ => return Err(Reply::syntax_error()),
         })
+    }
+
+    /// Returns how many are new.
+    fn add_members(&mut self, members: &[Bytes]) -> Result<usize, Reply> {
+        let set = self.collection(Set)?;
+        let before = set.get_all(members.iter().map(|member| &**member));
+
+        let mut added = HashSet::new();
+        let mut edit = Edit::default();
+        for (member, before) in members.iter().zip(before) {
+            if before.is_none() && added.insert(&**member) {
+                edit.set(member, b"");
+            }
+        }
+        self.change(set, &edit).map(|()| added.len())
     }
 }

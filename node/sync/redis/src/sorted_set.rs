@@ -7,47 +7,42 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::Reply;
 use crate::collection::Collection::SortedSet;
-use crate::collection::{Pair, get, pairs, pop_count};
+use crate::collection::{Edit, Pair, bulk, limited, pop_count};
 use crate::command::lowercase;
 use crate::float::{parse_score, score_text};
 use crate::operation::Slot;
+use crate::{List, Reply};
 use range::Selection;
 
 impl Slot {
     pub(crate) fn apply_to_sorted_set(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
         Ok(match (name, arguments) {
             ("zadd" | "zincrby", _) => self.add_scores(arguments, name == "zincrby")?,
-            ("zrem", _) => self.remove_pairs(SortedSet, arguments.iter().map(|member| &**member))?,
-            ("zcard", []) => Reply::count(pairs(&self.collection(SortedSet)?).count()),
-            ("zscore", [member]) => get(&self.collection(SortedSet)?, member).map_or(Reply::NIL, score_reply),
+            ("zrem", _) => self.remove_names(SortedSet, arguments)?,
+            ("zcard", []) => Reply::count(self.collection(SortedSet)?.len()),
+            ("zscore", [member]) => self.collection(SortedSet)?.get(member).map_or(Reply::NIL, score_reply),
             ("zmscore", _) => {
                 let set = self.collection(SortedSet)?;
-                let all: HashMap<_, _> = pairs(&set).collect();
-                Reply::array(
-                    arguments.iter().map(|it| all.get(&**it).copied().map_or(Reply::NIL, score_reply)),
-                )
+                let scores = set.get_all(arguments.iter().map(|member| &**member));
+                Reply::array(scores.into_iter().map(|score| score.map_or(Reply::NIL, score_reply)))
             }
-            ("zrank" | "zrevrank", [wanted]) => {
+            ("zrank" | "zrevrank", [member]) => {
                 let set = self.collection(SortedSet)?;
-                let rank = pairs(&set).position(|(member, _)| *wanted == member);
                 let rank =
-                    rank.map(|rank| if name == "zrank" { rank } else { pairs(&set).count() - 1 - rank });
+                    set.rank(member).map(|rank| if name == "zrank" { rank } else { set.len() - 1 - rank });
                 rank.map_or(Reply::NIL, Reply::count)
             }
             ("zpopmin" | "zpopmax", _) => {
                 let (count, set) = (pop_count(arguments)?, self.collection(SortedSet)?);
-                let found = Selection::first(count, name == "zpopmax").apply(&set);
-                self.remove_pairs(SortedSet, found.iter().map(|(member, _)| *member))?;
-                let items = with_scores(&set, &found).collect();
+                let found = Selection::first(count, name == "zpopmax").pairs(&set)?;
+                let items = with_scores(&found)?;
+                self.remove_pairs(&set, found)?;
                 if arguments.is_empty() { Reply::Array(items) } else { Reply::Pairs(items) }
             }
-            ("zrandmember", _) => {
-                self.random_pairs(SortedSet, arguments, b"withscores", |it| score_reply(&it))?
-            }
+            ("zrandmember", _) => self.random_pairs(SortedSet, arguments, b"withscores", score_reply)?,
             ("zscan", _) => {
-                self.scan_pairs(SortedSet, arguments, |it| Some(Reply::bulk(score_text(score(&it)))))?
+                self.scan_pairs(SortedSet, arguments, |item| Some(Reply::bulk(score_text(score(item)))))?
             }
             _ => self.apply_to_range(name, arguments)?,
         })
@@ -55,31 +50,29 @@ impl Slot {
 
     fn apply_to_range(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
         let (selection, set) = (Selection::parse(name, arguments)?, self.collection(SortedSet)?);
-        let found = selection.apply(&set);
-        let members = found.iter().map(|(member, _)| *member);
         Ok(if name.starts_with("zrem") {
-            self.remove_pairs(SortedSet, members)?
+            let ranks = selection.ranks(&set);
+            self.remove_pairs(&set, set.iter_from(ranks.start).take(ranks.len()))?;
+            Reply::count(ranks.len())
         } else if name.ends_with("count") {
-            Reply::count(found.len())
+            Reply::count(selection.ranks(&set).len())
         } else if selection.with_scores {
-            Reply::Pairs(with_scores(&set, &found).collect())
+            Reply::Pairs(with_scores(&selection.pairs(&set)?)?)
         } else {
-            Reply::array(members.map(|member| Reply::Bulk(set.slice_ref(member))))
+            Reply::Array(limited(selection.pairs(&set)?.into_iter().map(|(member, _)| bulk(member)))?)
         })
     }
 
     fn add_scores(&mut self, arguments: &[Bytes], increments: bool) -> Result<Reply, Reply> {
         let ([nx, xx, gt, lt, ch, incr], given) = add_options(arguments, increments)?;
         let scores = given.iter().map(|[score, _]| parse_score(score)).collect::<Result<Vec<_>, _>>()?;
+
         let set = self.collection(SortedSet)?;
-        let mut named: HashMap<&[u8], Option<f64>> = given.iter().map(|[_, it]| (&**it, None)).collect();
-        let mut all = Vec::new();
-        for (member, item) in pairs(&set) {
-            match named.get_mut(member) {
-                Some(current) => *current = Some(score(item)),
-                None => all.push((score(item), member)),
-            }
-        }
+        let members = given.iter().map(|[_, member]| &**member);
+        let before = set.get_all(members.clone()).into_iter().map(|item| item.map(score));
+        let mut named: HashMap<&[u8], Option<f64>> = members.zip(before).collect();
+
+        let mut edit = Edit::default();
         let (mut added, mut changed, mut last) = (0, 0, None);
         for ([_, member], amount) in given.iter().zip(scores) {
             let current = named.entry(&**member).or_default();
@@ -93,18 +86,15 @@ impl Slot {
                 Some(Some(order)) if (gt && order.is_le()) || (lt && order.is_ge()) => continue,
                 Some(Some(order)) => changed += usize::from(order.is_ne()),
             }
+            if current.is_none_or(|old| old.partial_cmp(&new).is_some_and(Ordering::is_ne)) {
+                edit.set(member, &new.to_le_bytes());
+            }
             (*current, last) = (Some(new), Some(new));
         }
-        if added + changed > 0 {
-            all.extend(named.into_iter().filter_map(|(member, score)| Some((score?, member))));
-            all.sort_by(|left, right| left.partial_cmp(right).unwrap_or(Ordering::Equal));
-            let all: Vec<_> = all.into_iter().map(|(score, member)| (member, score.to_le_bytes())).collect();
-            self.store_pairs(
-                SortedSet,
-                &all.iter().map(|(member, it)| (*member, &it[..])).collect::<Vec<_>>(),
-            )?;
-            self.becomes_durable |= nx && set.is_empty();
-        }
+
+        let is_created = set.len() == 0 && added > 0;
+        self.change(set, &edit)?;
+        self.becomes_durable |= nx && is_created;
         Ok(if incr {
             last.map_or(Reply::NIL, Reply::double)
         } else {
@@ -138,11 +128,11 @@ fn add_options(mut arguments: &[Bytes], increments: bool) -> Result<(AddOptions,
     }
 }
 
-fn with_scores(set: &Bytes, found: &[Pair]) -> impl Iterator<Item = Reply> {
-    found.iter().flat_map(|(member, item)| [Reply::Bulk(set.slice_ref(member)), score_reply(item)])
+fn with_scores(found: &[Pair]) -> Result<List, Reply> {
+    limited(found.iter().flat_map(|(member, item)| [bulk(member), score_reply(item)]))
 }
 
-fn score(item: &[u8]) -> f64 {
+pub(crate) fn score(item: &[u8]) -> f64 {
     f64::from_le_bytes(item.try_into().unwrap_or_default())
 }
 

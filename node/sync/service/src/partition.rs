@@ -48,7 +48,7 @@ pub mod command {
 }
 
 /// The highest level. Level 1 adds queues, level 2 declared queues, level 3 keeps bodies on disk, and level 4 adds
-/// transactions of the cache.
+/// transactions and large collections of the cache.
 pub const LEVEL: u32 = 4;
 /// The first levels, each with the wire version ([`quartet_replica::wire::VERSION`]) of members that support it.
 pub const LEVEL_VERSIONS: [(u32, u16); 3] = [(1, 2), (2, 4), (BLOBS_LEVEL, 5)];
@@ -171,6 +171,9 @@ impl Partition {
         if self.level >= BLOBS_LEVEL {
             self.queues.keep_bodies_apart();
         }
+        if self.level >= STRUCTURE_LEVEL {
+            self.durable.build_structures();
+        }
     }
 
     fn lock(&mut self, settled: &mut Settled, step: impl FnOnce(&mut lock::Table, &mut lock::Answers)) {
@@ -276,7 +279,7 @@ impl StateMachine for Partition {
     fn size(&self) -> Size {
         let (queues, cached) = (self.queues.size(), self.durable.backlog_bytes());
         let other_bytes = queues.other_bytes + self.locks.size_bytes() + self.durable.bytes() - cached;
-        Size { backlog_bytes: queues.backlog_bytes + cached, other_bytes }
+        Size { backlog_bytes: queues.backlog_bytes + cached + self.durable.structure_bytes(), other_bytes }
     }
 
     fn adds_backlog(&self, command: &[u8]) -> bool {
@@ -300,6 +303,10 @@ impl StateMachine for Partition {
             Ok(Some(command::Kind::Level(_))) => false,
             Ok(None) | Err(_) => true,
         }
+    }
+
+    fn has_fixed_key_table(&self) -> bool {
+        self.level < KEYS_LEVEL
     }
 
     fn complete(&self, answer: Bytes) -> Bytes {
@@ -380,6 +387,9 @@ impl StateMachine for Partition {
         self.queues = queue::Table::restored(queues);
         self.durable = durable::Table::restored(snapshot.durable.unwrap_or_default());
         self.level = snapshot.level;
+        if self.level >= STRUCTURE_LEVEL {
+            self.durable.build_structures();
+        }
         self.observe();
         Ok(())
     }
@@ -399,9 +409,13 @@ impl StateMachine for Partition {
 pub const DURABLE_LEVEL: u32 = 2;
 /// The level from which snapshots have no bodies.
 const BLOBS_LEVEL: u32 = 3;
+/// The level from which only the capacity limits the idempotency keys.
+const KEYS_LEVEL: u32 = 4;
 /// The level from which homes run transactions, and write several durable keys together.
 pub(crate) const TRANSACTION_LEVEL: u32 = 4;
 pub(crate) const TRANSACTION_VERSION: u16 = 8;
+/// The level from which large collections are structures, the log has edits of collections, and pipelines travel as runs.
+pub(crate) const STRUCTURE_LEVEL: u32 = 4;
 
 /// The answer of every version to a command that it does not support. Part of the protocol: never change it.
 pub const UNKNOWN_COMMAND: &str = "this version does not know the command";

@@ -67,6 +67,8 @@ pub(crate) struct Request {
     pub(super) transaction: Option<String>,
     /// The home has made this request, to lock one of the keys that the transaction has claimed.
     pub(super) is_claimed: bool,
+    /// The transaction only reads this claimed key.
+    pub(super) keeps_lines: bool,
     /// Empty for a write.
     pub(super) get: Get,
     /// When a write times out: it must not be applied from then on.
@@ -87,6 +89,7 @@ impl Request {
                 is_update,
                 transaction: None,
                 is_claimed: false,
+                keeps_lines: false,
                 get,
                 times_out_at: Duration::MAX,
             },
@@ -101,6 +104,7 @@ impl Request {
                     is_update,
                     transaction,
                     is_claimed: false,
+                    keeps_lines: false,
                     get: Get::default(),
                     times_out_at,
                 }
@@ -122,6 +126,7 @@ impl Entry {
         let conflicts = |holder: &&Holder| {
             let is_own = holder.member == request.from;
             match &request.write {
+                _ if request.keeps_lines => false,
                 None => !is_own && holder.state != State::Shared,
                 // The writer gave up this line before its request.
                 Some(write) => !(is_own && write.dropped == Some(holder.id)),

@@ -9,6 +9,7 @@ use super::Stored;
 use crate::job::{Change, Done, Finished, Job, Value};
 use crate::lru::OVERHEAD_BYTES;
 use crate::message::{HandedValue, Page, PageDetails, Refusal, fetched};
+use crate::structure::Structure;
 use crate::{micros, millis};
 
 /// How long each side of a handover waits for the other.
@@ -19,8 +20,8 @@ const PAGE_BYTES: usize = 256 << 10;
 
 pub(super) struct HandedOverValues {
     values: Vec<(String, Stored)>,
-    /// The index of the first value of each page so far, by the page's offset. Offsets also count the details of pages.
-    page_starts: BTreeMap<u64, usize>,
+    /// Where each page so far begins, by the page's offset. Offsets also count the details of pages.
+    page_starts: BTreeMap<u64, Place>,
     /// See [`PageDetails::locks`].
     locks: BTreeMap<String, String>,
     pub(super) bytes: usize,
@@ -29,6 +30,13 @@ pub(super) struct HandedOverValues {
     /// The home was still fetching the values of this term.
     earlier_term: Option<u64>,
     asked_at: Duration,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Place {
+    index: usize,
+    /// How much of the value's structure was on earlier pages.
+    sent_bytes: usize,
 }
 
 impl HandedOverValues {
@@ -40,7 +48,7 @@ impl HandedOverValues {
     ) -> Self {
         Self {
             values: Vec::new(),
-            page_starts: [(0, 0)].into(),
+            page_starts: [(0, Place::default())].into(),
             locks,
             bytes: 0,
             jobs,
@@ -52,7 +60,7 @@ impl HandedOverValues {
     /// Copies of durable keys are left out: the next home reads the log.
     pub(super) fn add(&mut self, key: String, stored: Stored) {
         if stored.revision == 0 && self.earlier_term.is_none() {
-            self.bytes += size(&key, &stored);
+            self.bytes += key.len() + stored.bytes() + OVERHEAD_BYTES;
             self.values.push((key, stored));
         }
     }
@@ -70,7 +78,8 @@ impl HandedOverValues {
         if let Some(Value { bytes: value, expires_at, revision }) = value {
             let (used_at_us, version) =
                 (micros(now), job.version_after(finished.as_ref().map_or(0, |done| done.shared.len())));
-            self.add(job.key.clone(), Stored { value, version, expires_at, revision, used_at_us });
+            let structure = job.structure.clone();
+            self.add(job.key.clone(), Stored { value, structure, version, expires_at, revision, used_at_us });
         }
     }
 
@@ -82,10 +91,28 @@ impl HandedOverValues {
         if self.jobs > 0 {
             return Some(fetched::Result::NotYet(()));
         }
-        let start = *self.page_starts.get(&offset)?;
-        let rest = self.values.get(start..)?;
+        let mut next = *self.page_starts.get(&offset)?;
+        let locks = if offset == 0 { self.locks.clone() } else { BTreeMap::new() };
+        let mut details = PageDetails { locks, ..PageDetails::default() };
         let (mut values, mut bytes) = (Vec::new(), 0);
-        for (key, stored) in rest {
+        while bytes < PAGE_BYTES
+            && let Some((key, stored)) = self.values.get_mut(next.index)
+        {
+            if let Some(structure) = &mut stored.structure {
+                // It is encoded once for all its pages.
+                let encoded = structure.encode();
+                *structure = Structure::new(encoded.clone());
+
+                let end = encoded.len().min(next.sent_bytes + PAGE_BYTES - bytes);
+                details.structures.insert(values.len() as u64, encoded[next.sent_bytes..end].to_vec());
+                details.is_continued = end < encoded.len();
+                bytes += end - next.sent_bytes;
+                next.sent_bytes = end;
+            }
+            if !details.is_continued {
+                next = Place { index: next.index + 1, sent_bytes: 0 };
+            }
+
             let ttl_ms = stored.expires_at.map(|at| millis(at.saturating_sub(now)));
             values.push(HandedValue {
                 key: key.clone(),
@@ -93,23 +120,17 @@ impl HandedOverValues {
                 version: stored.version,
                 ttl_ms,
             });
-            bytes += size(key, stored);
-            if bytes >= PAGE_BYTES {
-                break;
-            }
+            details.idle_us.push(micros(now).saturating_sub(stored.used_at_us));
+            bytes += key.len() + stored.value.len() + OVERHEAD_BYTES;
         }
-        let count = values.len();
-        let details = PageDetails {
-            idle_us: rest[..count].iter().map(|(_, it)| micros(now).saturating_sub(it.used_at_us)).collect(),
-            locks: if offset == 0 { self.locks.clone() } else { BTreeMap::new() },
-        };
+
         values.push(HandedValue {
             value: details.encode_to_vec(),
             ttl_ms: Some(0),
             ..HandedValue::default()
         });
-        self.page_starts.insert(offset + values.len() as u64, start + count);
-        Some(fetched::Result::Page(Page { is_last: count == rest.len(), values }))
+        self.page_starts.insert(offset + values.len() as u64, next);
+        Some(fetched::Result::Page(Page { is_last: next.index == self.values.len(), values }))
     }
 
     /// Whether values would be lost if this member stopped now.
@@ -121,8 +142,4 @@ impl HandedOverValues {
     pub(super) fn expires_at(&self) -> Duration {
         self.asked_at + LIFETIME
     }
-}
-
-fn size(key: &str, stored: &Stored) -> usize {
-    key.len() + stored.value.len() + OVERHEAD_BYTES
 }

@@ -69,9 +69,16 @@ impl Home {
         self.values.covered_max = self.bytes_max / BYTES_PER_COVERED_LINE / led;
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.values.bytes() + self.handed_over.values().map(|handed| handed.bytes).sum::<usize>()
+    }
+
     pub(crate) fn bytes_for_lines(&self) -> usize {
-        let used = self.values.bytes() + self.handed_over.values().map(|handed| handed.bytes).sum::<usize>();
-        self.bytes_max.saturating_sub(used)
+        self.bytes_max.saturating_sub(self.bytes())
+    }
+
+    pub(crate) fn evictions(&self) -> u64 {
+        self.values.evictions
     }
 
     pub(crate) fn hit(&mut self, now: Duration, key: &str) -> Option<Bytes> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::job::{IsDeclared, IsDurable};
 use crate::lru::Lru;
 use crate::micros;
+use crate::structure::Structure;
 
 #[derive(Default)]
 pub(super) struct Values {
@@ -26,6 +27,7 @@ pub(super) struct Values {
 
 pub(super) struct Stored {
     pub(super) value: Bytes,
+    pub(super) structure: Option<Structure>,
     pub(super) version: u64,
     pub(super) expires_at: Option<Duration>,
     /// See [`crate::job::Value`].
@@ -75,7 +77,7 @@ impl Values {
         if let Some(at) = stored.expires_at {
             self.expiring.insert((at, key.to_owned()));
         }
-        let bytes = stored.value.len();
+        let bytes = stored.bytes();
         values.insert(key, stored, bytes);
         self.limit(self.bytes_max);
     }
@@ -125,6 +127,10 @@ impl Values {
 }
 
 impl Stored {
+    pub(super) fn bytes(&self) -> usize {
+        self.value.len() + self.structure.as_ref().map_or(0, Structure::memory_bytes)
+    }
+
     pub(super) fn is_alive(&self, now: Duration) -> bool {
         self.expires_at.is_none_or(|at| now < at)
     }

@@ -8,12 +8,16 @@ use quartet_raft::MemberId;
 
 use crate::job::{Change, Done, DoneParts, Finished, Job, Task, Value};
 use crate::message::{Kind, Message, Recalled, Refusal, Transaction};
+use crate::structure::Structure;
 use crate::{Cache, Effect, Limits, NewValue, Outcome, Response};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
 const PARTITION: u32 = 0;
 /// The only durable key. An update adds 1 to it.
 pub(super) const SUM: &str = "sum";
+
+/// An update of such a key makes its argument a structure, and answers with the earlier one.
+pub(super) const LARGE: &str = "large";
 
 /// A rule that the simulation breaks on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,15 +97,25 @@ fn set_all(job: &Job) -> DoneParts {
         lines.push(format!("{} {}", part.version, before.unwrap_or_default()));
 
         let value = Some(Value { bytes: bytes.clone(), expires_at: None, revision: 0 });
+        let is_written = !bytes.is_empty();
         parts.push(Done {
             value,
-            change: Change::InMemory,
+            change: if is_written { Change::InMemory } else { Change::None },
             existed: true,
             answer: Bytes::new(),
             shared: Vec::new(),
         });
     }
     DoneParts { parts, answer: lines.join("\n").into() }
+}
+
+fn replace_structure(job: &mut Job) -> Done {
+    let Task::Update(bytes) = &job.task else { panic!("{job:?}") };
+    let before = job.structure.replace(Structure::new(bytes.clone()));
+
+    let value = Some(Value { bytes: "head".into(), expires_at: None, revision: 0 });
+    let answer = before.map(|structure| structure.encode()).unwrap_or_default();
+    Done { value, change: Change::InMemory, existed: true, answer, shared: Vec::new() }
 }
 
 impl Cluster {
@@ -203,11 +217,33 @@ impl Cluster {
         is_locked: bool,
     ) -> u64 {
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-        let transaction =
-            Transaction { keys, update: value.map(|value| value.to_string().into()), is_locked };
+        let transaction = Transaction {
+            keys,
+            update: value.map(|value| value.to_string().into()),
+            is_locked,
+            only_read: Vec::new(),
+        };
         let now = self.clock(at);
         let response = self.nodes[usize::from(at)].cache.transact(now, PARTITION, id, &transaction, TIMEOUT);
         self.answer_id(at, response)
+    }
+
+    /// Reads the keys in one transaction. See [`set_all`].
+    pub(super) fn read_all(&mut self, at: u16, id: &str, keys: &[&str]) -> u64 {
+        let only_read = (0..).take(keys.len()).collect();
+        let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+        let transaction = Transaction { keys, update: Some(Bytes::new()), is_locked: false, only_read };
+        let now = self.clock(at);
+        let response = self.nodes[usize::from(at)].cache.transact(now, PARTITION, id, &transaction, TIMEOUT);
+        self.answer_id(at, response)
+    }
+
+    /// See [`LARGE`].
+    pub(super) fn swap_structure(&mut self, at: u16, key: &str, content: Bytes) -> Outcome {
+        let now = self.clock(at);
+        let response = self.nodes[usize::from(at)].cache.update(now, PARTITION, key, content, TIMEOUT);
+        let id = self.answer_id(at, response);
+        self.outcome(at, id)
     }
 
     /// Trusts the home's copy. Some copies expire at once, so that they are loaded again.
@@ -365,6 +401,10 @@ impl Cluster {
             Event::Wake { .. } => {}
             Event::Run { job, .. } if !job.parts.is_empty() => {
                 cache.finish_parts(now, &job, Ok(set_all(&job)));
+            }
+            Event::Run { mut job, .. } if job.key.starts_with(LARGE) => {
+                let done = replace_structure(&mut job);
+                cache.finish(now, &job, Ok(done));
             }
             Event::Run { job, .. } => {
                 let finished = self.run_job(&job);

@@ -1,10 +1,12 @@
 //! Member 0 hands its values over to member 1.
 
-use super::cluster::{Cluster, TIMEOUT};
+use bytes::Bytes;
+
+use super::cluster::{Cluster, LARGE, TIMEOUT};
 use super::states::{found, write};
 use crate::job::{Change, Done};
 use crate::message::Refusal;
-use crate::{Effect, Failure, Outcome};
+use crate::{Effect, Failure, Outcome, State};
 
 /// With their values, they need two pages.
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -92,6 +94,47 @@ fn a_fault_at_any_step_causes_no_stale_read_and_only_an_absent_member_loses_valu
             assert!((12..100).contains(&steps), "{steps} steps");
         }
     }
+}
+
+#[test]
+fn a_structure_is_not_copied_to_readers_and_is_handed_over_whole_or_not_at_all() {
+    let content = |bytes: usize| (0..=250).cycle().take(bytes).collect::<Bytes>();
+    // The second one begins on the first page, and ends on the second.
+    let structures = [("a", 100), ("b", 400_000), ("c", 50_000)]
+        .map(|(key, bytes)| (format!("{LARGE} {key}"), content(bytes)));
+
+    let mut partly_lost = 0;
+    for (steps, crashes) in (0..24).flat_map(|steps| [(steps, false), (steps, true)]) {
+        let mut cluster = Cluster::with_home(3);
+        for (key, content) in &structures {
+            cluster.swap_structure(2, key, content.clone());
+            for _ in 0..2 {
+                assert_eq!(found(&mut cluster, 2, key), Some(("head".into(), State::Shared, false)));
+            }
+        }
+
+        cluster.elect(1);
+        for _ in 0..steps {
+            cluster.next_event(false);
+        }
+        if crashes {
+            cluster.restart(0);
+        } else {
+            cluster.next_event(true);
+        }
+        cluster.run_for(9_000_000);
+
+        let mut kept = 0;
+        for (key, content) in &structures {
+            let Outcome::Updated(before) = cluster.swap_structure(2, key, Bytes::new()) else {
+                panic!("{key}")
+            };
+            assert!(before == content || (crashes && before.is_empty()), "{key} after {steps} steps");
+            kept += usize::from(before == content);
+        }
+        partly_lost += usize::from(kept == 1);
+    }
+    assert!(partly_lost > 0);
 }
 
 #[test]

@@ -282,6 +282,8 @@ fn no_random_schedule_mixes_transactions_or_lets_a_line_outlast_one() {
                 let (value, start_us) = (1_000_000 + step, run.cluster.now_us);
                 let id = run.cluster.transact(at, &value.to_string(), &keys, Some(value), false);
                 pending.push(Sent { at, id, keys, value, start_us });
+                // Its locks leave the lines in place, and later writes must still recall them.
+                run.cluster.read_all(at, &format!("reader {step}"), &["0", "1"]);
             }
             run.step(step);
 

@@ -1,7 +1,7 @@
 //! Transactions over several keys whose home is member 0.
 
 use super::cluster::Cluster;
-use super::states::found;
+use super::states::{found, write};
 use crate::{Failure, LOCK_TIMEOUT, Outcome};
 
 fn is_locked(outcome: &Outcome) -> bool {
@@ -50,4 +50,16 @@ fn locks_are_handed_over_and_a_waiting_transaction_follows() {
         let late = cluster.transact(2, "holder", &["a"], Some(3), true);
         assert_eq!(cluster.outcome(2, late), Outcome::Failed(Failure::Unavailable));
     }
+}
+
+#[test]
+fn a_transaction_that_only_reads_a_key_leaves_its_lines() {
+    let mut cluster = Cluster::with_home(3);
+    write(&mut cluster, 1, "a", Some("1"));
+    let read = cluster.read_all(2, "reader", &["a", "b"]);
+    assert!(matches!(cluster.outcome(2, read), Outcome::Updated(_)));
+    assert!(matches!(found(&mut cluster, 1, "a"), Some((_, _, true))));
+
+    write(&mut cluster, 2, "a", Some("2"));
+    assert_eq!(found(&mut cluster, 1, "a").unwrap().0, "2");
 }

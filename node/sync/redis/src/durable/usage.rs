@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{prefix, size};
+use super::{counted_bytes, prefix};
 use crate::purpose::{Family, LOCK_BYTES_MAX, is_large_data};
 
 /// A family is *rare* below this: about a hundred keys in a partition.
@@ -47,9 +47,15 @@ impl Usage {
         self.bytes.saturating_sub(self.prefixes.get(&group(name, value)).copied().unwrap_or(0))
     }
 
-    /// `change` adds the size of the key to a sum, or subtracts it.
-    pub(super) fn count(&mut self, name: &str, value: &[u8], change: fn(u64, u64) -> u64) {
-        let bytes = size(name, value);
+    /// `change` adds the size of the key to a sum, or subtracts it. See [`crate::operation::Slot::judged_value`].
+    pub(super) fn count(
+        &mut self,
+        name: &str,
+        value: &[u8],
+        value_bytes: usize,
+        change: fn(u64, u64) -> u64,
+    ) {
+        let bytes = counted_bytes(name, value_bytes);
         self.bytes = change(self.bytes, bytes);
         let group = group(name, value);
         let of_group = change(self.prefixes.remove(&group).unwrap_or(0), bytes);
@@ -81,6 +87,7 @@ fn group(name: &str, value: &[u8]) -> (u64, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::durable::size;
 
     const TOKEN: &[u8] = b"5f1c0a7e9b3d11f0a1b20242ac110002";
 
@@ -92,7 +99,7 @@ mod tests {
                 let mut usage = Usage::default();
                 let mut put = |name: &str, value: &[u8]| {
                     let fits = usage.bytes + size(name, value) <= (8 + usage.rank(name, value)) << 17;
-                    fits.then(|| usage.count(name, value, u64::saturating_add)).is_some()
+                    fits.then(|| usage.count(name, value, value.len(), u64::saturating_add)).is_some()
                 };
                 let word = |at: u32| at.to_string().bytes().map(|it| char::from(it + 60)).collect::<String>();
                 let added = (0..9000).filter(|at| put(&format!("{prefix}{}", word(*at)), value)).count();

@@ -1,14 +1,14 @@
 //! Selects members of a sorted set by rank, by score or by name.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::{self, Bound, RangeBounds};
 
 use bytes::Bytes;
 
 use super::score;
-use crate::Reply;
-use crate::collection::{Pair, pairs};
+use crate::collection::{Elements, Pair};
 use crate::command::lowercase;
 use crate::operation::number;
+use crate::{REPLY_BYTES_MAX, Reply};
 
 pub(super) struct Selection<'a> {
     range: Range<'a>,
@@ -76,21 +76,57 @@ impl<'a> Selection<'a> {
         Ok(this)
     }
 
-    pub(super) fn apply<'s>(&self, set: &'s [u8]) -> Vec<Pair<'s>> {
-        let mut all: Vec<_> = pairs(set).collect();
-        if self.is_reversed {
-            all.reverse();
+    /// The selected pairs, in the order of the reply.
+    pub(super) fn pairs<'s>(&self, set: &'s Elements) -> Result<Vec<Pair<'s>>, Reply> {
+        let ranks = self.ranks(set);
+        if ranks.len() > REPLY_BYTES_MAX / size_of::<Reply>() {
+            return Err(Reply::too_large());
         }
-        let length = i64::try_from(all.len()).unwrap_or(i64::MAX);
-        let from_start = |rank: i64| if rank < 0 { rank + length } else { rank };
-        let found = all.into_iter().zip(0_i64..).filter(|((member, item), rank)| match &self.range {
-            Range::Ranks(first, last) => (from_start(*first)..=from_start(*last)).contains(rank),
-            Range::Scores(bounds) => bounds.contains(&score(item)),
-            Range::Names(bounds) => bounds.contains(&Name::Text(member)),
-        });
-        let [offset, count] = [self.offset, self.count].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-        found.map(|(pair, _)| pair).skip(offset).take(count).collect()
+
+        let mut pairs: Vec<_> = set.iter_from(ranks.start).take(ranks.len()).collect();
+        if self.is_reversed {
+            pairs.reverse();
+        }
+        Ok(pairs)
     }
+
+    /// The selected ranks, counted from the lowest score.
+    pub(super) fn ranks(&self, set: &Elements) -> ops::Range<usize> {
+        let matching = match &self.range {
+            Range::Ranks(first, last) => self.between_ranks(*first, *last, set.len()),
+            Range::Scores((min, max)) => {
+                let start = set.partition_point(|(_, item)| !is_from(min.as_ref(), &score(item)));
+                start..set.partition_point(|(_, item)| is_up_to(max.as_ref(), &score(item)))
+            }
+            Range::Names((min, max)) => {
+                let start = set.partition_point(|(member, _)| !is_from(min.as_ref(), &Name::Text(member)));
+                start..set.partition_point(|(member, _)| is_up_to(max.as_ref(), &Name::Text(member)))
+            }
+        };
+
+        let offset = usize::try_from(self.offset).unwrap_or(usize::MAX).min(matching.len());
+        let count = usize::try_from(self.count).unwrap_or(usize::MAX).min(matching.len() - offset);
+        let start = if self.is_reversed { matching.end - offset - count } else { matching.start + offset };
+        start..start + count
+    }
+
+    fn between_ranks(&self, first: i64, last: i64, len: usize) -> ops::Range<usize> {
+        let from_start =
+            |rank: i64| if rank < 0 { rank + i64::try_from(len).unwrap_or(i64::MAX) } else { rank };
+        let within = |rank: i64| usize::try_from(rank).unwrap_or(0).min(len);
+
+        let start = within(from_start(first));
+        let end = within(from_start(last).saturating_add(1));
+        if self.is_reversed { len - end..len - start } else { start..end }
+    }
+}
+
+fn is_from<T: PartialOrd>(min: Bound<&T>, value: &T) -> bool {
+    RangeBounds::<T>::contains(&(min, Bound::Unbounded), value)
+}
+
+fn is_up_to<T: PartialOrd>(max: Bound<&T>, value: &T) -> bool {
+    RangeBounds::<T>::contains(&(Bound::Unbounded, max), value)
 }
 
 /// As in Redis, spaces may precede the number, and no number means 0.

@@ -1,5 +1,9 @@
 //! Tests of the log and snapshots across versions.
 
+use quartet_redis::collection::Edit;
+use quartet_redis::command::Step;
+use quartet_redis::operation::Slot;
+
 use super::*;
 
 fn apply(partition: &mut Partition, index: u64, kind: command::Kind) -> (bool, answer::Kind) {
@@ -93,6 +97,41 @@ fn writes_of_several_keys_wait_for_their_level() {
     apply(&mut partition, 2, command::Kind::Level(TRANSACTION_LEVEL));
     apply(&mut partition, 3, writes);
     assert!(["a", "b"].iter().all(|name| partition.durable.keys().contains(name)));
+}
+
+#[test]
+fn edits_of_collections_wait_for_their_level() {
+    let mut slot = Slot { value_bytes_max: 1 << 20, ..Slot::default() };
+    let members = (0..5000).map(|member: u32| Bytes::from(member.to_string()));
+    slot.apply(&Step { arguments: ["sadd".into(), "k".into()].into_iter().chain(members).collect() });
+    let whole = slot.value.unwrap();
+    let put = durable::Put { name: "k".into(), value: Some(whole.to_vec()), ..durable::Put::default() };
+
+    let mut edit = Edit::default();
+    edit.remove(b"17");
+    let edited = command::Kind::Writes(durable::Writes {
+        puts: vec![durable::Put { value: None, revision: 1, ..put.clone() }],
+        edits: [("k".into(), edit)].into(),
+        ..durable::Writes::default()
+    });
+
+    let mut partition = Partition::at_level(STRUCTURE_LEVEL - 1);
+    let put = Some(durable::Put { bytes_max: u64::MAX, ..put });
+    apply(&mut partition, 1, command::Kind::Durable(durable::Command { open: None, put }));
+    assert!(!apply(&mut partition, 2, edited.clone()).0);
+    assert_eq!(partition.durable.query(0, "k").value, whole);
+
+    // A member that starts from a snapshot before the level, or after it, has the same state as the others.
+    let [mut before, mut after] = [(); 2].map(|()| Partition::default());
+    before.restore(partition.snapshot()).unwrap();
+    apply(&mut before, 3, command::Kind::Level(STRUCTURE_LEVEL));
+    apply(&mut partition, 3, command::Kind::Level(STRUCTURE_LEVEL));
+    after.restore(partition.snapshot()).unwrap();
+    for member in [&mut partition, &mut before, &mut after] {
+        apply(member, 4, edited.clone());
+        assert_eq!(member.durable.keys().large("k", 2).unwrap().bytes(), whole.len() - 10);
+    }
+    assert!(before.snapshot() == partition.snapshot() && after.snapshot() == partition.snapshot());
 }
 
 #[test]

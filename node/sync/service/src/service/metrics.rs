@@ -10,14 +10,33 @@ use prometheus_client::registry::Registry;
 use quartet_cache as cache;
 use quartet_queue as queue;
 use quartet_raft::Role;
+use quartet_redis::Reply;
 use quartet_replica::engine::Report;
 
+use super::cache::Counts;
 use super::replicated::NotExecuted;
 use crate::lock;
 use crate::partition::Gauges;
 
 type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
 type OfPartition = Family<[(&'static str, u16); 1], Gauge>;
+
+/// The first word of an error. Scripts can return any, so all others count as `other`.
+const REDIS_CODES: [&str; 11] = [
+    "ERR",
+    "WRONGTYPE",
+    "OOM",
+    "TRYAGAIN",
+    "NOSCRIPT",
+    "EXECABORT",
+    "NOAUTH",
+    "WRONGPASS",
+    "NOPERM",
+    UNKNOWN_OUTCOME,
+    "other",
+];
+/// Its code is `ERR`, but it is a failure of the cluster and not of the client.
+const UNKNOWN_OUTCOME: &str = "outcome_unknown";
 
 #[derive(Debug)]
 pub(super) struct Metrics {
@@ -28,6 +47,7 @@ pub(super) struct Metrics {
     queue_redeliver: Counter,
     cache_put: Counter,
     cache_get: Labelled,
+    redis_errors: Labelled,
 }
 
 impl Metrics {
@@ -40,6 +60,7 @@ impl Metrics {
             queue_redeliver: Counter::default(),
             cache_put: Counter::default(),
             cache_get: counters("hit", &["true", "false"]),
+            redis_errors: counters("code", &REDIS_CODES),
         }
     }
 
@@ -90,12 +111,29 @@ impl Metrics {
         }
     }
 
-    /// `cached`: values whose partition this member leads, and lines that were invalidated on this member.
+    /// Reads and writes that their home has done in one run.
+    pub(super) fn cache_run(&self, reads: u64, puts: u64) {
+        self.cache_get.get_or_create(&[("hit", "false")]).inc_by(reads);
+        self.cache_put.inc_by(puts);
+    }
+
+    pub(super) fn redis_replied(&self, reply: &Reply) {
+        for text in reply.errors() {
+            let word = if text.starts_with("ERR outcome unknown") {
+                Some(UNKNOWN_OUTCOME)
+            } else {
+                text.split(' ').next()
+            };
+            let code = REDIS_CODES.into_iter().find(|code| Some(*code) == word).unwrap_or("other");
+            self.redis_errors.get_or_create(&[("code", code)]).inc();
+        }
+    }
+
     pub(super) fn register(
         &self,
         report: &Report,
         gauges: &[Arc<Gauges>],
-        cached: (usize, u64),
+        cached: Counts,
         registry: &mut Registry,
     ) {
         // Only the leader reports a partition, so that the sum over all members counts it once.
@@ -129,7 +167,7 @@ impl Metrics {
         let help = "Size of all queues in bytes, as counted towards maxBytes, in the partitions that this member leads";
         registry.register("queue_bytes", help, led(|gauges| &gauges.queues_bytes));
 
-        let (items, invalidated) = cached;
+        let Counts { items, bytes, invalidated, evictions } = cached;
         registry.register("cache_put", "Values written through this member", self.cache_put.clone());
         let help = "Reads answered by this member; hit: whether it had the value in its own cache";
         registry.register("cache_get", help, self.cache_get.clone());
@@ -137,6 +175,12 @@ impl Metrics {
         registry.register("cache_inval", help, ConstCounter::new(invalidated));
         let help = "Cached values, in the partitions that this member leads";
         registry.register("cache_items", help, ConstGauge::new(i64::try_from(items).unwrap_or(i64::MAX)));
+        let help = "Size of the values and cache lines on this member, as counted towards maxBytes";
+        registry.register("cache_bytes", help, ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX)));
+        let help = "Values that this member dropped to make room, in the partitions that it led";
+        registry.register("cache_evictions", help, ConstCounter::new(evictions));
+        let help = "Errors that this member sent to Redis clients, by code";
+        registry.register("redis_errors", help, self.redis_errors.clone());
     }
 }
 

@@ -27,6 +27,15 @@ impl Leadership {
         get: &Get,
     ) -> Option<reply::Result> {
         let stored = step.values.get(step.now, self.partition, key)?;
+        if stored.structure.is_some() {
+            let value = Some(stored.value.clone());
+            return Some(reply::Result::Found(Granted {
+                version: stored.version,
+                value,
+                ..Granted::default()
+            }));
+        }
+
         let (version, expires_at, bytes) = (stored.version, stored.expires_at, stored.value.len() as u64);
         let value = (get.have != Some(version)).then(|| stored.value.clone());
         if value.is_some() && get.bytes_max.is_some_and(|max| bytes > max) {

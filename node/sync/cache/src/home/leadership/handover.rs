@@ -5,13 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message as _;
 use quartet_raft::MemberId;
 
 use super::Leadership;
 use crate::home::handed_over::HANDOVER_TIMEOUT;
 use crate::home::{Step, Stored};
-use crate::message::{Fetch, Fetched, HandedValue, Kind, PageDetails, fetched};
+use crate::message::{Fetch, Fetched, HandedValue, Kind, Page, PageDetails, fetched};
+use crate::structure::Structure;
 use crate::{Effect, LOCK_TIMEOUT, micros};
 
 const RETRY_AFTER: Duration = Duration::from_millis(300);
@@ -28,6 +30,8 @@ pub(super) struct Handover {
     gives_up_at: Duration,
     /// See [`PageDetails::locks`].
     locks: BTreeMap<String, String>,
+    /// The beginning of a structure that the next page continues.
+    partial: Vec<u8>,
 }
 
 impl Handover {
@@ -40,6 +44,7 @@ impl Handover {
             retry_at: None,
             gives_up_at,
             locks: BTreeMap::new(),
+            partial: Vec::new(),
         }
     }
 
@@ -54,6 +59,32 @@ impl Handover {
     fn switch_to_term(&mut self, term: u64) {
         self.next.earlier_term = self.next.earlier_term.min(term);
         self.sources.clone_from(&self.members);
+    }
+
+    fn store(&mut self, step: &mut Step, mut page: Page, sent_at: Duration) {
+        self.next.offset += page.values.len() as u64;
+        let details = page.values.pop_if(|last| last.key.is_empty());
+        let mut details = details.and_then(|it| PageDetails::decode(&*it.value).ok()).unwrap_or_default();
+        self.locks.extend(details.locks);
+
+        let count = page.values.len();
+        for (at, HandedValue { key, value, version, ttl_ms }) in page.values.into_iter().enumerate() {
+            let mut structure = None;
+            if let Some(part) = details.structures.remove(&(at as u64)) {
+                self.partial.extend(part);
+                if details.is_continued && at + 1 == count {
+                    break;
+                }
+                structure =
+                    Some(Structure::new(Bytes::from(std::mem::take(&mut self.partial).into_boxed_slice())));
+            }
+
+            let expires_at = ttl_ms.map(|ttl_ms| sent_at.saturating_add(Duration::from_millis(ttl_ms)));
+            let used_at_us = micros(step.now).saturating_sub(details.idle_us.get(at).copied().unwrap_or(0));
+            let stored =
+                Stored { value: value.into(), structure, version, expires_at, revision: 0, used_at_us };
+            step.values.put(self.next.partition, &key, stored);
+        }
     }
 
     fn ask(&mut self, step: &mut Step) {
@@ -102,21 +133,10 @@ impl Leadership {
                 handover.switch_to_term(term);
                 handover.ask(step);
             }
-            fetched::Result::Page(mut page) => {
-                handover.next.offset += page.values.len() as u64;
-                let details = page.values.pop_if(|last| last.key.is_empty());
-                let details = details.and_then(|it| PageDetails::decode(&*it.value).ok()).unwrap_or_default();
-                handover.locks.extend(details.locks);
-                let (mut idle_us, sent_at) =
-                    (details.idle_us.into_iter(), Duration::from_micros(fetch.sent_at_us));
-                for HandedValue { key, value, version, ttl_ms } in page.values {
-                    let expires_at =
-                        ttl_ms.map(|ttl_ms| sent_at.saturating_add(Duration::from_millis(ttl_ms)));
-                    let used_at_us = micros(step.now).saturating_sub(idle_us.next().unwrap_or(0));
-                    let stored = Stored { value: value.into(), version, expires_at, revision: 0, used_at_us };
-                    step.values.put(self.partition, &key, stored);
-                }
-                if page.is_last {
+            fetched::Result::Page(page) => {
+                let is_last = page.is_last;
+                handover.store(step, page, Duration::from_micros(fetch.sent_at_us));
+                if is_last {
                     self.end_handover(step);
                 } else {
                     handover.ask(step);

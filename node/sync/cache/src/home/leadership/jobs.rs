@@ -63,7 +63,9 @@ impl Leadership {
 
     /// A job for the key as it is now, with the next version.
     pub(super) fn new_job(&mut self, step: &mut Step, request: &Request, key: String, task: Task) -> Job {
-        let value = step.values.get(step.now, self.partition, &key).map(|stored| Value {
+        let stored = step.values.get(step.now, self.partition, &key);
+        let structure = stored.and_then(|stored| stored.structure.clone());
+        let value = stored.map(|stored| Value {
             bytes: stored.value.clone(),
             expires_at: stored.expires_at,
             revision: stored.revision,
@@ -78,6 +80,7 @@ impl Leadership {
             task,
             value,
             must_load,
+            structure,
             times_out_at: request.times_out_at,
             parts: Vec::new(),
             seen: None,
@@ -142,7 +145,13 @@ impl Leadership {
     }
 
     pub(super) fn store(&self, step: &mut Step, job: &Job, done: &Done) {
-        if !job.must_load && done.change == Change::None {
+        // Without a change, the job may still have built a structure from its encoded form.
+        let is_rebuilt = job.structure.is_some()
+            && step
+                .values
+                .get(step.now, self.partition, &job.key)
+                .is_some_and(|it| it.structure != job.structure);
+        if !job.must_load && done.change == Change::None && !is_rebuilt {
             return;
         }
         step.values.remove(self.partition, &job.key);
@@ -151,7 +160,7 @@ impl Leadership {
             step.values.put(
                 self.partition,
                 &job.key,
-                Stored { value, version, expires_at, revision, used_at_us },
+                Stored { value, structure: job.structure.clone(), version, expires_at, revision, used_at_us },
             );
         }
     }

@@ -1,4 +1,5 @@
-//! Locks of transactions. While a key is locked, it has no lines, and only the updates of its transaction run.
+//! Locks of transactions. While a key is locked, only the updates of its transaction run. It has no lines, unless the
+//! transaction only reads it.
 //!
 //! A lock ends early if its member stops renewing it, or if its home crashes. The transaction's updates of that key are
 //! then refused, so the clocks of members do not matter.
@@ -14,6 +15,7 @@ use crate::LOCK_TIMEOUT;
 use crate::home::{Request, Step, answer, refuse};
 use crate::job::Value;
 use crate::message::{Refusal, Write, reply};
+use crate::structure::Structure;
 
 /// Locks beyond this size are not handed over.
 const HANDED_BYTES_MAX: usize = 1 << 20;
@@ -28,7 +30,7 @@ pub(super) struct Locks {
     /// None if it has locked one key at a time, or at an earlier home.
     pub(super) claim: Option<Claim>,
     /// See [`crate::job::Job::seen`].
-    pub(super) seen: BTreeMap<String, Value>,
+    pub(super) seen: BTreeMap<String, (Value, Option<Structure>)>,
 }
 
 impl Leadership {

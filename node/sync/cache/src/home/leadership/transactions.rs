@@ -3,7 +3,7 @@
 //! 1. The transaction *claims* all its keys in one step. Each key has a queue of claims, so any two transactions have the
 //!    same order for all keys, and cannot deadlock.
 //! 2. When its claims are the first, it asks for the [locks](super::locks) of all keys at once. They wait for earlier
-//!    requests, and recall the lines.
+//!    requests, and recall the lines of keys that may change.
 //! 3. With all locks, its update runs as one [job](crate::job), after which the locks end. A transaction without an
 //!    update keeps them, for later updates.
 //!
@@ -81,16 +81,22 @@ impl Leadership {
     /// Does nothing while other claims are earlier.
     pub(super) fn ask_for_locks(&mut self, step: &mut Step, id: &str) {
         let claim = self.locks.get(id).and_then(|locks| locks.claim.as_ref());
-        let Some(Claim { keys, behind: 0, waiting: Some((request, _)), .. }) = claim else { return };
+        let Some(Claim { keys, behind: 0, waiting: Some((request, transaction)), is_single_update }) = claim
+        else {
+            return;
+        };
 
         let write = Write { without_line: true, ..Write::default() };
         let lock = Request { write: Some(write), is_claimed: true, ..request.clone() };
-        for key in keys.clone() {
-            self.admit(step, Request { key, ..lock.clone() });
+        let only_read = transaction.only_read.iter().filter(|_| *is_single_update);
+        let only_read: BTreeSet<_> = only_read.filter_map(|at| transaction.keys.get(*at as usize)).collect();
+        let keys: Vec<_> = keys.iter().map(|key| (key.clone(), only_read.contains(key))).collect();
+        for (key, keeps_lines) in keys {
+            self.admit(step, Request { key, keeps_lines, ..lock.clone() });
         }
     }
 
-    /// The key of a request from [`Self::ask_for_locks`] is free, and has no lines.
+    /// The key of a request from [`Self::ask_for_locks`] is free, and has no lines that must be recalled.
     pub(super) fn lock_claimed(&mut self, step: &mut Step, id: &str, lock: &Request) {
         let Some(locks) = self.locks.get_mut(id) else { return };
         let Some(claim) = &mut locks.claim else { return };
@@ -98,7 +104,12 @@ impl Leadership {
             return;
         }
 
-        self.directory.entry(lock.key.clone()).or_default().lock();
+        let entry = self.directory.entry(lock.key.clone()).or_default();
+        if lock.keeps_lines {
+            entry.is_locked = true;
+        } else {
+            entry.lock();
+        }
         locks.keys.insert(lock.key.clone());
 
         let is_complete = locks.keys.len() == claim.keys.len();
@@ -155,11 +166,16 @@ impl Leadership {
     /// All values change before any other request runs.
     pub(super) fn apply_parts(&mut self, step: &mut Step, job: &Job, finished: Finished, parts: Vec<Done>) {
         let id = job.transaction.as_deref().unwrap_or_default();
+        let claim = self.locks.get(id).and_then(|locks| locks.claim.as_ref());
+        let is_single_update = claim.is_some_and(|claim| claim.is_single_update);
+
         let result = match finished {
             Ok(whole) => {
                 for (part, done) in job.parts.iter().zip(parts) {
                     self.store(step, part, &done);
-                    self.note_seen(id, part, done);
+                    if !is_single_update {
+                        self.note_seen(id, part, done);
+                    }
                 }
                 reply::Result::Updated(whole.answer)
             }
@@ -175,8 +191,7 @@ impl Leadership {
         for part in &job.parts {
             self.resume(step, &part.key);
         }
-        let claim = self.locks.get(id).and_then(|locks| locks.claim.as_ref());
-        if claim.is_some_and(|claim| claim.is_single_update) {
+        if is_single_update {
             self.unlock(step, id);
         }
     }
@@ -187,7 +202,7 @@ impl Leadership {
             return;
         }
         match done.value {
-            Some(value) => locks.seen.insert(part.key.clone(), value),
+            Some(value) => locks.seen.insert(part.key.clone(), (value, part.structure.clone())),
             None => locks.seen.remove(&part.key),
         };
     }

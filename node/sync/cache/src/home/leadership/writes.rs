@@ -45,7 +45,7 @@ impl Leadership {
         step.values.put(
             self.partition,
             key,
-            Stored { value, version, expires_at, revision: 0, used_at_us: micros(step.now) },
+            Stored { value, structure: None, version, expires_at, revision: 0, used_at_us: micros(step.now) },
         );
         let lease_ms =
             if write.without_line { 0 } else { self.hold(step, from, id, key, expires_at, State::Modified) };

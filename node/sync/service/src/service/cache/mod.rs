@@ -7,4 +7,4 @@ mod runtime;
 mod tests;
 
 pub(super) use routes::routes;
-pub(super) use runtime::{Access, LockedKeys, Request, Runtime};
+pub(super) use runtime::{Access, Counts, LockedKeys, Request, Runtime};

@@ -1,7 +1,9 @@
 //! Runs the pure protocol of `quartet-cache` on this member: clock, messages between members, and waiting requests.
 
 mod declared;
+mod draft;
 mod jobs;
+mod large;
 mod leaders;
 mod locks;
 mod log;
@@ -24,7 +26,7 @@ use quartet_redis::declared::{DeclaredKeys, Durability};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::clock;
-use crate::partition::Gauges;
+use crate::partition::{Gauges, STRUCTURE_LEVEL};
 use crate::service::level::HANDOVER_VERSION;
 pub(in crate::service) use locks::LockedKeys;
 use log::Log;
@@ -59,6 +61,15 @@ pub(in crate::service) enum Access {
     UpdateLocked(String, Bytes),
     /// See [`Cache::transact`]. Needs [`Runtime::supports_transactions`].
     Transact(String, Transaction),
+}
+
+/// See the methods of [`Cache`] with these names.
+#[derive(Clone, Copy)]
+pub(in crate::service) struct Counts {
+    pub(in crate::service) items: usize,
+    pub(in crate::service) bytes: usize,
+    pub(in crate::service) invalidated: u64,
+    pub(in crate::service) evictions: u64,
 }
 
 #[derive(Clone)]
@@ -143,6 +154,11 @@ impl Runtime {
         true
     }
 
+    /// Whether all members support large collections, and runs of pipelines.
+    pub(in crate::service) fn supports_structures(&self, partition: u32) -> bool {
+        self.0.log.has_level(partition, STRUCTURE_LEVEL)
+    }
+
     /// None if not all members support updates.
     pub(in crate::service) async fn update(
         &self,
@@ -171,10 +187,14 @@ impl Runtime {
         self.request(partition, key, Access::Write(value)).await
     }
 
-    /// Number of values whose home is this member, and of lines that were invalidated here by a write.
-    pub(in crate::service) fn counted(&self) -> (usize, u64) {
-        let state = self.0.state();
-        (state.cache.items(), state.cache.invalidated())
+    pub(in crate::service) fn counted(&self) -> Counts {
+        let cache = &self.0.state().cache;
+        Counts {
+            items: cache.items(),
+            bytes: cache.bytes(),
+            invalidated: cache.invalidated(),
+            evictions: cache.evictions(),
+        }
     }
 
     pub(in crate::service) fn partition(&self, key: &str) -> Option<u32> {

@@ -198,7 +198,8 @@ impl<'a> Batch<'a> {
         for keys in keys.chunks(KEYS_AT_ONCE) {
             let only_reads = keys.len() > 1 && keys.iter().all(|(_, steps)| steps.iter().all(is_read));
             if only_reads && self.failure.is_none() {
-                fetch_copies(self.service, keys, self.memory.share).await;
+                let names = keys.iter().map(|(name, _)| name.as_str()).collect();
+                fetch_copies(self.service, names, self.memory.share).await;
             }
             for keys in keys.chunks(if self.is_transaction || only_reads { 1 } else { KEYS_AT_ONCE }) {
                 replies.extend(self.execute_together(keys, None).await);

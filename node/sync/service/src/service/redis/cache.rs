@@ -1,11 +1,13 @@
 //! Sends the steps of keys to the cache.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
 use quartet_cache::{Failure, NewValue, Outcome};
 use quartet_client::partition_of;
+use quartet_redis::collection::is_head;
 use quartet_redis::command::Step;
 use quartet_redis::operation::{Simple, Slot};
 use quartet_redis::program::{Oversize, Program};
@@ -20,6 +22,27 @@ use crate::service::transit::{NoMemory, SMALL_BYTES, Share};
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reads that need a copy of a large value. For other reads, it stays at its home.
 const WHOLE_READS: [&str; 7] = ["get", "getrange", "hgetall", "hkeys", "hvals", "hscan", "smembers"];
+
+const LARGE_KEYS_MAX: usize = 1024;
+/// After this time, a collection may be small again.
+const LARGE_FOR: Duration = Duration::from_secs(1);
+
+/// Keys that were large collections a moment ago. Their reads go to the home at once, without asking for a copy.
+#[derive(Default)]
+pub(super) struct LargeKeys(HashMap<String, Instant>);
+
+impl LargeKeys {
+    fn insert(&mut self, name: &str) {
+        if self.0.len() >= LARGE_KEYS_MAX {
+            self.0.clear();
+        }
+        self.0.insert(name.to_owned(), Instant::now());
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|at| at.elapsed() < LARGE_FOR)
+    }
+}
 
 pub(super) enum Attempt {
     Done(Vec<Reply>),
@@ -38,18 +61,28 @@ pub(super) struct Work<'a> {
 }
 
 /// Fetches copies of several keys together, so that reading them one after the other is fast. The answers themselves
-/// are not used, because the homes give them in any order. Does nothing without memory for them.
-pub(super) async fn fetch_copies(service: &Service, keys: &[(String, Vec<Step>)], share: &mut Share) {
+/// are not used, because the homes give them in any order. False if there is no memory for them.
+pub(super) async fn fetch_copies(service: &Service, mut names: Vec<&str>, share: &mut Share) -> bool {
+    names.dedup();
+    if names.len() <= 1 {
+        return true;
+    }
     let mut requests = Vec::new();
-    for (key, _) in keys.iter().filter(|(key, _)| keys.len() > 1 && service.cache.hit(key).is_none()) {
+    for key in names.into_iter().filter(|key| service.cache.hit(key).is_none()) {
         let access = Access::Read(SMALL_BYTES);
         requests.extend(service.cache.partition(key).map(|partition| Request { partition, key, access }));
     }
-    let before = share.bytes();
-    if requests.len() > 1 && share.try_hold(before + requests.len() * SMALL_BYTES) {
-        let _ = tokio::time::timeout(FETCH_TIMEOUT, service.cache.request_all(requests)).await;
-        share.shrink_to(before);
+    if requests.len() <= 1 {
+        return true;
     }
+
+    let before = share.bytes();
+    if !share.try_hold(before + requests.len() * SMALL_BYTES) {
+        return false;
+    }
+    let _ = tokio::time::timeout(FETCH_TIMEOUT, service.cache.request_all(requests)).await;
+    share.shrink_to(before);
+    true
 }
 
 /// Whether a copy of the key can answer the step.
@@ -67,37 +100,69 @@ pub(super) async fn attempt(
     let Some(partitions) = service.replicated.shell.groups() else { return fail(unavailable()) };
     let (now_ms, mut requests) = (unix_ms(), Vec::with_capacity(works.len()));
     for work in works {
-        let (partition, access) = (partition_of(work.name, partitions).into(), work.access(now_ms, may_fill));
+        let (partition, access) =
+            (partition_of(work.name, partitions).into(), work.access(service, now_ms, may_fill));
         if matches!(access, Access::Update(_)) && !service.cache.supports_updates(partition).await {
             return fail(not_upgraded());
         }
         requests.push(Request { partition, key: work.name, access });
     }
     let outcomes = service.cache.request_all(requests).await;
-    works.iter().zip(outcomes).map(|(work, outcome)| work.conclude(service, outcome)).collect()
+    let mut attempts = Vec::with_capacity(works.len());
+    for (work, outcome) in works.iter().zip(outcomes) {
+        let outcome = work.complete_read(service, outcome).await;
+        attempts.push(work.conclude(service, outcome));
+    }
+    attempts
 }
 
 impl Work<'_> {
-    fn access(&self, now_ms: i64, may_fill: bool) -> Access {
+    fn program(&self, may_fill: bool) -> Bytes {
+        let (steps, reply_bytes_max) = (self.steps.to_vec(), Some(self.room as u64));
+        Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec().into()
+    }
+
+    fn needs_pairs(&self) -> bool {
+        self.steps.iter().any(Step::is_for_collection)
+    }
+
+    /// Reads at the home what a copy cannot answer. Also repeats a read whose home has failed, as a copy's fetch would be.
+    async fn complete_read(&self, service: &Service, outcome: Outcome) -> Outcome {
+        match &outcome {
+            Outcome::Found(found) if is_head(&found.value) && self.needs_pairs() => {
+                service.redis.large().insert(self.name);
+            }
+            Outcome::Failed(Failure::Unknown) if self.locked.is_none() && self.steps.iter().all(is_read) => {}
+            _ => return outcome,
+        }
+
+        let Some(partition) = service.cache.partition(self.name) else {
+            return Outcome::Failed(Failure::Unavailable);
+        };
+        match service.cache.request(partition, self.name, Access::Update(self.program(false))).await {
+            Outcome::Failed(Failure::Unknown) => Outcome::Failed(Failure::Unavailable),
+            outcome => outcome,
+        }
+    }
+
+    fn access(&self, service: &Service, now_ms: i64, may_fill: bool) -> Access {
         let write = |value, ttl_ms| Access::WriteAround(NewValue { value, ttl_ms, once: None });
         let needs_copy = |step: &Step| WHOLE_READS.iter().any(|name| step.is(name));
-        let program = || {
-            let (steps, reply_bytes_max) = (self.steps.to_vec(), Some(self.room as u64));
-            Bytes::from(Program { steps, reply_bytes_max, may_fill, ..Program::default() }.encode_to_vec())
-        };
+        let is_large = || self.needs_pairs() && service.redis.large().contains(self.name);
         if let Some(locked) = self.locked {
-            return locked.update(program());
+            return locked.update(self.program(may_fill));
         }
         match (self.steps.first().and_then(|step| step.simple(now_ms)), self.steps) {
             (Some(Simple::Set { value, ttl_ms }), [_]) => write(Some(value), ttl_ms),
             (Some(Simple::Delete), [_]) => write(None, None),
             (Some(Simple::Read), [_, rest @ ..])
                 if rest.iter().all(is_read)
-                    && (self.room <= SMALL_BYTES || self.steps.iter().any(needs_copy)) =>
+                    && (self.room <= SMALL_BYTES || self.steps.iter().any(needs_copy))
+                    && !is_large() =>
             {
                 Access::Read(self.room)
             }
-            _ => Access::Update(program()),
+            _ => Access::Update(self.program(may_fill)),
         }
     }
 

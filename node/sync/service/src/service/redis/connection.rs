@@ -69,6 +69,7 @@ pub(super) async fn serve(service: Arc<Service>, security: Security, stream: Tcp
             session,
             pipeline: Pipeline::default(),
             sending_bytes: 0,
+            ran_at: None,
             has_more: false,
         }
         .run(&service)
@@ -87,8 +88,10 @@ struct Connection {
     share: Share,
     session: Session,
     pipeline: Pipeline,
-    /// The size of the pipeline that is being executed.
+    /// The memory for the pipeline that is being executed.
     sending_bytes: usize,
+    /// When the last long run began.
+    ran_at: Option<Instant>,
     /// The last read has filled the buffer.
     has_more: bool,
 }
@@ -175,7 +178,13 @@ impl Connection {
                         }
                     }
                 }
-                _ if !self.pipeline.is_empty() => self.send_pipeline(service).await?,
+                Parsed::Incomplete(_) if !self.pipeline.is_empty() => {
+                    self.input.drain(..std::mem::take(&mut done));
+                    if !self.reads_more()? {
+                        self.send_pipeline(service).await?;
+                    }
+                }
+                Parsed::Invalid(_) if !self.pipeline.is_empty() => self.send_pipeline(service).await?,
                 Parsed::Incomplete(needed) if needed <= OWN_BYTES || self.session.is_logged_in() => {
                     self.input.drain(..done);
                     if self.session.is_interrupted && self.skips_more()? {
@@ -237,11 +246,11 @@ impl Connection {
             arguments: arguments.iter().map(|at| Bytes::copy_from_slice(&input[at.clone()])).collect(),
         };
         let classified = self.session.classify(&step, is_alone);
-        if !classified.as_ref().is_some_and(|(class, name)| self.pipeline.accepts(*class, name)) {
+        if classified.is_none() || self.pipeline.is_full() {
             self.send_pipeline(service).await?;
         }
         match classified {
-            Some((class, name)) => self.pipeline.add(class, name, step),
+            Some((class, name)) => self.pipeline.add(class, service.cache.partition(&name), name, step),
             None => self.execute_alone(step.arguments).await,
         }
         Ok(true)
@@ -272,6 +281,7 @@ impl Connection {
     }
 
     fn reply(&mut self, reply: &Reply) {
+        self.session.count_errors(reply);
         self.output.reserve(reply.size_bytes());
         reply.write(self.session.is_resp3(), &mut self.output);
     }

@@ -2,7 +2,7 @@
 //!
 //! A `connection` reads requests and writes replies. Its `session` checks them and keeps what the client has chosen. A
 //! `batch` sends commands to the `cache`, by key. A `pipeline` does that for small commands that arrived together,
-//! and a `transaction` for those that must be isolated.
+//! in one `run` for each partition, and a `transaction` for those that must be isolated.
 
 mod batch;
 mod cache;
@@ -11,6 +11,7 @@ mod database;
 mod memory;
 mod multi_key;
 mod pipeline;
+mod run;
 mod scripts;
 mod session;
 mod transaction;
@@ -48,6 +49,7 @@ pub(super) struct Clients {
     connected: AtomicUsize,
     filled: Mutex<FilledFamilies>,
     sources: Mutex<scripts::Sources>,
+    large: Mutex<cache::LargeKeys>,
 }
 
 impl Clients {
@@ -57,6 +59,10 @@ impl Clients {
 
     fn sources(&self) -> MutexGuard<'_, scripts::Sources> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn large(&self) -> MutexGuard<'_, cache::LargeKeys> {
+        self.large.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn count(&self) -> usize {

@@ -1,9 +1,11 @@
 //! Collects small commands of one connection that can wait for other members together, without changing their order.
 //!
-//! Commands for one key travel as one program, and messages as one list. For reads of several keys, the copies are
-//! fetched together, and then read in order.
+//! Neighboring commands for one key form a *group*, which can travel as one program. Neighboring groups for one partition
+//! travel as one [run](super::run), and messages as one list. For reads of several keys, the copies are fetched together,
+//! and then read in order.
 
 use bytes::Bytes;
+use quartet_redis::collection::is_head;
 use quartet_redis::command::{Command, Kind, Step};
 use quartet_redis::{Reply, key};
 
@@ -11,14 +13,15 @@ use super::cache::{Attempt, Work, attempt, full, is_read};
 use crate::service::transit::SMALL_BYTES;
 use crate::service::{Service, channels};
 
-const COMMANDS_MAX: usize = 64;
+const COMMANDS_MAX: usize = 1024;
 /// The limit for the requests, without the last one.
-const BYTES_MAX: usize = 32 << 10;
+const BYTES_MAX: usize = 256 << 10;
+pub(super) const GROUP_STEPS_MAX: usize = 64;
+const GROUP_BYTES_MAX: usize = 32 << 10;
 
-/// Only commands of one class go together, because a program decides only once whether its key is durable.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+/// A group has commands of one class, because a program decides only once whether its key is durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    #[default]
     Plain,
     Reading,
     Conditional,
@@ -28,10 +31,18 @@ pub(super) enum Class {
 
 #[derive(Default)]
 pub(super) struct Pipeline {
-    pub(super) class: Class,
-    /// Neighboring steps of one key, with its name. Messages have one empty name.
-    pub(super) groups: Vec<(String, Vec<Step>)>,
+    pub(super) groups: Vec<Group>,
     commands: usize,
+    bytes: usize,
+}
+
+pub(super) struct Group {
+    pub(super) class: Class,
+    /// Empty for messages.
+    pub(super) name: String,
+    /// None for messages, and before the cluster exists.
+    partition: Option<u32>,
+    pub(super) steps: Vec<Step>,
     bytes: usize,
 }
 
@@ -76,24 +87,65 @@ impl Pipeline {
         self.bytes
     }
 
-    pub(super) fn accepts(&self, class: Class, name: &str) -> bool {
-        let has_room = self.commands < COMMANDS_MAX && self.bytes < BYTES_MAX;
-        self.groups.last().is_none_or(|(last, _)| {
-            has_room && class == self.class && (class == Class::Reading || last == name)
-        })
+    pub(super) fn is_full(&self) -> bool {
+        self.commands >= COMMANDS_MAX || self.bytes >= BYTES_MAX
     }
 
-    pub(super) fn add(&mut self, class: Class, name: String, mut step: Step) {
+    /// A client that waits for each reply sends nothing more.
+    pub(super) fn expects_more(&self) -> bool {
+        self.commands > 1 && !self.is_full()
+    }
+
+    pub(super) fn add(&mut self, class: Class, partition: Option<u32>, name: String, mut step: Step) {
         if step.is("unlink") {
             step.arguments[0] = "del".into();
         }
-        (self.class, self.bytes) = (class, self.bytes + size(&step));
+        let bytes = size(&step);
+        self.bytes += bytes;
         self.commands += 1;
+
         match self.groups.last_mut() {
-            Some((last, steps)) if *last == name => steps.push(step),
-            _ => self.groups.push((name, vec![step])),
+            Some(last) if last.class == class && last.name == name && last.has_room() => {
+                last.steps.push(step);
+                last.bytes += bytes;
+            }
+            _ => {
+                let partition = partition.filter(|_| class != Class::Publishing);
+                self.groups.push(Group { class, name, partition, steps: vec![step], bytes });
+            }
         }
     }
+}
+
+impl Group {
+    fn has_room(&self) -> bool {
+        self.steps.len() < GROUP_STEPS_MAX && self.bytes < GROUP_BYTES_MAX
+    }
+}
+
+/// The partition and the number of the groups that can travel as one run. None if the first one is faster alone.
+pub(super) fn first_run(service: &Service, groups: &[Group]) -> Option<(u32, usize)> {
+    let [first, second, ..] = groups else { return None };
+    let partition = first.partition.filter(|_| first.partition == second.partition)?;
+
+    let has_copy = || service.cache.hit(&first.name).is_some_and(|value| !is_head(&value));
+    if !service.cache.supports_structures(partition) || (first.class == Class::Reading && has_copy()) {
+        return None;
+    }
+    Some((partition, groups.iter().take_while(|group| group.partition == first.partition).count()))
+}
+
+/// Removes so many commands from the first groups. Returns how many groups are then empty.
+pub(super) fn remove_first(groups: &mut [Group], mut commands: usize) -> usize {
+    for (emptied, group) in groups.iter_mut().enumerate() {
+        let removed = commands.min(group.steps.len());
+        group.steps.drain(..removed);
+        commands -= removed;
+        if !group.steps.is_empty() {
+            return emptied;
+        }
+    }
+    groups.len()
 }
 
 /// Executes one group of a pipeline.

@@ -142,6 +142,10 @@ impl Session {
         self.service.metrics.cache_hits(std::mem::take(&mut self.hits));
     }
 
+    pub(super) fn count_errors(&self, reply: &Reply) {
+        self.service.metrics.redis_replied(reply);
+    }
+
     pub(super) fn subscriber(&self) -> Option<&Subscriber> {
         self.subscriber.as_ref()
     }

@@ -49,8 +49,14 @@ impl Runtime {
         locked: Option<&LockedKeys>,
     ) -> Outcome {
         let id = locked.map_or_else(new_transaction_id, |locked| locked.transaction.clone());
-        let transaction = Transaction { keys, update: Some(update), is_locked: locked.is_some() };
+        let transaction =
+            Transaction { keys, update: Some(update), is_locked: locked.is_some(), only_read: Vec::new() };
         self.request(partition, "", Access::Transact(id, transaction)).await
+    }
+
+    /// Locks the keys of the transaction only for its update.
+    pub(in crate::service) async fn update_once(&self, partition: u32, transaction: Transaction) -> Outcome {
+        self.request(partition, "", Access::Transact(new_transaction_id(), transaction)).await
     }
 
     /// Locks the keys of each partition together. None if some were not locked in time.

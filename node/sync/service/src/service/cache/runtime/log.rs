@@ -1,6 +1,6 @@
 //! Reads and writes the [durable keys](quartet_redis::durable) of the partitions that this member leads.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,13 +9,18 @@ use quartet_cache::job::{Job, Value};
 use quartet_cache::message::Refusal;
 use quartet_member::Shell;
 use quartet_raft::Role;
+use quartet_redis::collection::{Edit, is_head};
 use quartet_redis::durable::{Answer, Command, Keys, Probe, Put, Query, Verdict, Writes, Written};
 use quartet_replica::GroupId;
 use quartet_replica::wire::Failure;
 
-use super::{CONFIRM_AGAIN, clock};
+use super::draft::Whole;
+use super::{CONFIRM_AGAIN, clock, large};
 use crate::partition::{DURABLE_LEVEL, Gauges, answer, command, query};
 use crate::service::replicated::{NotExecuted, Replicated, TIMEOUT};
+
+/// An entry of the log must fit a frame between members.
+pub(super) const ENTRY_BYTES_MAX: usize = 12 << 20;
 
 pub(super) struct Log {
     replicated: Replicated,
@@ -70,7 +75,7 @@ impl Log {
         true
     }
 
-    pub(super) async fn load(&self, job: &Job) -> Result<Option<Value>, Refusal> {
+    pub(super) async fn load(&self, job: &Job) -> Result<Option<Whole>, Refusal> {
         let since = clock::now();
         let answer = self.query(job.partition, &job.key).await.map_err(|_| Refusal::NotHome)?;
         if answer.ttl_ms == Some(0) {
@@ -78,16 +83,22 @@ impl Log {
             self.execute(job.partition, Command::default()).await.map_err(|_| Refusal::NotHome)?;
             return Ok(None);
         }
-        Ok(copy(since, answer))
+        let whole = self.copy(job.partition, &job.key, since, answer);
+        match whole {
+            // The key has expired since the query, or another member has answered it.
+            Some(Whole { value, structure: None }) if is_head(&value.bytes) => Err(Refusal::NotHome),
+            Some(Whole { value, .. }) if !is_head(&value.bytes) => Ok(Some(Whole { value, structure: None })),
+            whole => Ok(whole),
+        }
     }
 
     /// Sets the epoch of `put`. Returns the value, without its bytes.
-    pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Value>, Refusal> {
+    pub(super) async fn put(&self, job: &Job, put: Put) -> Result<Option<Whole>, Refusal> {
         let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
         let put = Put { epoch, ..put };
         let since = clock::now();
         match self.execute(job.partition, Command { open: None, put: Some(put) }).await {
-            Ok(answer) => check(answer.verdict()).map(|()| copy(since, answer)),
+            Ok(answer) => check(answer.verdict()).map(|()| self.copy(job.partition, &job.key, since, answer)),
             Err(error) => Err(self.refusal(job, error).await),
         }
     }
@@ -96,16 +107,26 @@ impl Log {
     pub(super) async fn put_all(
         &self,
         job: &Job,
-        puts: Vec<Put>,
+        writes: Vec<(Put, Option<Edit>)>,
         bytes_max: Option<u64>,
-    ) -> Result<Vec<Option<Value>>, Refusal> {
+    ) -> Result<Vec<Option<Whole>>, Refusal> {
         let epoch = self.epoch(job.partition, job.term).ok_or(Refusal::NotHome)?;
-        let puts = puts.into_iter().map(|put| Put { epoch, ..put }).collect();
+        let names: Vec<_> = writes.iter().map(|(put, _)| put.name.clone()).collect();
+        let mut puts = Vec::with_capacity(writes.len());
+        let mut edits = BTreeMap::new();
+        for (put, edit) in writes {
+            if let Some(edit) = edit {
+                edits.insert(put.name.clone(), edit);
+            }
+            puts.push(Put { epoch, ..put });
+        }
+
         let since = clock::now();
-        match self.write(job.partition, Writes { puts, bytes_max, probe: None }).await {
+        match self.write(job.partition, Writes { puts, bytes_max, probe: None, edits }).await {
             Ok(written) => {
                 check(written.verdict())?;
-                Ok(written.keys.into_iter().map(|answer| copy(since, answer)).collect())
+                let answers = names.iter().zip(written.keys);
+                Ok(answers.map(|(name, answer)| self.copy(job.partition, name, since, answer)).collect())
             }
             Err(error) => Err(self.refusal(job, error).await),
         }
@@ -118,6 +139,15 @@ impl Log {
             Err(NotExecuted::Failed(Failure::Full | Failure::NoSpace)) => Ok(false),
             Err(_) => Err(Refusal::NotHome),
         }
+    }
+
+    /// Counts from the time of the request, so that the copy expires before the key.
+    fn copy(&self, partition: u32, name: &str, since: Duration, answer: Answer) -> Option<Whole> {
+        let Answer { revision, ttl_ms, value, .. } = answer;
+        let expires_at =
+            ttl_ms.map(|ttl_ms| since.saturating_add(Duration::from_millis(ttl_ms.saturating_sub(1))));
+        let structure = self.keys(partition).and_then(|keys| keys.large(name, revision)).map(large::of_log);
+        (revision > 0).then_some(Whole { value: Value { bytes: value, expires_at, revision }, structure })
     }
 
     async fn refusal(&self, job: &Job, error: NotExecuted) -> Refusal {
@@ -178,13 +208,6 @@ fn check(verdict: Verdict) -> Result<(), Refusal> {
         Verdict::Full => Err(Refusal::Full),
         Verdict::Conflict => Err(Refusal::NotHome),
     }
-}
-
-/// Counts from the time of the request, so that the copy expires before the key.
-fn copy(since: Duration, Answer { revision, ttl_ms, value, .. }: Answer) -> Option<Value> {
-    let expires_at =
-        ttl_ms.map(|ttl_ms| since.saturating_add(Duration::from_millis(ttl_ms.saturating_sub(1))));
-    (revision > 0).then_some(Value { bytes: value, expires_at, revision })
 }
 
 fn read(answer: answer::Kind) -> Result<Answer, NotExecuted> {

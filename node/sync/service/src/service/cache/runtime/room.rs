@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quartet_client::cache::DURABLE_KEYS_FULL;
-use quartet_redis::durable::{Usage, size};
+use quartet_redis::durable::{Usage, counted_bytes};
 use quartet_redis::program::{Demote, Program};
 use quartet_redis::purpose::is_short;
 use quartet_replica::GroupId;
@@ -110,8 +110,8 @@ impl Runtime {
     }
 
     /// Whether a new key fits the room. If not, the member warns.
-    pub(super) fn check_room(&self, partition: u32, name: &str, value: &[u8]) -> bool {
-        let fits = self.used_bytes(partition) + size(name, value) <= self.room_bytes();
+    pub(super) fn check_room(&self, partition: u32, name: &str, value_bytes: usize) -> bool {
+        let fits = self.used_bytes(partition) + counted_bytes(name, value_bytes) <= self.room_bytes();
         if !fits {
             self.mark_full(partition);
         }

@@ -2,32 +2,40 @@
 //!
 //! All commands work on drafts. The durable keys that have changed then go into one entry of the log, and only after that
 //! does any key change in memory.
+//!
+//! The run of a pipeline takes effect only if the room without its reserve is enough for each of its commands. So each has
+//! the result that it would have alone.
 
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use prost::Message as _;
-use quartet_cache::job::{Done, DoneParts, Job, Task, Value};
+use quartet_cache::job::{DoneParts, Job, Task, Value};
 use quartet_cache::message::Refusal;
 use quartet_redis::List;
+use quartet_redis::collection::Edit;
 use quartet_redis::declared::Durability;
-use quartet_redis::durable::{Probe, Put, size};
+use quartet_redis::durable::{Probe, Put, counted_bytes};
 use quartet_redis::run::{KeyState, Mode, Report, Run, Stop};
 
-use super::jobs::{Draft, QUICK_COLLECTION_BYTES_MAX, QUICK_STEPS_MAX, SCRIPT_TIME};
+use super::draft::{Draft, Ended, Whole};
+use super::jobs::{QUICK_COLLECTION_BYTES_MAX, QUICK_STEPS_MAX, SCRIPT_TIME};
+use super::log::ENTRY_BYTES_MAX;
 use super::{Runtime, clock};
 
-/// An entry of the log must fit a frame between members.
-const ENTRY_BYTES_MAX: usize = 12 << 20;
 /// What a key takes in an entry, besides its name and value.
 const PUT_BYTES: usize = 64;
-const LOADS_AT_ONCE: usize = 64;
+const LOADS_AT_ONCE: usize = 256;
 
 /// One key after the commands of a run.
 struct Drafted<'a> {
     name: &'a str,
     draft: Draft,
     place: Place,
+    /// The most that it takes in an entry of the log. A trial stands for several runs.
+    entry_bytes: usize,
+    /// The most by which it has made the durable keys grow, after any command of a pipeline.
+    peak_growth: u64,
 }
 
 /// Where the new value of a key goes.
@@ -42,55 +50,72 @@ enum Place {
 }
 
 impl Runtime {
-    pub(super) fn start_run(&self, job: Box<Job>) {
+    pub(super) fn start_run(&self, mut job: Box<Job>) {
         let this = self.clone();
         tokio::spawn(async move {
-            let finished = this.run_parts(&job).await;
+            let finished = this.run_parts(&job).await.map(|(report, ended)| {
+                let mut parts = Vec::with_capacity(ended.len());
+                for (part, Ended { done, structure }) in job.parts.iter_mut().zip(ended) {
+                    part.structure = structure;
+                    parts.push(done);
+                }
+                DoneParts { parts, answer: report.encode_to_vec().into() }
+            });
             this.step(|cache, now| cache.finish_parts(now, &job, finished));
         });
     }
 
-    async fn run_parts(&self, job: &Job) -> Result<DoneParts, Refusal> {
+    async fn run_parts(&self, job: &Job) -> Result<(Report, Vec<Ended>), Refusal> {
         let Task::Update(encoded) = &job.task else { return Err(Refusal::Late) };
         let run = Run::decode(encoded.clone()).map_err(|_| Refusal::Late)?;
         let mode = run.mode();
 
-        let mut drafts = Vec::with_capacity(job.parts.len());
-        for parts in job.parts.chunks(LOADS_AT_ONCE) {
-            drafts.extend(try_join_all(parts.iter().map(|part| self.load_draft(part))).await?);
-        }
-        let unchanged: Vec<_> = drafts.iter().map(|draft| draft.clone().in_memory()).collect();
-
-        let executed = self
-            .execute(job, run, &drafts)
-            .await
-            .and_then(|(replies, states)| Ok((replies, place_all(job, drafts, states)?)));
-        let (report, parts) = match executed {
-            Err(Stop::Late) => return Err(Refusal::Late),
-            Err(Stop::Oversize(oversize_bytes)) => {
-                (Report { oversize_bytes, ..Report::default() }, unchanged)
-            }
-            Err(Stop::Invalid(error)) => (Report { error: Some(error), ..Report::default() }, unchanged),
-            Ok((replies, keys)) if mode == Mode::Trial => {
-                (Report { replies, ..self.try_room(job.partition, &keys).await? }, unchanged)
-            }
-            Ok((replies, keys)) => {
-                (Report { replies, ..Report::default() }, self.commit_all(job, keys, mode).await?)
-            }
+        let drafts = self.load_drafts(&job.parts).await?;
+        let (replies, states) = match self.execute(job, run, &drafts).await {
+            Ok(executed) => executed,
+            Err(stop) => return Ok((report(stop)?, drafts.into_iter().map(Draft::discarded).collect())),
         };
-        Ok(DoneParts { parts, answer: report.encode_to_vec().into() })
+
+        let keys = job.parts.iter().zip(drafts).zip(states);
+        let keys: Vec<_> = keys.map(|((part, draft), state)| Drafted::new(&part.key, draft, state)).collect();
+        let report = if keys.iter().map(|key| key.entry_bytes).sum::<usize>() > ENTRY_BYTES_MAX {
+            let error = "ERR a transaction may change durable keys of at most 12 MiB in one partition";
+            Report { error: Some(error.into()), ..Report::default() }
+        } else if mode == Mode::Trial {
+            Report { replies, ..self.try_room(job.partition, &keys).await? }
+        } else if mode == Mode::Pipeline && !self.fits_each_command(job.partition, &keys) {
+            Report { is_full: true, ..Report::default() }
+        } else {
+            return Ok((Report { replies, ..Report::default() }, self.commit_all(job, keys, mode).await?));
+        };
+        Ok((report, keys.into_iter().map(|key| key.draft.discarded()).collect()))
     }
 
-    async fn load_draft(&self, part: &Job) -> Result<Draft, Refusal> {
-        let value = if part.must_load { self.0.log.load(part).await? } else { part.value.clone() };
-        let Some(seen) = part.seen.as_ref().filter(|_| value.is_none()) else {
-            return Ok(self.draft(part, value));
+    async fn load_drafts(&self, parts: &[Job]) -> Result<Vec<Draft>, Refusal> {
+        let missing: Vec<_> = parts.iter().filter(|part| part.must_load).collect();
+        let mut loaded = Vec::with_capacity(missing.len());
+        for parts in missing.chunks(LOADS_AT_ONCE) {
+            loaded.extend(try_join_all(parts.iter().map(|part| self.0.log.load(part))).await?);
+        }
+
+        let mut loaded = loaded.into_iter();
+        let draft = |part: &Job| {
+            let before = if part.must_load { loaded.next().flatten() } else { Whole::of(part) };
+            self.draft_of_part(part, before)
+        };
+        Ok(parts.iter().map(draft).collect())
+    }
+
+    fn draft_of_part(&self, part: &Job, before: Option<Whole>) -> Draft {
+        let Some((seen, structure)) = part.seen.clone().filter(|_| before.is_none()) else {
+            return self.draft(part, before);
         };
 
         // A key does not disappear between two runs of a transaction. An `INCR` would create it again without its TTL.
-        let mut draft = self.draft(part, Some(Value { revision: 0, ..seen.clone() }));
-        draft.slot.becomes_durable = seen.revision > 0;
-        Ok(draft)
+        let was_durable = seen.revision > 0;
+        let mut draft = self.draft(part, Some(Whole { value: Value { revision: 0, ..seen }, structure }));
+        draft.slot.becomes_durable = was_durable;
+        draft
     }
 
     async fn execute(&self, job: &Job, run: Run, drafts: &[Draft]) -> Result<(List, Vec<KeyState>), Stop> {
@@ -101,16 +126,34 @@ impl Runtime {
             states.push(KeyState { name: part.key.clone(), slot, ..KeyState::default() });
         }
 
-        let largest =
-            drafts.iter().filter_map(|draft| Some(draft.slot.value.as_ref()?.len())).max().unwrap_or(0);
+        let largest = drafts.iter().map(|draft| draft.slot.value_bytes()).max().unwrap_or(0);
         let steps = run.actions.len();
-        let is_quick =
-            steps <= QUICK_STEPS_MAX && steps * largest <= QUICK_COLLECTION_BYTES_MAX && !run.has_script();
+        let has_script = run.has_script();
+        let is_quick = steps <= QUICK_STEPS_MAX && steps * largest <= QUICK_COLLECTION_BYTES_MAX;
 
-        let margin = if run.has_script() { SCRIPT_TIME } else { Duration::ZERO };
+        let margin = if has_script { SCRIPT_TIME } else { Duration::ZERO };
         let deadline = Instant::now() + job.times_out_at.saturating_sub(clock::now() + margin);
-        let work = move || run.execute(&mut states, deadline).map(|replies| (replies, states));
-        if is_quick { work() } else { self.compute(work).await.ok_or(Stop::Late)? }
+        let is_pipeline = run.mode() == Mode::Pipeline;
+        let work = move || {
+            for state in &mut states {
+                state.slot.build_structure();
+            }
+            run.execute(&mut states, deadline).map(|replies| (replies, states))
+        };
+
+        if is_quick && !has_script {
+            work()
+        } else if is_pipeline {
+            // It does not wait for the scripts of other clients.
+            tokio::task::spawn_blocking(work).await.map_err(|_| Stop::Late)?
+        } else {
+            self.compute(work).await.ok_or(Stop::Late)?
+        }
+    }
+
+    fn fits_each_command(&self, partition: u32, keys: &[Drafted<'_>]) -> bool {
+        let growth: u64 = keys.iter().map(|key| key.peak_growth).sum();
+        growth == 0 || self.used_bytes(partition) + growth <= self.room_bytes()
     }
 
     /// Reports whether the keys would fit. It reserves nothing, so transactions that pass together may exceed the room.
@@ -133,8 +176,14 @@ impl Runtime {
         job: &Job,
         mut keys: Vec<Drafted<'_>>,
         mode: Mode,
-    ) -> Result<Vec<Done>, Refusal> {
+    ) -> Result<Vec<Ended>, Refusal> {
         let optional: Vec<_> = (0..keys.len()).filter(|at| keys[*at].place == Place::LogIfRoom).collect();
+        if mode == Mode::Pipeline {
+            move_to(&mut keys, &optional, Place::Log);
+            let stored = self.put_all(job, &keys, Some(self.room_bytes())).await?;
+            return Ok(conclude(keys, stored));
+        }
+
         if !optional.is_empty() {
             move_to(&mut keys, &optional, Place::Log);
             if self.fits(job.partition, &keys, self.room_bytes()) {
@@ -159,7 +208,7 @@ impl Runtime {
         job: &Job,
         keys: &[Drafted<'_>],
         bytes_max: Option<u64>,
-    ) -> Result<Vec<Option<Value>>, Refusal> {
+    ) -> Result<Vec<Option<Whole>>, Refusal> {
         if clock::now() >= job.times_out_at {
             return Err(Refusal::Late);
         }
@@ -187,61 +236,62 @@ impl Runtime {
     }
 }
 
-impl Drafted<'_> {
-    fn value(&self) -> &[u8] {
-        self.draft.slot.value.as_deref().unwrap_or_default()
+impl<'a> Drafted<'a> {
+    fn new(name: &'a str, mut draft: Draft, state: KeyState) -> Self {
+        draft.slot = state.slot;
+        draft.is_conditional = state.is_conditional;
+
+        let is_evictable = draft.declared == Some(Durability::Evictable);
+        let is_replaced = state.was_deleted && draft.slot.value.is_some() && !draft.becomes_durable();
+        let place = if !draft.needs_log() {
+            Place::Memory
+        } else if is_evictable || is_replaced {
+            Place::OutOfLog
+        } else if !state.is_never_data && draft.is_new_data(name) {
+            Place::LogIfRoom
+        } else {
+            Place::Log
+        };
+
+        let may_be_logged = draft.slot.is_changed && (draft.revision() > 0 || draft.becomes_durable());
+        let entry_bytes = if may_be_logged { name.len() + state.logged_bytes_max + PUT_BYTES } else { 0 };
+        let peak =
+            state.durable_bytes_max.filter(|_| !is_evictable).map_or(0, |bytes| counted_bytes(name, bytes));
+        let peak_growth = peak.saturating_sub(draft.counted_before(name));
+        Self { name, draft, place, entry_bytes, peak_growth }
     }
 
-    fn put(&self) -> Option<Put> {
+    fn value(&self) -> &[u8] {
+        self.draft.slot.judged_value()
+    }
+
+    fn put(&self) -> Option<(Put, Option<Edit>)> {
         match self.place {
             Place::Log => Some(self.draft.put(self.name)),
-            Place::OutOfLog => Some(self.draft.removal(self.name)),
+            Place::OutOfLog => Some((self.draft.removal(self.name), None)),
             Place::Memory | Place::LogIfRoom => None,
         }
     }
 
     /// By how many bytes the durable keys grow.
     fn growth(&self) -> i64 {
-        let counted = |value: Option<&[u8]>| value.map_or(0, |value| size(self.name, value).cast_signed());
-        let before = self.draft.before.as_ref().filter(|value| value.revision > 0);
-        let before = counted(before.map(|value| &*value.bytes));
-        match self.place {
-            Place::Log => counted(self.draft.slot.value.as_deref()) - before,
-            Place::OutOfLog => -before,
-            Place::Memory | Place::LogIfRoom => 0,
-        }
+        let slot = &self.draft.slot;
+        let after = match self.place {
+            Place::Log if slot.value.is_some() => counted_bytes(self.name, slot.value_bytes()),
+            Place::Log | Place::OutOfLog => 0,
+            Place::Memory | Place::LogIfRoom => return 0,
+        };
+        after.cast_signed() - self.draft.counted_before(self.name).cast_signed()
     }
 }
 
-fn place_all(job: &Job, drafts: Vec<Draft>, states: Vec<KeyState>) -> Result<Vec<Drafted<'_>>, Stop> {
-    let mut keys = Vec::with_capacity(drafts.len());
-    let mut entry_bytes = 0;
-    for ((part, mut draft), state) in job.parts.iter().zip(drafts).zip(states) {
-        draft.slot = state.slot;
-        draft.is_conditional = state.is_conditional;
-
-        // With the largest value, because a trial stands for several runs.
-        if draft.slot.is_changed && (draft.revision() > 0 || draft.becomes_durable()) {
-            entry_bytes += part.key.len() + state.written_bytes_max + PUT_BYTES;
-        }
-
-        let place = if !draft.needs_log() {
-            Place::Memory
-        } else if draft.declared == Some(Durability::Evictable) {
-            Place::OutOfLog
-        } else if !state.is_never_data && draft.is_new_data(&part.key) {
-            Place::LogIfRoom
-        } else {
-            Place::Log
-        };
-        keys.push(Drafted { name: &part.key, draft, place });
+/// For a run without effect.
+fn report(stop: Stop) -> Result<Report, Refusal> {
+    match stop {
+        Stop::Late => Err(Refusal::Late),
+        Stop::Oversize(oversize_bytes) => Ok(Report { oversize_bytes, ..Report::default() }),
+        Stop::Invalid(error) => Ok(Report { error: Some(error), ..Report::default() }),
     }
-
-    if entry_bytes > ENTRY_BYTES_MAX {
-        let error = "ERR a transaction may change durable keys of at most 12 MiB in one partition";
-        return Err(Stop::Invalid(error.into()));
-    }
-    Ok(keys)
 }
 
 fn move_to(keys: &mut [Drafted<'_>], positions: &[usize], place: Place) {
@@ -255,7 +305,7 @@ fn total_growth(keys: &[Drafted<'_>]) -> i64 {
 }
 
 /// `stored`: the log's answer to each put.
-fn conclude(keys: Vec<Drafted<'_>>, stored: Vec<Option<Value>>) -> Vec<Done> {
+fn conclude(keys: Vec<Drafted<'_>>, stored: Vec<Option<Whole>>) -> Vec<Ended> {
     let mut stored = stored.into_iter();
     let done = |Drafted { draft, place, .. }| match place {
         Place::Log => draft.committed(stored.next().flatten()),

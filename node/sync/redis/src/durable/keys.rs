@@ -1,0 +1,123 @@
+//! The keys of a [table](super::Table) with their values. Other threads can read them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::{Usage, counted_bytes, prefix};
+use crate::collection::{Edit, Elements, MARK_BYTES, SMALL_BYTES_MAX, is_collection};
+use crate::purpose::{LARGE_VALUE, is_large_data};
+
+#[derive(Clone, Debug, Default)]
+pub struct Keys {
+    entries: Arc<Mutex<BTreeMap<String, Kept>>>,
+    usage: Arc<Mutex<Usage>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Kept {
+    /// With `large`, its head.
+    pub(super) value: Bytes,
+    pub(super) large: Option<Elements>,
+    pub(super) revision: u64,
+    pub(super) expires_at: Option<u64>,
+}
+
+impl Keys {
+    pub fn contains(&self, name: &str) -> bool {
+        self.entries().contains_key(name)
+    }
+
+    /// The large collection that the key has at this revision. No pair is copied.
+    pub fn large(&self, name: &str, revision: u64) -> Option<Elements> {
+        self.entries().get(name).filter(|kept| kept.revision == revision)?.large.clone()
+    }
+
+    pub fn with_names<T>(&self, read: impl FnOnce(Vec<&str>) -> T) -> T {
+        read(self.entries().keys().map(String::as_str).collect())
+    }
+
+    /// Names of the largest keys that cannot be locks.
+    pub fn largest_data(&self, count: usize) -> Vec<String> {
+        let entries = self.entries();
+        let mut data: Vec<_> =
+            entries.iter().filter(|(name, kept)| is_large_data(name, kept.judged_value())).collect();
+        data.sort_unstable_by_key(|(_, kept)| kept.bytes());
+        data.into_iter().rev().take(count).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// A pattern for the keys that use the most room.
+    pub fn largest_pattern(&self) -> String {
+        const SAMPLES: u64 = 512;
+        let interval = self.usage().bytes / SAMPLES + 1;
+        let (mut samples, mut bytes) = (Vec::new(), 0);
+        for (name, kept) in self.entries().iter() {
+            bytes += counted_bytes(name, kept.bytes());
+            samples.extend((0..bytes / interval).filter_map(|_| crate::key::key(name)));
+            bytes %= interval;
+        }
+        prefix::most_common_pattern(samples)
+    }
+
+    pub fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Kept {
+    pub(super) fn is_collection(&self) -> bool {
+        is_collection(&self.value)
+    }
+
+    /// The size of the stored form.
+    pub(super) fn bytes(&self) -> usize {
+        self.large.as_ref().map_or(self.value.len(), Elements::bytes)
+    }
+
+    /// The memory beyond [`Self::bytes`].
+    pub(super) fn structure_bytes(&self) -> u64 {
+        self.large.as_ref().map_or(0, |large| large.memory_bytes() - large.bytes()) as u64
+    }
+
+    pub(super) fn stored_value(&self) -> Bytes {
+        self.large.as_ref().map_or_else(|| self.value.clone(), Elements::encode)
+    }
+
+    pub(super) fn judged_value(&self) -> &[u8] {
+        if self.large.is_some() { &LARGE_VALUE } else { &self.value }
+    }
+
+    /// Does nothing unless the value is a large collection in its stored form.
+    pub(super) fn build_structure(&mut self) {
+        if self.value.len() > SMALL_BYTES_MAX
+            && let Some(large) = Elements::decode(&self.value)
+        {
+            self.value = large.head();
+            self.large = Some(large);
+        }
+    }
+
+    /// None if no pair remains.
+    pub(super) fn bytes_after(&self, edit: &Edit) -> Option<usize> {
+        Some(self.elements()?.bytes_after(edit)).filter(|bytes| *bytes > MARK_BYTES)
+    }
+
+    /// None if no pair remains.
+    pub(super) fn edited(&self, edit: &Edit) -> Option<Self> {
+        let elements = Some(self.elements()?.edited(edit)).filter(|elements| elements.len() > 0)?;
+        Some(if elements.is_large() {
+            Self { value: elements.head(), large: Some(elements), ..*self }
+        } else {
+            Self { value: elements.encode(), large: None, ..*self }
+        })
+    }
+
+    fn elements(&self) -> Option<Elements> {
+        self.large.clone().or_else(|| Elements::decode(&self.value))
+    }
+}

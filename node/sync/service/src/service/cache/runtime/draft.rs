@@ -1,0 +1,239 @@
+//! The result of a job for one key, before it has any effect.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quartet_cache::job::{Change, Done, Job, Task, Value};
+use quartet_cache::structure::Structure;
+use quartet_redis::collection::{Edit, is_collection};
+use quartet_redis::declared::Durability;
+use quartet_redis::durable::{Put, counted_bytes};
+use quartet_redis::operation::Slot;
+use quartet_redis::program::Program;
+use quartet_redis::purpose::{LOCK_BYTES_MAX, is_large_data};
+
+use super::jobs::{is_quick, program};
+use super::{Runtime, clock, large};
+use crate::service::redis::unix_ms;
+
+/// A value, with its structure if it is a large collection.
+#[derive(Clone)]
+pub(super) struct Whole {
+    pub(super) value: Value,
+    pub(super) structure: Option<Structure>,
+}
+
+/// What a job leaves behind for one key.
+pub(super) struct Ended {
+    pub(super) done: Done,
+    /// See [`Job::structure`].
+    pub(super) structure: Option<Structure>,
+}
+
+#[derive(Clone)]
+pub(super) struct Draft {
+    before: Option<Whole>,
+    /// The size of `before` in its stored form.
+    bytes_before: usize,
+    pub(super) slot: Slot,
+    pub(super) answer: Bytes,
+    /// See [`Done::shared`].
+    shared: Vec<Bytes>,
+    began: Duration,
+    pub(super) declared: Option<Durability>,
+    /// A script has created the key after reading that it was missing.
+    pub(super) is_conditional: bool,
+}
+
+impl Whole {
+    /// What the home has.
+    pub(super) fn of(job: &Job) -> Option<Self> {
+        Some(Self { value: job.value.clone()?, structure: job.structure.clone() })
+    }
+}
+
+impl Runtime {
+    pub(super) fn draft(&self, job: &Job, before: Option<Whole>) -> Draft {
+        let began = clock::now();
+        let value = before.as_ref().map(|before| &before.value);
+        let left = value.and_then(|value| value.expires_at).map(|at| at.saturating_sub(began));
+        let declared = self.0.declared.durability(&job.key);
+        let is_durable = value.is_some_and(|value| value.revision > 0);
+        let is_misplaced =
+            value.is_some() && declared.is_some_and(|it| (it == Durability::Durable) != is_durable);
+
+        let has_structures = self.supports_structures(job.partition);
+        let logs_edits =
+            has_structures && is_durable && value.is_some_and(|value| is_collection(&value.bytes));
+        let mut slot = Slot {
+            // See `Runtime::convert`.
+            is_changed: is_misplaced && job.task == Task::Update(Bytes::new()),
+            value: value.map(|value| value.bytes.clone()),
+            ttl_ms: left
+                .map(|left| i64::try_from(left.as_micros().div_ceil(1000)).unwrap_or(i64::MAX).max(1)),
+            unix_ms: unix_ms(),
+            is_durable,
+            value_bytes_max: self.value_bytes_max(),
+            collection_bytes_max: has_structures.then(|| self.0.limits.value_bytes_max()),
+            edit: logs_edits.then(Edit::default),
+            ..Slot::default()
+        };
+        if let Some(structure) = before.as_ref().and_then(|before| before.structure.as_ref()) {
+            large::fill(&mut slot, structure);
+        }
+
+        let draft = Draft {
+            before,
+            bytes_before: slot.value_bytes(),
+            slot,
+            answer: Bytes::new(),
+            shared: Vec::new(),
+            began,
+            declared,
+            is_conditional: false,
+        };
+        draft.write(&job.task)
+    }
+}
+
+impl Draft {
+    fn write(mut self, task: &Task) -> Self {
+        if let Task::Write { value, ttl_ms } = task {
+            self.slot.replace(value.clone());
+            self.slot.ttl_ms = ttl_ms.map(|ttl_ms| i64::try_from(ttl_ms).unwrap_or(i64::MAX));
+            self.slot.is_ttl_changed = true;
+        }
+        self
+    }
+
+    /// Adds the writes that wait, as long as they are quick and cannot change whether the key is durable. None if there
+    /// is no such write.
+    pub(super) fn with_next_tasks(&self, job: &Job) -> Option<Self> {
+        let mut last = Some(self).filter(|draft| draft.may_share_entry())?.clone();
+        let mut shared = Vec::new();
+        for task in job.next_tasks() {
+            let program = program(&task).filter(|it| it.demote.is_none() && is_quick(it, &last.slot));
+            let next = program.map(|program| last.clone().write(&task).run(&program));
+            let Some(next) = next.filter(Self::may_share_entry) else { break };
+
+            shared.push(next.answer.clone());
+            last = next;
+        }
+        (!shared.is_empty()).then(|| Self { answer: self.answer.clone(), shared, ..last })
+    }
+
+    fn may_share_entry(&self) -> bool {
+        const EDIT_BYTES_MAX: usize = 64 << 10;
+        let is_edited = self.slot.edit.as_ref().is_some_and(|edit| edit.bytes() <= EDIT_BYTES_MAX);
+        self.slot.value.is_some() && (is_edited || self.slot.value_bytes() <= LOCK_BYTES_MAX)
+    }
+
+    pub(super) fn run(mut self, program: &Program) -> Self {
+        self.slot.build_structure();
+        self.answer = match program.run_and_trace(&mut self.slot) {
+            Ok((replies, is_conditional)) => {
+                self.is_conditional |= is_conditional;
+                replies.encode_to_vec().into()
+            }
+            Err(oversize) => oversize.encode_to_vec().into(),
+        };
+        self
+    }
+
+    /// 0 if the key was not durable.
+    pub(super) fn revision(&self) -> u64 {
+        self.before.as_ref().map_or(0, |before| before.value.revision)
+    }
+
+    /// What the key has counted as in the room for durable keys.
+    pub(super) fn counted_before(&self, name: &str) -> u64 {
+        if self.revision() > 0 { counted_bytes(name, self.bytes_before) } else { 0 }
+    }
+
+    pub(super) fn becomes_durable(&self) -> bool {
+        let is_conditional = self.slot.becomes_durable || self.is_conditional;
+        self.declared.map_or(is_conditional, |it| it == Durability::Durable)
+    }
+
+    pub(super) fn needs_log(&self) -> bool {
+        self.slot.is_changed && (self.revision() > 0 || (self.becomes_durable() && self.slot.value.is_some()))
+    }
+
+    /// Whether it is a new, undeclared key that resembles cached data. In a full room, it is evictable.
+    pub(super) fn is_new_data(&self, name: &str) -> bool {
+        let resembles_data = is_large_data(name, self.slot.judged_value()) || !self.slot.becomes_durable;
+        self.revision() == 0 && self.declared.is_none() && resembles_data
+    }
+
+    /// With an edit, the put has no value.
+    pub(super) fn put(&self, name: &str) -> (Put, Option<Edit>) {
+        let edit = self.slot.logged_edit().cloned();
+        let put = Put {
+            value: if edit.is_some() { None } else { self.slot.stored_value().map(Vec::from) },
+            ttl_ms: self.slot.ttl_ms.map(i64::unsigned_abs),
+            keeps_ttl: !self.slot.is_ttl_changed && self.revision() > 0,
+            ..self.removal(name)
+        };
+        (put, edit)
+    }
+
+    pub(super) fn removal(&self, name: &str) -> Put {
+        Put { name: name.to_owned(), revision: self.revision(), ..Put::default() }
+    }
+
+    /// `stored`: what the log has answered to [`Self::put`].
+    pub(super) fn committed(self, stored: Option<Whole>) -> Ended {
+        let Self { before, slot, answer, shared, .. } = self;
+        let (stored, of_log) = stored.map(|stored| (stored.value, stored.structure)).unzip();
+
+        let structure = slot.large.map(|own| of_log.flatten().unwrap_or_else(|| large::of_log(own)));
+        let value = stored.zip(slot.value).map(|(stored, bytes)| Value { bytes, ..stored });
+        let done = Done { value, change: Change::Committed, existed: before.is_some(), answer, shared };
+        Ended { done, structure }
+    }
+
+    /// After [`Self::removal`], the value is only in memory.
+    pub(super) fn removed_from_log(mut self) -> Ended {
+        self.slot.is_changed = true;
+        let mut ended = self.in_memory();
+        ended.done.change = Change::Committed;
+        ended
+    }
+
+    pub(super) fn in_memory(self) -> Ended {
+        if !self.slot.is_changed {
+            return self.only_read();
+        }
+
+        let Self { before, slot, answer, shared, began, .. } = self;
+        let existed = before.is_some();
+        let expires_at = if slot.is_ttl_changed {
+            slot.ttl_ms.map(|ttl_ms| began.saturating_add(Duration::from_millis(ttl_ms.unsigned_abs())))
+        } else {
+            before.and_then(|before| before.value.expires_at)
+        };
+        let structure = large::of_slot(&slot);
+        let value = slot.value.map(|bytes| Value { bytes, expires_at, revision: 0 });
+        Ended { done: Done { value, change: Change::InMemory, existed, answer, shared }, structure }
+    }
+
+    /// Drops all changes.
+    pub(super) fn discarded(self) -> Ended {
+        let Self { before, answer, shared, .. } = self;
+        let (value, structure) = before.map(|before| (before.value, before.structure)).unzip();
+        let done = Done { existed: value.is_some(), value, change: Change::None, answer, shared };
+        Ended { done, structure: structure.flatten() }
+    }
+
+    /// Keeps a structure that was built for this job, so that the next one need not build it again.
+    fn only_read(mut self) -> Ended {
+        if let (Some(before), Some(elements)) = (&mut self.before, &self.slot.large)
+            && !before.structure.as_ref().is_some_and(large::is_built)
+        {
+            before.value.bytes = elements.head();
+            before.structure = large::of_slot(&self.slot);
+        }
+        self.discarded()
+    }
+}
