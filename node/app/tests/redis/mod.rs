@@ -1,5 +1,7 @@
 //! The Redis port of a SyncCluster with real clients, each with its defaults, and beside a real Redis.
 
+mod costs;
+mod large;
 mod libraries;
 mod limits;
 mod order;
@@ -55,16 +57,30 @@ fn javascript(name: &str, cluster: &Cluster) -> Command {
     node
 }
 
+struct RealRedis {
+    port: u16,
+    _process: Process,
+    _folder: tempfile::TempDir,
+}
+
+impl RealRedis {
+    async fn start() -> Self {
+        let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
+        // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
+        let mut redis = Command::new("redis-check-rdb");
+        redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
+        redis.current_dir(&folder).stdout(Stdio::null());
+
+        let process = Process::spawn(redis);
+        until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
+        Self { port, _process: process, _folder: folder }
+    }
+}
+
 /// Runs a script with the port of a real Redis in `REDIS`.
 async fn beside_redis(script: &mut Command) {
-    let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
-    // It is the server under another name. Debian's package redis-server adds only that name, and starts a service.
-    let mut redis = Command::new("redis-check-rdb");
-    redis.arg0("redis-server").args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-    redis.current_dir(&folder).stdout(Stdio::null());
-    let _redis = Process::spawn(redis);
-    until("Redis listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
-    println!("{}", run(script.env("REDIS", port.to_string())));
+    let redis = RealRedis::start().await;
+    println!("{}", run(script.env("REDIS", redis.port.to_string())));
 }
 
 fn cli(port: u16, arguments: &[&str]) -> String {

@@ -88,6 +88,7 @@ impl Tally {
             ("full disks", 100 * coverage.full, 5),
             ("moves of dead letters", 100 * coverage.redriven, 1),
             ("keys taken with SET NX", 100 * coverage.taken, 20),
+            ("edits of a large set", 100 * coverage.edited, 5),
             ("stored files", coverage.files, 1),
             ("failovers", 100 * coverage.failovers, 5),
             ("acknowledged operations", coverage.acknowledged, 50),

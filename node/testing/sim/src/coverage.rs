@@ -42,6 +42,8 @@ pub struct Coverage {
     pub redriven: u64,
     /// Keys that were taken with `SET NX`.
     pub taken: u64,
+    /// Edits of a large set in the log.
+    pub edited: u64,
     /// Files that clients stored.
     pub files: u64,
     /// Changes of the primary of a shard.
@@ -51,7 +53,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    fn each(&mut self) -> [(&mut u64, &'static str); 27] {
+    fn each(&mut self) -> [(&mut u64, &'static str); 28] {
         [
             (&mut self.elections, "elections"),
             (&mut self.crashes, "crashes"),
@@ -76,6 +78,7 @@ impl Coverage {
             (&mut self.cached, "cached values"),
             (&mut self.redriven, "moves of dead letters"),
             (&mut self.taken, "keys taken with SET NX"),
+            (&mut self.edited, "edits of a large set"),
             (&mut self.files, "stored files"),
             (&mut self.failovers, "failovers"),
             (&mut self.undecided, "undecided histories"),

@@ -1,6 +1,8 @@
 //! The durable keys behind Redis, used as locks. Each client is a home that takes over at random by opening an epoch,
 //! and goes on writing until it is refused. The revision that `SET NX` gets is the fencing token of the history.
 
+mod collection;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
@@ -15,6 +17,8 @@ use crate::queue::Micros;
 use crate::{Coverage, register};
 
 const HOMES: u32 = 4;
+/// Further clients, for the [`collection`].
+const EDITORS: u32 = 2;
 const KEYS: u64 = 3;
 
 #[derive(Default)]
@@ -23,6 +27,7 @@ pub(super) struct Redis {
     /// The epochs whose opening was confirmed.
     opened: BTreeSet<u64>,
     requests: Recorder<LockRequest, LockAnswer>,
+    collection: collection::Collection,
 }
 
 #[derive(Default)]
@@ -38,10 +43,14 @@ struct Home {
 
 impl System for Redis {
     fn clients(&self) -> u32 {
-        HOMES
+        HOMES + EDITORS
     }
 
     fn next(&mut self, client: u32, step: &mut Step<'_>) -> Option<Call> {
+        if client >= HOMES {
+            return Some(self.collection.next(client, step));
+        }
+
         let (home, name) = (self.homes.entry(client).or_default(), step.rng.below(KEYS).to_string());
         if home.epoch.is_none() && step.rng.chance(100) {
             return Some(command::Kind::Durable(Command { open: Some(home.seen_epoch), put: None }).into());
@@ -72,6 +81,10 @@ impl System for Redis {
     }
 
     fn handle_reply(&mut self, client: u32, reply: Reply<'_>, step: &mut Step<'_>) -> Result<(), Violation> {
+        if client >= HOMES {
+            return self.collection.handle_reply(client, reply);
+        }
+
         let home = self.homes.entry(client).or_default();
         let answer = match reply.decode::<partition::Answer>().and_then(|answer| answer.kind) {
             Some(answer::Kind::Durable(answer)) => Some(answer),
@@ -113,6 +126,7 @@ impl System for Redis {
     fn count(&self, coverage: &mut Coverage) {
         let answers = self.requests.history.iter().filter_map(|operation| operation.answer());
         coverage.taken = answers.filter(|answer| matches!(answer, LockAnswer::Granted { .. })).count() as u64;
+        coverage.edited = self.collection.edited;
     }
 }
 

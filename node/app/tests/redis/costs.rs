@@ -1,0 +1,225 @@
+//! What commands cost between members: round trips and entries of the log for pipelines, and bytes for collections.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use quartet_test_support::{Cluster, Founder, Link, MEMBERS, Request, Traffic, WAIT_TIMEOUT, sized, until};
+
+/// It is in every key and element, so that their traffic can be told from heartbeats.
+const MARK: &str = "marked";
+
+/// One partition, with a relay between the members.
+struct Relayed {
+    cluster: Cluster,
+    link: Link,
+}
+
+struct Client(BufReader<TcpStream>);
+
+impl Relayed {
+    async fn start() -> Self {
+        let role = ["sync", "--partitions", "1", "--durable-keys", "durable:*"];
+        let mut cluster = Cluster::stopped(&role, MEMBERS, Founder::Peers);
+        let mut arguments = cluster.members[0].command.get_args();
+        let peers =
+            arguments.find_map(|argument| argument.to_str()?.strip_prefix("--peers=")).unwrap().to_owned();
+
+        let mut link = Link::default();
+        for (member, peer) in cluster.members.iter_mut().zip(peers.split(',')) {
+            let address: SocketAddr = peer.split_once('=').unwrap().1.parse().unwrap();
+            let behind = SocketAddr::from((Ipv4Addr::new(127, 0, 0, 2), address.port()));
+            member.command.arg(format!("--listen={behind}"));
+            link.relay(address, behind, Duration::ZERO).await;
+        }
+        link.set_delay(Duration::from_millis(1));
+
+        cluster.start_all();
+        cluster.all_ready().await;
+        Self { cluster, link }
+    }
+
+    /// A client of a member that is not the home. That member has learned that all support runs.
+    async fn remote_client(&self) -> Client {
+        let leader = async || self.cluster.sync(0).status().await.ok()?.partitions[0].leader;
+        let mut client = Client::new(&self.cluster, usize::from(until("a leader", leader).await) + 1);
+        until("it takes writes", async || (client.ask("INCR started").starts_with(':')).then_some(())).await;
+        client
+    }
+
+    async fn record(&self, client: &mut Client, commands: &[String]) -> (Vec<String>, Traffic) {
+        let (replies, traffic) = self.link.record(async { client.send(commands) }).await;
+        let is_marked =
+            |request: &Request| request.bytes.windows(MARK.len()).any(|part| part == MARK.as_bytes());
+        (replies, traffic.only(is_marked))
+    }
+
+    async fn log_entries(&self) -> u64 {
+        let mut highest = 0;
+        for member in 0..MEMBERS {
+            highest =
+                highest.max(self.cluster.sync(member).raft_status().await.unwrap().groups[0].commit_index);
+        }
+        highest
+    }
+}
+
+impl Client {
+    fn new(cluster: &Cluster, member: usize) -> Self {
+        let stream = TcpStream::connect(("127.0.0.1", cluster.redis[member % MEMBERS])).unwrap();
+        stream.set_read_timeout(Some(2 * WAIT_TIMEOUT)).unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    fn ask(&mut self, command: &str) -> String {
+        self.send(&[command.to_owned()]).remove(0)
+    }
+
+    /// Sends them as one pipeline, and returns the last line of each reply. No reply may be an array.
+    fn send(&mut self, commands: &[String]) -> Vec<String> {
+        let mut request = Vec::new();
+        for command in commands {
+            write!(request, "*{}\r\n", command.split(' ').count()).unwrap();
+            for word in command.split(' ') {
+                write!(request, "${}\r\n{word}\r\n", word.len()).unwrap();
+            }
+        }
+        self.0.get_mut().write_all(&request).unwrap();
+
+        let lines = (&mut self.0).lines().map(Result::unwrap);
+        lines.filter(|line| line == "$-1" || !line.starts_with('$')).take(commands.len()).collect()
+    }
+}
+
+/// Each member sends on its own connections, so the relay sees no answers. But a round trip needs a message, and each
+/// message has a block with a key. So this is an upper limit.
+fn round_trips(marked: &Traffic) -> usize {
+    /// A block of this size continues in the next one.
+    const FULL_BYTES: usize = 8 << 10;
+    marked.requests().filter(|request| request.bytes.len() < FULL_BYTES).count()
+}
+
+fn thousand(command: impl Fn(usize) -> String) -> Vec<String> {
+    (0..1000).map(command).collect()
+}
+
+#[tokio::test]
+async fn a_pipeline_for_one_partition_takes_few_round_trips_and_syncs() {
+    let relayed = Relayed::start().await;
+    let mut client = relayed.remote_client().await;
+    let mixed = |at: usize| match at % 4 {
+        0 => format!("SET {MARK}:lock 1 NX"),
+        1 => format!("HINCRBY durable:{MARK} {at} 1"),
+        2 => format!("EXISTS {MARK}:lock"),
+        _ => format!("DEL {MARK}:lock"),
+    };
+
+    for (commands, expected) in [
+        (thousand(|at| format!("SET {MARK}:{at} v")), vec!["+OK"]),
+        (thousand(|at| format!("SET {MARK}:new:{at} v NX")), vec!["+OK"]),
+        (thousand(|at| format!("GET {MARK}:{at}")), vec!["v"]),
+        (thousand(|at| format!("GET {MARK}:missing:{at}")), vec!["$-1"]),
+        (thousand(mixed), vec!["+OK", ":1", ":1", ":1"]),
+    ] {
+        let entries_before = relayed.log_entries().await;
+        let (replies, traffic) = relayed.record(&mut client, &commands).await;
+        let entries = relayed.log_entries().await - entries_before;
+
+        println!("{}: {} round trips at most, {entries} entries", commands[0], round_trips(&traffic));
+        assert!(replies.chunks(expected.len()).all(|replies| replies == expected), "{replies:?}");
+        assert!((1..=30).contains(&round_trips(&traffic)) && entries <= 30, "{}", commands[0]);
+    }
+}
+
+#[tokio::test]
+async fn each_command_of_a_pipeline_decides_its_own_durability_and_room() {
+    let mut cluster = Cluster::start(&["sync", "--partitions", "1", "--cache-max-bytes", "1Mi"]).await;
+    let mut client = Client::new(&cluster, 0);
+    let lines = |text: &str| text.split(", ").map(str::to_owned).collect::<Vec<_>>();
+    assert_eq!(client.ask("SETNX was-durable 1"), ":1");
+    client.send(&lines(
+        "SETNX released 1, DEL released, SET released 2, DEL was-durable, SET was-durable 2, \
+         SETNX kept 1, SET kept 2, SET plain 2, SET retaken 1, DEL retaken, SETNX retaken 2",
+    ));
+
+    // The room ends within this pipeline. Its later commands still run, and a deletion makes room for the next one.
+    let value = "v".repeat(1000);
+    let mut commands = thousand(|at| format!("SET filler:{at} {value} NX"));
+    commands.extend(lines(&format!(
+        "SET after 1, DEL filler:0, SET filler:a {value} NX, SET filler:bbb {value} NX"
+    )));
+    let replies = client.send(&commands);
+    let fitting = replies.iter().take_while(|reply| *reply == "+OK").count();
+    assert!((300..1000).contains(&fitting), "{fitting}");
+    assert!(replies[fitting..1000].iter().all(|reply| reply.starts_with("-OOM")), "{replies:?}");
+    assert!(
+        replies[1000..1003] == ["+OK", ":1", "+OK"] && replies[1003].starts_with("-OOM"),
+        "{:?}",
+        &replies[1000..]
+    );
+
+    let metrics =
+        quartet_client::http().build().unwrap().get(format!("{}/metrics", cluster.url(0))).send().await;
+    let metrics = metrics.unwrap().text().await.unwrap();
+    assert!(
+        metrics.contains(&format!("redis_errors_total{{code=\"OOM\"}} {}\n", 1001 - fitting)),
+        "{metrics}"
+    );
+
+    cluster.start_all();
+    cluster.all_ready().await;
+    let reads = lines("GET released, GET was-durable, GET plain, GET kept, GET retaken");
+    assert_eq!(Client::new(&cluster, 1).send(&reads), ["$-1", "$-1", "$-1", "2", "2"]);
+}
+
+#[tokio::test]
+async fn a_command_on_a_large_collection_moves_as_few_bytes_as_on_a_small_one() {
+    let relayed = Relayed::start().await;
+    let mut client = relayed.remote_client().await;
+    // Each of the large ones has more than 1 MiB.
+    let (many, digits) = sized((7500, 130), (100_000, 30));
+    let member = |at: usize| format!("{MARK}:{at:0digits$}");
+
+    let mut costs = Vec::new();
+    for elements in [100, many] {
+        let key = |kind: &str| format!("durable:{MARK}:{kind}:{elements:06}");
+        for some in Vec::from_iter(0..elements).chunks(500) {
+            let all = |element: &dyn Fn(usize) -> String| {
+                some.iter().map(|at| element(*at)).collect::<Vec<_>>().join(" ")
+            };
+            for (command, kind, arguments) in [
+                ("ZADD", "z", all(&|at| format!("{at} {}", member(at)))),
+                ("SADD", "s", all(&member)),
+                ("HSET", "h", all(&|at| format!("{} v", member(at)))),
+            ] {
+                assert_eq!(
+                    client.ask(&format!("{command} {} {arguments}", key(kind))),
+                    format!(":{}", some.len())
+                );
+            }
+        }
+
+        for (command, expected) in [
+            (format!("ZADD {} 50.5 {MARK}", key("z")), ":1"),
+            (format!("SADD {} {MARK}", key("s")), ":1"),
+            (format!("HSET {} {MARK} v", key("h")), ":1"),
+            (format!("PEXPIRE {} 9000000", key("h")), ":1"),
+            (format!("HGET {} {}", key("h"), member(7)), "v"),
+            (format!("ZRANK {} {}", key("z"), member(60)), ":61"),
+        ] {
+            let (replies, traffic) = relayed.record(&mut client, std::slice::from_ref(&command)).await;
+            println!("{command}: {} bytes", traffic.request_bytes());
+            assert_eq!(replies, [expected], "{command}");
+            costs.push((command, traffic.request_bytes()));
+        }
+    }
+
+    // Heartbeats can share a block with a command.
+    let (small, large) = costs.split_at(costs.len() / 2);
+    for ((command, small), (_, large)) in small.iter().zip(large) {
+        assert!(
+            (1..=2 * small).contains(large) && *large < 3000,
+            "{command}: {small} bytes, and {large} if large"
+        );
+    }
+}
