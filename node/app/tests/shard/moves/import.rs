@@ -2,6 +2,7 @@
 
 mod generated;
 mod inputs;
+mod large;
 
 use std::process::Command;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ impl Import {
     /// Imports as the source's superuser. Returns a session of it.
     pub(crate) async fn as_superuser(&mut self) -> Client {
         self.ask(|request| {
-            (request.source.user, request.source.password) = ("postgres".into(), ADMIN_PASSWORD.into())
+            (request.source.user, request.source.password) = ("postgres".into(), ADMIN_PASSWORD.into());
         });
         let ports = [self.source.port];
         until("the source accepts a connection", async || {
@@ -127,7 +128,7 @@ impl Import {
             users.iter().map(|(name, access)| ((*name).to_owned(), UserAccess::new("app", *access, false)));
         let (released, added) = rights::split(all);
         edit(&self.cluster, &format!("passwords/{}", additions::FILE), |all| {
-            all["users"] = json!(added.users)
+            all["users"] = json!(added.users);
         });
         edit(&self.cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
         edit(&self.cluster, "sharding.json", |settings| settings["users"] = json!(owners));

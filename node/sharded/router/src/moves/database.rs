@@ -64,11 +64,11 @@ impl Table {
 
     /// A query for the number of rows, and the sum of their hashes.
     pub(super) fn digest(&self) -> String {
-        self.digest_of(|text| text)
+        format!("SELECT count(*), coalesce(sum({}), 0) FROM ONLY {}", self.row_hash(|text| text), self.path)
     }
 
-    /// Like [`Self::digest`], with an expression around the text of each value.
-    pub(super) fn digest_of(&self, convert: impl Fn(String) -> String) -> String {
+    /// The hash of a row. `convert`: an expression around the text of each value.
+    pub(super) fn row_hash(&self, convert: impl Fn(String) -> String) -> String {
         // The text of a whole row takes several times as long. A type's own hash ignores differences such as 1.0 and 1.00.
         let hash = |(at, (name, oid)): (usize, &(String, u32))| {
             if INTEGERS.contains(oid) {
@@ -81,7 +81,7 @@ impl Table {
         // Parentheses limit the depth of the expression.
         let groups: Vec<_> = hashes.chunks(40).map(|group| group.join(" # ")).collect();
         let row = if groups.is_empty() { "0".into() } else { groups.join(") # (") };
-        format!("SELECT count(*), coalesce(sum(hashint4extended(0, ({row}))), 0) FROM ONLY {}", self.path)
+        format!("hashint4extended(0, ({row}))")
     }
 
     pub(super) fn comes_from(&self, old: &Instance) -> bool {

@@ -142,7 +142,7 @@ pub(super) async fn create(admin: &mut Instance, job: Job, owner: &str) -> Resul
     let role = escape_identifier(&name);
     let statements: Vec<_> =
         settings.iter().map(|setting| format!("ALTER ROLE {role} SET {setting}")).collect();
-    admin.query(&format!("SET LOCAL synchronous_commit = local; {}", statements.join(";"))).await?;
+    run_locally(admin, &statements).await?;
 
     grant_missing(admin, job, owner, &name).await?;
     Ok(name)
@@ -166,11 +166,17 @@ pub(super) async fn grant_missing(
         "WITH relations AS ({RELATIONS}), arguments (role, owner, privileges) AS ({arguments})\n{}",
         include_str!("grants.sql")
     );
-    let grants = admin.query(&missing).await?.concat().join(";");
-    admin
-        .query(&format!("SET LOCAL synchronous_commit = local; SET LOCAL quartet.moving = on; {grants}"))
-        .await
-        .map(drop)
+    let grants = admin.query(&missing).await?.concat();
+    run_locally(admin, &grants).await
+}
+
+/// Runs statements in one transaction, also in a frozen database, and waits for no replica.
+async fn run_locally(admin: &mut Instance, statements: &[String]) -> Result<(), QueryError> {
+    if statements.is_empty() {
+        return Ok(());
+    }
+    let settings = "SET LOCAL synchronous_commit = local; SET LOCAL quartet.moving = on";
+    admin.query(&format!("{settings}; {}", statements.join(";"))).await.map(drop)
 }
 
 /// Whether row security hides rows of an owner's tables from that owner. The guard `quartet_open` hides none.

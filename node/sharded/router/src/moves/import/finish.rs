@@ -1,32 +1,27 @@
-//! Compares both sides when the source is no longer written.
+//! Copies and compares what is left when the source is no longer written.
 //!
 //! The source's writers are never stopped. A comparison counts only if nothing was written from before it until after it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::join;
 use postgres_protocol::escape::escape_literal;
 use quartet_client::import::Phase;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::Import;
-use super::follow::{RECEIVED, SCHEMA_CHANGED};
+use super::compare::{Comparisons, differing};
+use super::follow::SCHEMA_CHANGED;
 use super::review::Schema;
-use crate::moves::database::{Table, owners_of};
+use crate::moves::database::Table;
 use crate::moves::extensions::ExtensionTable;
-use crate::moves::roles::Job;
-use crate::moves::run::{Stop, number, rows, until_none};
+use crate::moves::run::Stop;
 
 /// The source must be without writes for this long before the comparison begins.
 pub(super) const QUIET: Duration = Duration::from_secs(2);
 /// The source's stack limits the parts of a `UNION`.
 const SEQUENCES_PER_QUERY: usize = 100;
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The source's position of the last commit that has changed rows.
 const APPLIED: &str = "SELECT max(remote_lsn) FROM pg_replication_origin_status";
-/// The commit makes the source flush its WAL beyond this position, and send it.
-const END_OF_WAL: &str = "SELECT pg_current_wal_insert_lsn() - '0/0' WHERE txid_current() > 0";
 /// Transactions that have changed rows or definitions, and are still open or prepared.
 const WRITERS: &str = "SELECT DISTINCT coalesce('user ' || usename || ' (process ' || pid || ')', 'a prepared transaction') \
     FROM pg_locks LEFT JOIN pg_stat_activity USING (pid) WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') \
@@ -48,7 +43,10 @@ struct Writes {
 
 impl Import<'_> {
     /// Returns what it has to wait for. None if the record has another phase now.
-    pub(super) async fn try_to_finish(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) async fn try_to_finish(
+        &mut self,
+        comparisons: &mut Comparisons,
+    ) -> Result<Option<String>, Stop> {
         let tables = self.tables().await?;
         let followed = self.admin.query(FOLLOWED).await?.concat();
         let late: Vec<_> = tables.iter().filter(|table| !followed.contains(&table.path)).collect();
@@ -68,7 +66,8 @@ impl Import<'_> {
         for table in &late {
             self.copy_table(table).await?;
         }
-        let different = self.compare(&tables).await?;
+        let source = self.source_state().await?;
+        let different = self.compare_rest(comparisons, &source.senders).await?;
         self.refresh_views().await?;
 
         let schema = Box::pin(self.review()).await?;
@@ -82,11 +81,11 @@ impl Import<'_> {
         if self.writes(&late).await?.as_ref() != Ok(&before) {
             return Ok(still_written());
         }
+        if after.senders != source.senders {
+            return Ok(Some("A subscription has reconnected. Comparing again.".into()));
+        }
         if !different.is_empty() {
-            return Err(Stop::Failed(format!(
-                "These tables differ from the source: {}.",
-                different.join(", ")
-            )));
+            return Err(differing(&different));
         }
 
         for values in before.sequences {
@@ -99,8 +98,7 @@ impl Import<'_> {
 
     /// Waits until the source's commits so far have arrived. The inner error says why more are to come.
     async fn writes(&mut self, late: &[&Table]) -> Result<Result<Writes, String>, Stop> {
-        let mut writers = self.list(&self.sql(&format!("{WRITERS}; {END_OF_WAL}"))).await?;
-        let end: u64 = number(&writers.pop().unwrap_or_default())?;
+        let writers = self.list(&self.sql(WRITERS)).await?;
         if !writers.is_empty() {
             return Ok(Err(format!(
                 "The source is still being written by {}. Stop its writers.",
@@ -108,8 +106,7 @@ impl Import<'_> {
             )));
         }
 
-        let behind = format!("SELECT WHERE ({RECEIVED}) <= {end}");
-        if timeout(ARRIVAL_TIMEOUT, until_none(&mut self.admin, &behind)).await.ok().transpose()?.is_none() {
+        if !self.have_commits_arrived().await? {
             return Ok(Err("Waiting for the source's last writes to arrive.".into()));
         }
 
@@ -130,40 +127,5 @@ impl Import<'_> {
             extensions,
             applied: self.admin.value(APPLIED).await?,
         }))
-    }
-
-    /// Describes the tables whose rows differ. Both sides read at the same time.
-    async fn compare(&mut self, tables: &[Table]) -> Result<Vec<String>, Stop> {
-        let is_utf8 = self.list("SHOW server_encoding").await? == ["UTF8"];
-        let convert = |text| if is_utf8 { text } else { format!("md5(convert_to({text}, 'UTF8'))") };
-        let queries: Vec<_> = tables.iter().map(|table| table.digest_of(convert)).collect();
-
-        let mut readers = BTreeMap::new();
-        for owner in owners_of(tables) {
-            readers.insert(owner, self.log_in(Job::Reader, owner).await?);
-        }
-        let ours = async {
-            let mut digests = Vec::new();
-            for (table, query) in tables.iter().zip(&queries) {
-                if let Some(reader) = readers.get_mut(table.owner.as_str()) {
-                    digests
-                        .extend(rows::<2>(reader, &format!("SET LOCAL lc_monetary = 'C'; {query}")).await?);
-                }
-            }
-            Ok::<_, Stop>(digests)
-        };
-        let (theirs, ours) = join(self.ask_owners::<2>(&queries), ours).await;
-        let (theirs, ours) = (theirs?, ours?);
-        if [theirs.len(), ours.len()] != [tables.len(); 2] {
-            return Err(Stop::Interrupted("Not all tables were compared.".into()));
-        }
-
-        let different =
-            tables.iter().zip(theirs.iter().zip(&ours)).filter(|(_, (theirs, ours))| theirs != ours);
-        Ok(different
-            .map(|(table, (theirs, ours))| {
-                format!("{} ({} rows there, {} here)", table.path, theirs[0], ours[0])
-            })
-            .collect())
     }
 }

@@ -12,12 +12,15 @@ use super::review::Schema;
 use super::source::SourceState;
 use super::{INTERVAL, Import};
 use crate::moves::catch_up::BYTES;
+use crate::moves::database::owners_of;
 use crate::moves::roles::Job;
 use crate::moves::run::{Stop, number};
 use crate::moves::supervisor::{LOST_SLOT, Supervisor, Verdict};
 use crate::moves::user_code;
 
 pub(super) const SCHEMA_CHANGED: &str = "the source's schema has changed";
+/// With a longer lag, rows that are compared would rarely be equal.
+const COMPARED_LAG_MAX: Duration = Duration::from_secs(3);
 const POSITIONS_MAX: usize = 100_000;
 /// All subscriptions have applied the commits before this position of the source.
 pub(super) const RECEIVED: &str = "SELECT coalesce(min(coalesce(received_lsn - '0/0', 0)), 0) FROM pg_stat_subscription WHERE relid IS NULL";
@@ -62,6 +65,7 @@ impl Import<'_> {
         let mut supervisor = Supervisor::new(self.clock);
         let mut lag = Lag { received: number(&self.admin.value(RECEIVED).await?)?, ..Lag::default() };
         let mut reviews = self.reviews().await?;
+        let mut comparisons = self.comparisons().await?;
         let mut kept_from = None;
         let mut next_attempt = Instant::now();
         let mut waiting = String::from(if self.request.finish {
@@ -99,7 +103,6 @@ impl Import<'_> {
                     let why = self.find_invalid_text().await?.unwrap_or_else(|| unknown.into());
                     return Err(Stop::Failed(format!("{why} {missing}")));
                 }
-                Verdict::Ready if self.record.phase == Phase::Copying => self.end_copy().await?,
                 Verdict::Copying | Verdict::Joining | Verdict::Ready => {}
             }
 
@@ -108,9 +111,20 @@ impl Import<'_> {
                 self.clock.note_gain();
             }
 
+            let mut uncompared = None;
+            if is_copied {
+                let is_close = lag.duration() < COMPARED_LAG_MAX;
+                uncompared = Box::pin(self.compare_some(&mut comparisons, &source.senders, is_close)).await?;
+                if uncompared.is_none() && self.record.phase == Phase::Copying {
+                    self.end_copy().await?;
+                }
+            }
+            let comparing = uncompared.map(|table| format!("Not compared yet: {table}."));
+
             let copied_bytes = number(&self.admin.value(BYTES).await?)?;
             self.record.bytes = if is_copied { copied_bytes } else { 0 };
-            let state = if is_copied { held.as_ref().unwrap_or(&waiting) } else { &missing };
+            let state =
+                if is_copied { comparing.as_ref().or(held.as_ref()).unwrap_or(&waiting) } else { &missing };
             self.mover.import.send_replace(Some(Progress {
                 phase: self.record.phase,
                 message: format!("{state} {}{advice}", self.record.cause),
@@ -120,9 +134,14 @@ impl Import<'_> {
                 source_wal_bytes,
             }));
 
-            if is_copied && self.request.finish && held.is_none() && Instant::now() >= next_attempt {
+            if self.record.phase == Phase::Following
+                && is_copied
+                && self.request.finish
+                && held.is_none()
+                && Instant::now() >= next_attempt
+            {
                 let began = Instant::now();
-                waiting = Box::pin(self.try_to_finish()).await?.unwrap_or_default();
+                waiting = Box::pin(self.try_to_finish(&mut comparisons)).await?.unwrap_or_default();
                 // A comparison in vain was a load on the source.
                 next_attempt = Instant::now() + began.elapsed().saturating_sub(QUIET);
             } else {
@@ -135,11 +154,12 @@ impl Import<'_> {
     /// Computes what follows from the copied rows.
     async fn end_copy(&mut self) -> Result<(), Stop> {
         // The first read of a new page writes it to the WAL again. Otherwise the comparison would do that.
-        for owner in self.record.owners.clone() {
-            self.log_in(Job::Refresher, &owner)
-                .await?
-                .query("VACUUM (INDEX_CLEANUP off, TRUNCATE off)")
-                .await?;
+        let tables = self.tables().await?;
+        for owner in owners_of(&tables) {
+            let own: Vec<_> =
+                tables.iter().filter(|table| table.owner == owner).map(|table| table.path.as_str()).collect();
+            let vacuum = format!("VACUUM (INDEX_CLEANUP off, TRUNCATE off) {}", own.join(", "));
+            self.log_in(Job::Refresher, owner).await?.query(&vacuum).await?;
         }
 
         user_code::analyze(&self.mover.router.shards(), &mut self.admin).await?;

@@ -8,12 +8,15 @@
 //! |---|---|
 //! | `mod` | the record, the order of the steps, and what follows a failure |
 //! | `source`, `target` | access to the source and its watchdog; closing, emptying and opening our database |
-//! | `prepare`, `follow`, `finish` | obstacles and the subscriptions; the copy and its progress; the comparison of the rows |
+//! | `prepare`, `follow`, `finish` | obstacles and the subscriptions; the copy and its progress; the end |
+//! | `compare`, `changes` | the comparison of the rows; the log of those that it still needs |
 //! | `names`, `schema`, `late` | the source's roles; its schema; rows that no subscription brings |
 //! | `review` | carries over or names all else, by `carried`, `settings`, `objects` and `access` |
 
 mod access;
 mod carried;
+mod changes;
+mod compare;
 mod finish;
 mod follow;
 mod late;
@@ -73,6 +76,8 @@ struct Record {
     files: String,
     /// The owner of each stream's tables.
     owners: Vec<String>,
+    /// The source's senders during the comparisons so far.
+    senders: String,
     /// The objects of the source's schema that our server has refused.
     refused: Vec<Difference>,
     /// What differed from the source at the end. Version 0.3.0 has written `notes` instead.

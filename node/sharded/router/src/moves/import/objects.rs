@@ -111,12 +111,12 @@ impl Import<'_> {
                     "encoding",
                     theirs.encoding,
                     &ours.encoding,
-                    "Clients that do not set client_encoding must use UTF-8",
+                    "Clients that do not set client_encoding get text in another encoding",
                 ),
             ];
             for (name, there, here, effect) in rules.into_iter().filter(|(_, there, here, _)| there != *here)
             {
-                let message = format!("The source has {there}, and this database {here}. {effect}.");
+                let message = format!("{effect}: the source uses {there}, and this database {here}.");
                 found.push(Difference::new("database", name, &message, false));
             }
         }

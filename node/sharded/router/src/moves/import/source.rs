@@ -50,6 +50,8 @@ pub(super) struct SourceState {
     pub(super) slots: Vec<String>,
     /// The publications that have a slot with their name.
     pub(super) published: Vec<String>,
+    /// A digest of the processes that send changes, and of their publications.
+    pub(super) senders: String,
     /// The watchdog runs.
     pub(super) is_watched: bool,
     pub(super) bytes: u64,
@@ -226,15 +228,19 @@ impl Import<'_> {
 
     /// Starts the watchdog after the statements `before`, in place of an earlier one.
     pub(super) async fn start_watchdog(&mut self, before: &str) -> Result<(), Stop> {
+        let script = format!("SET application_name = {};\n{}", self.name(), self.watchdog(before, false));
+        self.start_detached(&script).await.map(drop)
+    }
+
+    /// Leaves a script running on the source when it has printed a line that ends with `quartet waits`. Returns that line.
+    pub(super) async fn start_detached(&mut self, script: &str) -> Result<String, Stop> {
         // The server continues a statement after its client was killed.
         let command = format!(
-            "cat >watchdog.sql; : >watchdog.log; {PSQL} -f watchdog.sql {CONNECTION} >watchdog.log 2>&1 & \
-             while ! grep -q 'quartet watches$' watchdog.log && kill -0 $! 2>/dev/null; do sleep 0.1; done; \
-             kill -9 $! 2>/dev/null; wait; cat watchdog.log >&2; grep -q 'quartet watches$' watchdog.log"
+            "cat >detached.sql; : >detached.log; {PSQL} -f detached.sql {CONNECTION} >detached.log 2>&1 & \
+             while ! grep -q 'quartet waits$' detached.log && kill -0 $! 2>/dev/null; do sleep 0.1; done; \
+             kill -9 $! 2>/dev/null; wait; cat detached.log >&2; grep 'quartet waits$' detached.log"
         );
-        let script =
-            format!("{SETTINGS} SET application_name = {};\n{}", self.name(), self.watchdog(before, false));
-        self.on_source(&command, &script).await.map(drop)
+        self.on_source(&command, &format!("{SETTINGS} {script}")).await
     }
 
     /// Removes all that the import has created on the source.

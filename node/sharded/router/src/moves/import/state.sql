@@ -4,6 +4,10 @@ WITH relations AS ({RELATIONS})
 SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn - '0/0') FROM {SLOTS}) AS kept_from,
     ARRAY(SELECT slot_name FROM {SLOTS}) AS slots,
     ARRAY(SELECT pubname FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE restart_lsn IS NOT NULL) AS published,
+    md5(concat_ws(' ', pg_postmaster_start_time(),
+        (SELECT array_agg(active_pid ORDER BY slot_name) FROM pg_replication_slots WHERE slot_name ~ '^{STREAMS}$'),
+        (SELECT array_agg((own.xmin, member.oid) ORDER BY own.oid, member.oid)::text FROM pg_publication AS own
+            LEFT JOIN pg_publication_rel AS member ON prpubid = own.oid WHERE pubname ~ '^{STREAMS}$'))) AS senders,
     EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '{NAME}' AND usename = session_user) AS is_watched,
     (SELECT coalesce(sum(hashtextextended((attrelid, attnum, pg_attribute.xmin)::text COLLATE "C", 0)), 0)::text
         FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0) AS columns,

@@ -4,7 +4,7 @@ use quartet_archive::moves::DISMISS;
 use quartet_client::import::Phase;
 use tokio::time::sleep;
 
-use super::{APPLICATION, INTERVAL, Import};
+use super::{APPLICATION, INTERVAL, Import, changes};
 use crate::guard;
 use crate::instance::{Instance, QueryError};
 use crate::moves::database::Table;
@@ -86,6 +86,7 @@ impl Import<'_> {
 
     /// Drops what an earlier copy has left, with few locks at a time.
     pub(super) async fn clear(&mut self) -> Result<(), QueryError> {
+        self.change_each(changes::REMOVE).await?;
         while let Some(object) = self.admin.query(CONTENTS).await?.concat().pop() {
             self.change(&format!("DROP {object} CASCADE")).await?;
             self.clock.note_work();
@@ -110,11 +111,18 @@ impl Import<'_> {
         }
         self.record.undo.clear();
         self.save(Phase::Finishing).await?;
-        for drop in self.admin.query(TRIGGERS).await?.concat() {
-            self.change(&drop).await?;
-        }
+        self.change_each(changes::REMOVE).await?;
+        self.change_each(TRIGGERS).await?;
         self.change("DROP FUNCTION IF EXISTS quartet.import_definitions, quartet.import_rows, quartet.import_refuses CASCADE").await?;
         self.mover.router.shared().catalogs.announce_change(&self.database).await;
+        Ok(())
+    }
+
+    /// Runs the statements that a query returns, each in its own transaction.
+    async fn change_each(&mut self, query: &str) -> Result<(), QueryError> {
+        for statement in self.admin.query(query).await?.concat() {
+            self.change(&statement).await?;
+        }
         Ok(())
     }
 

@@ -8,7 +8,7 @@ DECLARE
     publication name;
 BEGIN
     PERFORM set_config(name, '0', false) FROM pg_settings WHERE name = 'client_connection_check_interval';
-    RAISE INFO 'quartet watches';
+    RAISE INFO 'quartet waits';
     WHILE NOT is_due LOOP
         -- A long transaction would hold back VACUUM.
         COMMIT;

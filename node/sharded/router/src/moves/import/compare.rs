@@ -1,0 +1,289 @@
+//! Compares the rows of both sides. Large tables are compared while the source is written, so that `finish` is short.
+//!
+//! The two sides are never read at the same position. So a row counts as equal only if it did not change between the reads:
+//!
+//! 1. The source takes a snapshot. We wait until all commits in it have arrived, and take ours.
+//! 2. Each row that differs between the snapshots by a later commit is in the log of [`changes`] by then. Both sides sum the
+//!    hashes of all other rows.
+//! 3. Each round compares the rows in the log one by one, and removes the entries of equal ones. If a row changes meanwhile,
+//!    it gets a new entry.
+//! 4. `finish` compares what is left in the log, and the tables without one.
+//!
+//! That trusts the subscriptions to bring each change. So all comparisons are void after one of them has reconnected, or its
+//! publication was altered.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures::future::join;
+use postgres_protocol::escape::escape_literal;
+use tokio::time::timeout;
+
+use super::Import;
+use super::changes::{self, Large};
+use super::follow::RECEIVED;
+use crate::instance::Instance;
+use crate::moves::database::Table;
+use crate::moves::roles::Job;
+use crate::moves::run::{Stop, number, rows, until_none};
+
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The commit makes the source flush its WAL beyond this position, and send it.
+const END_OF_WAL: &str = "SELECT pg_current_wal_insert_lsn() - '0/0' WHERE txid_current() > 0";
+/// How often a whole table is read while following. Then it is left to `finish`, or fails if it has always differed.
+const READS_MAX: u32 = 3;
+/// Keeps a snapshot until another session has taken it over.
+const HOLD_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; DO $$ BEGIN \
+    PERFORM set_config(name, '0', false) FROM pg_settings WHERE name = 'client_connection_check_interval'; \
+    RAISE INFO 'snapshot % quartet waits', pg_export_snapshot(); PERFORM pg_sleep(60); END $$";
+const END_HOLDER: &str = "DO $$ BEGIN PERFORM pg_terminate_backend(pid) FROM pg_stat_activity \
+    WHERE application_name = 'quartet-import-snapshot' AND usename = session_user; END $$";
+/// The source writes money in this form.
+const MONEY: &str = "SET lc_monetary = 'C'";
+
+/// What one driver knows about its comparisons.
+pub(super) struct Comparisons {
+    is_utf8: bool,
+    tables: Vec<Table>,
+    /// By the tables' owners.
+    readers: BTreeMap<String, Instance>,
+    /// By the tables' OIDs.
+    reads: HashMap<u32, Reads>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Reads {
+    all: u32,
+    different: u32,
+}
+
+/// The count of rows, and the sum of their hashes.
+type Digest = [String; 2];
+
+impl Comparisons {
+    fn table(&self, path: &str) -> Result<&Table, Stop> {
+        let found = self.tables.iter().find(|table| table.path == path);
+        found.ok_or_else(|| Stop::Interrupted(format!("Table {path} has changed.")))
+    }
+
+    fn hash(&self, table: &Table) -> String {
+        table.row_hash(|text| if self.is_utf8 { text } else { format!("md5(convert_to({text}, 'UTF8'))") })
+    }
+
+    fn digest(&self, table: &Table, condition: &str) -> String {
+        format!(
+            "SELECT count(*), coalesce(sum({}), 0) FROM ONLY {} WHERE {condition}",
+            self.hash(table),
+            table.path
+        )
+    }
+}
+
+impl Import<'_> {
+    pub(super) async fn comparisons(&mut self) -> Result<Comparisons, Stop> {
+        let is_utf8 = self.list("SHOW server_encoding").await? == ["UTF8"];
+        Ok(Comparisons {
+            is_utf8,
+            tables: self.tables().await?,
+            readers: BTreeMap::new(),
+            reads: HashMap::new(),
+        })
+    }
+
+    /// Waits for the source's commits so far. False if they take too long.
+    pub(super) async fn have_commits_arrived(&mut self) -> Result<bool, Stop> {
+        let end: u64 = number(&self.list(END_OF_WAL).await?.concat())?;
+        let behind = format!("SELECT WHERE ({RECEIVED}) <= {end}");
+        Ok(timeout(ARRIVAL_TIMEOUT, until_none(&mut self.admin, &behind)).await.ok().transpose()?.is_some())
+    }
+
+    /// One round while following. `senders`: see [`super::source::SourceState`]. Returns a table that waits for its turn.
+    pub(super) async fn compare_some(
+        &mut self,
+        state: &mut Comparisons,
+        senders: &str,
+        is_close: bool,
+    ) -> Result<Option<String>, Stop> {
+        let large = self.large_tables(state, senders).await?;
+        let mut may_read = is_close;
+        let mut waiting = None;
+        for table in &large {
+            let changes = table.changes(&mut self.admin).await?;
+            if is_close && !changes.entries.is_empty() {
+                self.compare_entries(state, table, &changes.entries).await?;
+            }
+
+            let reads = state.reads.get(&table.oid).copied().unwrap_or_default();
+            let Some(entry) = changes.whole.filter(|_| reads.all < READS_MAX) else { continue };
+            if std::mem::take(&mut may_read) && self.compare_whole(state, table, entry).await? {
+                continue;
+            }
+            waiting = Some(table.path.clone());
+        }
+        Ok(waiting)
+    }
+
+    /// Compares all that is left, while the source is not written. Describes the tables that differ.
+    pub(super) async fn compare_rest(
+        &mut self,
+        state: &mut Comparisons,
+        senders: &str,
+    ) -> Result<Vec<String>, Stop> {
+        let mut conditions = HashMap::new();
+        for table in self.large_tables(state, senders).await? {
+            let changes = table.changes(&mut self.admin).await?;
+            if changes.whole.is_none() {
+                let condition = (!changes.entries.is_empty()).then(|| table.has_key_in(&changes.entries));
+                conditions.insert(table.path, condition);
+            }
+        }
+
+        let mut queries = Vec::new();
+        let mut compared = Vec::new();
+        for table in &state.tables {
+            let Some(condition) = conditions.remove(&table.path).unwrap_or(Some("true".into())) else {
+                continue;
+            };
+            queries.push(state.digest(table, &condition));
+            compared.push((table.owner.clone(), table.path.clone()));
+        }
+        for (owner, _) in &compared {
+            self.reader(state, owner).await?;
+        }
+
+        let ours = async {
+            let mut digests: Vec<Digest> = Vec::new();
+            for ((owner, _), query) in compared.iter().zip(&queries) {
+                if let Some(reader) = state.readers.get_mut(owner) {
+                    digests.extend(rows(reader, query).await?);
+                }
+            }
+            Ok::<_, Stop>(digests)
+        };
+        let (theirs, ours) = join(self.ask_owners::<2>(&queries), ours).await;
+        let (theirs, ours) = (theirs?, ours?);
+        if [theirs.len(), ours.len()] != [queries.len(); 2] {
+            return Err(Stop::Interrupted("Not all tables were compared.".into()));
+        }
+
+        let different =
+            compared.iter().zip(theirs.iter().zip(&ours)).filter(|(_, (theirs, ours))| theirs != ours);
+        Ok(different.map(|((_, path), (theirs, ours))| describe(path, theirs, ours)).collect())
+    }
+
+    /// First voids the comparisons that were made with other senders.
+    async fn large_tables(&mut self, state: &mut Comparisons, senders: &str) -> Result<Vec<Large>, Stop> {
+        let large = Large::all(&mut self.admin).await?;
+        if self.record.senders != senders && !large.is_empty() {
+            for table in &large {
+                table.void(&mut self.admin).await?;
+            }
+            state.reads.clear();
+            senders.clone_into(&mut self.record.senders);
+            self.save(self.record.phase).await?;
+        }
+        Ok(large)
+    }
+
+    async fn compare_entries(
+        &mut self,
+        state: &mut Comparisons,
+        large: &Large,
+        entries: &[changes::Entry],
+    ) -> Result<(), Stop> {
+        let table = state.table(&large.path)?;
+        let (query, owner) = (large.hash_of_each(entries, &state.hash(table)), table.owner.clone());
+        let theirs = self.ask_owners::<1>(std::slice::from_ref(&query)).await?;
+        let ours = rows::<1>(self.reader(state, &owner).await?, &query).await?;
+
+        let equal = entries.iter().zip(theirs.iter().zip(&ours)).filter(|(_, (theirs, ours))| theirs == ours);
+        Ok(changes::remove(&mut self.admin, equal.map(|(entry, _)| entry.number)).await?)
+    }
+
+    /// Returns whether all rows outside of the log are equal. `entry`: the one for the whole table.
+    async fn compare_whole(
+        &mut self,
+        state: &mut Comparisons,
+        large: &Large,
+        entry: u64,
+    ) -> Result<bool, Stop> {
+        state.reads.entry(large.oid).or_default().all += 1;
+        let Some([theirs, ours]) = self.read_unchanged_rows(state, large, entry).await? else {
+            return Ok(false);
+        };
+        if theirs == ours {
+            changes::remove(&mut self.admin, std::iter::once(entry)).await?;
+            self.clock.note_gain();
+            return Ok(true);
+        }
+
+        // A truncation also empties the table for older snapshots.
+        let is_proven =
+            self.have_commits_arrived().await? && large.changes(&mut self.admin).await?.whole == Some(entry);
+        let reads = state.reads.entry(large.oid).or_default();
+        reads.different += u32::from(is_proven);
+        if reads.different == READS_MAX {
+            return Err(differing(&[describe(&large.path, &theirs, &ours)]));
+        }
+        Ok(false)
+    }
+
+    /// The digests of the source and of our side. None if we are too far behind, or too much has changed.
+    async fn read_unchanged_rows(
+        &mut self,
+        state: &mut Comparisons,
+        large: &Large,
+        entry: u64,
+    ) -> Result<Option<[Digest; 2]>, Stop> {
+        let owner = state.table(&large.path)?.owner.clone();
+        // It is not returned after an error, so that no snapshot stays.
+        let mut reader = self.log_in(Job::Reader, &owner).await?;
+
+        let hold = format!("{END_HOLDER}; SET application_name = 'quartet-import-snapshot'; {HOLD_SNAPSHOT}");
+        let printed = self.start_detached(&hold).await?;
+        let snapshot = printed.split_whitespace().rev().nth(2).unwrap_or_default().to_owned();
+        let is_current = self.have_commits_arrived().await?;
+        reader.query(&format!("{MONEY}; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT")).await?;
+
+        let changes = large.changes(&mut self.admin).await?;
+        if !is_current || changes.whole != Some(entry) {
+            return self.list(END_HOLDER).await.map(|_| None);
+        }
+        let query =
+            state.digest(state.table(&large.path)?, &format!("NOT {}", large.has_key_in(&changes.entries)));
+        let as_owner = self.as_owners(std::slice::from_ref(&query), str::to_owned).await?;
+        let script = format!(
+            "BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT {}; {END_HOLDER}; {as_owner}",
+            escape_literal(&snapshot)
+        );
+
+        let clock = self.clock;
+        let (theirs, ours) = clock.during(join(self.ask::<2>(&script), rows::<2>(&mut reader, &query))).await;
+        Ok(theirs?.pop().zip(ours?.pop()).map(Into::into))
+    }
+
+    async fn reader<'s>(
+        &mut self,
+        state: &'s mut Comparisons,
+        owner: &str,
+    ) -> Result<&'s mut Instance, Stop> {
+        use std::collections::btree_map::Entry;
+        Ok(match state.readers.entry(owner.to_owned()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let mut reader = self.log_in(Job::Reader, owner).await?;
+                reader.query(MONEY).await?;
+                place.insert(reader)
+            }
+        })
+    }
+}
+
+/// `tables`: results of [`describe`].
+pub(super) fn differing(tables: &[String]) -> Stop {
+    Stop::Failed(format!("These tables differ from the source: {}.", tables.join(", ")))
+}
+
+fn describe(path: &str, [theirs, _]: &Digest, [ours, _]: &Digest) -> String {
+    format!("{path} ({theirs} rows there, {ours} here)")
+}
