@@ -23,7 +23,7 @@ use crate::instance::{Instance, QueryError};
 use crate::shards::Shards;
 
 /// The subscriptions of one instance. Its other streams are for replicas and backups.
-const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
+pub(super) const SUBSCRIPTIONS_MAX: usize = STREAMS as usize / 2 - 4;
 /// A preview reads about this much of each table to estimate the shares of the shards.
 const SAMPLE_BYTES: u64 = 8 << 20;
 pub(super) const INCOMPARABLE: &str = include_str!("incomparable.sql");

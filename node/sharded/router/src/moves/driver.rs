@@ -121,7 +121,7 @@ impl Run<'_> {
         self.define_sources().await?;
         if self.phase() == Phase::Copying {
             self.catch_up(databases).await?;
-            self.say("Collecting statistics, and computing materialized views.".into());
+            self.say("Building indexes, statistics and materialized views.".into());
             self.analyze(databases).await?;
             self.enter(Phase::Comparing, String::new()).await?;
         }

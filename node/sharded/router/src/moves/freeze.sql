@@ -29,7 +29,7 @@ END $$;
 CREATE FUNCTION quartet.frozen() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF session_user = 'quartet' AND current_setting('quartet.moving', true) = 'on'
-        OR session_user ^@ 'quartet move refresher ' AND TG_TAG = 'REFRESH MATERIALIZED VIEW' THEN
+        OR session_user ^@ 'quartet move refresher ' AND TG_TAG IN ('REFRESH MATERIALIZED VIEW', 'REINDEX') THEN
         RETURN;
     ELSIF TG_EVENT = 'ddl_command_start' THEN
         -- They commit before their end, or take long.

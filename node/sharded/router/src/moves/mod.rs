@@ -5,7 +5,7 @@
 //! | `mod` | every router: follows the generation that serves |
 //! | `hold` | every router: holds its sessions when the driver asks for it |
 //! | `driver` | one router: the order of the steps, and what follows a failure |
-//! | `check`, `refused_code`, `schema`, `publications`, `streams`, `catch_up`, `compare`, `unlogged`, `switch` | the steps |
+//! | `check`, `refused_code`, `schema`, `publications`, `streams`, `bulk`, `catch_up`, `compare`, `unlogged`, `switch` | the steps |
 //! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
 //! | `supervisor`, `progress` | for imports too: the health of the copy; the end of a phase that has stalled |
 //! | `roles`, `user_code` | for imports too: who runs users' code, and with which settings |
@@ -13,6 +13,7 @@
 //! | `preview` | reports what a move would do |
 //! | `import` | fills a new database from a server outside |
 
+mod bulk;
 mod catch_up;
 mod check;
 mod compare;

@@ -18,7 +18,7 @@ use super::restore::Dump;
 use super::roles::is_frozen;
 use super::run::{Run, Stop, on_all, rows};
 use super::waiting::open_transactions;
-use super::{extensions, user_code};
+use super::{bulk, extensions, user_code};
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
 
@@ -232,10 +232,11 @@ impl Run<'_> {
         }
     }
 
-    /// Gives the new shards what follows from their rows: statistics, and the rows of materialized views.
+    /// Gives the new shards what follows from their rows: indexes, statistics, and the rows of materialized views.
     pub(super) async fn analyze(&self, databases: &mut [Database]) -> Result<(), Stop> {
         let shards = &self.new.shards;
         for database in databases {
+            try_join_all(database.new.iter_mut().map(|new| bulk::build(shards, new))).await?;
             self.copier(database).await?.copy(&database.unlogged).await?;
             self.clock.note_work();
 

@@ -10,13 +10,14 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_archive::moves::{DISMISS, DROP_SLOTS};
 use tokio::time::timeout;
 
+use super::check::SUBSCRIPTIONS_MAX;
 use super::database::Database;
-use super::publications;
 use super::roles::{self, Job};
 use super::run::{Run, Stop, rows, until_none};
 use super::schema::Change;
 use super::subscriptions::{self, Subscription};
 use super::waiting::{BLOCKS_SLOT, open_transactions};
+use super::{bulk, publications};
 use crate::instance::{Instance, QueryError};
 
 /// The status names transactions that have held up a slot for this long.
@@ -40,6 +41,13 @@ struct Sender {
 
 impl Run<'_> {
     pub(super) async fn subscribe(&self, databases: &mut [Database]) -> Result<(), Stop> {
+        let streams: usize = databases.iter().map(|database| database.owners.len()).sum();
+        let subscriptions =
+            streams.max(1) * usize::from(self.old.shards.count().max(self.new.shards.count()));
+        for mut new in self.connect_all(&self.new, "postgres").await? {
+            bulk::copy_tables_at_once(&mut new, SUBSCRIPTIONS_MAX / subscriptions).await?;
+        }
+
         for (number, Database { name, old, new, tables, owners, .. }) in databases.iter_mut().enumerate() {
             // One shard at a time, because a transaction that waits behind one lock may hold up another.
             let mut senders = Vec::new();
@@ -73,7 +81,9 @@ impl Run<'_> {
     }
 
     async fn prepare_tables(&self, new: &mut Instance) -> Result<(), Stop> {
-        for change in publications::changes_for_receiving(new).await? {
+        let mut changes = publications::changes_for_receiving(new).await?;
+        changes.extend(bulk::postpone(new).await?);
+        for change in changes {
             self.change(new, &change).await?;
         }
         Ok(())

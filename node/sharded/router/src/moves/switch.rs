@@ -98,6 +98,7 @@ impl Run<'_> {
         self.open(&mut servers).await?;
         for server in &mut servers {
             self.unsubscribe(server).await?;
+            super::bulk::reset(server).await?;
         }
 
         self.lift_freeze(&self.new, &mut servers).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use postgres_protocol::escape::escape_literal;
 use quartet_pgwire::SqlState;
+use serde::Deserialize;
 
 use super::programs::{Scope, set_config};
 use super::roles::{self, Job, RELATIONS};
@@ -25,7 +26,8 @@ pub(super) const DATABASE_OWNER: &str =
     "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()";
 
 /// A command that runs code of the relation's owner.
-struct Command {
+#[derive(Deserialize)]
+pub(super) struct Command {
     owner: String,
     sql: String,
 }
@@ -83,7 +85,7 @@ pub(super) async fn refresh(
     run_as_owners(shards, admin, commands).await
 }
 
-async fn run_as_owners(
+pub(super) async fn run_as_owners(
     shards: &Shards,
     admin: &mut Instance,
     commands: Vec<Command>,
