@@ -1,10 +1,10 @@
 //! Kills the router or a primary at each step of a commit over two shards.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quartet_client::database::Mode;
-use quartet_test_support::{sized, until};
+use quartet_test_support::{Link, loopback, sized, until};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -72,7 +72,7 @@ async fn pass_on(mut client: TcpStream, port: u16, armed: Armed) -> std::io::Res
     }
 }
 
-async fn start(armed: &Armed) -> Cluster {
+async fn start(armed: &Armed, link: &mut Link) -> Cluster {
     let table =
         json!({"table": "data", "column": "id", "range": [{"shard": 0, "to": 0}, {"shard": 1, "from": 0}]});
     let tables = vec![serde_json::from_value(table).unwrap()];
@@ -80,7 +80,8 @@ async fn start(armed: &Armed) -> Cluster {
     for instance in cluster.shards.iter_mut().flatten() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         instance.advertised = listener.local_addr().unwrap().port();
-        tokio::spawn(relay(listener, instance.port, armed.clone()));
+        let delayed = link.to(loopback(instance.port)).await;
+        tokio::spawn(relay(listener, delayed.port(), armed.clone()));
     }
     cluster.start_all().await;
     cluster
@@ -97,7 +98,9 @@ fn cases() -> Vec<(usize, Victim)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_is_whole_whoever_dies_at_whichever_step() {
     let armed = Armed::default();
-    let mut cluster = start(&armed).await;
+    let mut link = Link::default();
+    link.set_delay(Duration::from_millis(1));
+    let mut cluster = start(&armed, &mut link).await;
     for (id, (step, victim)) in (1_i64..).zip(cases()) {
         let insert = format!("BEGIN; INSERT INTO data VALUES ({id}), (-{id})");
         let client = until("a transaction is open", async || {

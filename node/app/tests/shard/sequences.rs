@@ -10,6 +10,8 @@ use super::cluster::{Cluster, Layout, connect};
 
 /// The row goes to shard 1, so nothing but the sequence is written on shard 0.
 const INSERT: &str = "INSERT INTO data (id) VALUES (1) RETURNING number";
+/// Shard 0 commits when its transaction ends, not while it computes the row.
+const INSERT_SELECTED: &str = "INSERT INTO data (id) SELECT 1 RETURNING number";
 const DRAW: &str = "SELECT nextval('data_number_seq')";
 
 async fn number(client: &Client, sql: &str) -> Option<i64> {
@@ -30,7 +32,7 @@ async fn no_confirmed_value_of_a_sequence_repeats_after_a_failover() {
     let old = cluster.primary(0).await;
     let observer = cluster.shards[0][old].superuser().await.unwrap();
     let mut clients = Vec::new();
-    for sql in [INSERT, DRAW] {
+    for sql in [INSERT, INSERT_SELECTED, DRAW] {
         let client = cluster.session().await;
         client.batch_execute("SELECT count(*) FROM data").await.unwrap();
         clients.push((client, sql));

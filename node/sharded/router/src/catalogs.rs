@@ -15,7 +15,7 @@ use quartet_plan::catalog::snapshot::Snapshot;
 use quartet_plan::catalog::{Catalog, Oids};
 
 use crate::broadcast::Message;
-use crate::commit::Committer;
+use crate::commit::{BY_ROUTER, Committer};
 use crate::guard::{self, Effort};
 use crate::instance::{Instance, QueryError, on_each};
 use crate::shards::{RETRY_INTERVAL, Shards};
@@ -23,6 +23,8 @@ use crate::shards::{RETRY_INTERVAL, Shards};
 /// How often routers look for new databases, and for changes of known ones.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A check that finds no sign of a change describes the database only this often.
+const DESCRIBE_INTERVAL: Duration = Duration::from_mins(5);
 /// How long a session waits for another one that reads a catalog.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
 /// How often a shard is described again that has not finished the commit of the catalog's definitions.
@@ -34,6 +36,14 @@ const BEFORE_RENEWAL: &str = "SET CONSTRAINTS ALL IMMEDIATE; \
     SELECT WHERE CASE WHEN pg_catalog.current_setting('server_version_num')::int < 160000 \
     THEN pg_catalog.set_config('transaction_read_only', NULL, true) IS NULL END; \
     SET LOCAL idle_in_transaction_session_timeout = '30s'";
+
+/// A value that changes within seconds after any DDL, and costs the same for any number of tables. Empty if the server
+/// counts nothing.
+const CATALOG_WRITES: &str = "SELECT concat_ws(' ', pg_postmaster_start_time(), \
+    (SELECT (oid, pg_stat_get_db_stat_reset_time(oid)) FROM pg_database WHERE datname = current_database()), \
+    sum(pg_stat_get_tuples_inserted(oid) + pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid))) \
+    FROM (SELECT oid FROM pg_class WHERE oid < 16384 AND relkind = 'r' AND relname !~ '^pg_(statistic$|largeobject)' \
+      UNION ALL SELECT to_regclass('quartet.state')) AS tables HAVING current_setting('track_counts')::bool";
 
 pub(crate) const DATABASES: &str =
     "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ ' '";
@@ -254,7 +264,8 @@ pub(crate) async fn renew_version(instances: &mut [&mut Instance]) -> Result<(),
     let mut version: Option<u64> = None;
     for instance in instances {
         let given = version.map_or("NULL".into(), |it| it.to_string());
-        version = instance.value(&format!("SELECT quartet.renew_catalog({given})")).await?.parse().ok();
+        version =
+            instance.value(&format!("{BY_ROUTER} SELECT quartet.renew_catalog({given})")).await?.parse().ok();
     }
     Ok(())
 }
@@ -264,8 +275,18 @@ struct Checked {
     /// The next one is due then, or when the settings change.
     next: Instant,
     settings: Arc<Settings>,
-    /// The catalog's fingerprint and the shards' terms, if nothing was left to do for them.
-    aligned: Option<(u64, Vec<u64>)>,
+    /// `None` if something was left to do.
+    aligned: Option<Aligned>,
+}
+
+/// The state for which a database's guards were in line with the spec.
+#[derive(Clone)]
+struct Aligned {
+    fingerprint: u64,
+    terms: Vec<u64>,
+    /// The value of [`CATALOG_WRITES`] before the catalog was read.
+    writes: String,
+    read: Instant,
 }
 
 /// Runs as long as the router.
@@ -299,14 +320,33 @@ async fn check(
     catalogs: &Catalogs,
     database: &str,
     settings: &Settings,
-    aligned: Option<(u64, Vec<u64>)>,
-) -> Result<Option<(u64, Vec<u64>)>, QueryError> {
+    aligned: Option<Aligned>,
+) -> Result<Option<Aligned>, QueryError> {
+    let terms = catalogs.shards.terms();
+    let aligned = aligned.filter(|aligned| aligned.terms == terms);
+    let writes = catalogs.shards.admin(database, 0).await?.value(CATALOG_WRITES).await?;
+
+    let is_unchanged = |aligned: &Aligned| {
+        let is_cached = catalogs.cached(database).is_some_and(|it| {
+            it.snapshot.fingerprint == aligned.fingerprint && !guard::is_outdated(&it.snapshot)
+        });
+        is_cached
+            && !writes.is_empty()
+            && writes == aligned.writes
+            && aligned.read.elapsed() < DESCRIBE_INTERVAL
+    };
+    if aligned.as_ref().is_some_and(is_unchanged) {
+        return Ok(aligned);
+    }
+
     let catalog = catalogs.reload(database).await?;
-    let state = Some((catalog.snapshot.fingerprint, catalogs.shards.terms()));
-    if state != aligned {
+    let fingerprint = catalog.snapshot.fingerprint;
+    if aligned.is_none_or(|aligned| aligned.fingerprint != fingerprint) {
         catalogs.align(database, settings, Effort::Thorough).await?;
         catalogs.equalize_versions(database).await?;
     }
+
     // A problem may be solved without a change of definitions, by deleting rows.
-    Ok(state.filter(|_| !catalog.snapshot.settings.contains_key(PROBLEM)))
+    let is_done = !catalog.snapshot.settings.contains_key(PROBLEM);
+    Ok(is_done.then(|| Aligned { fingerprint, terms, writes, read: Instant::now() }))
 }

@@ -1,7 +1,9 @@
 //! The connections that sessions share.
 //!
-//! A session first takes a slot, which allows it one connection to every instance. So it never waits for the pool while
-//! it holds a connection or a lock, and the pool cannot be part of a deadlock.
+//! A session first takes a slot, which allows it one connection to every instance of one shard, or of all. So it never
+//! waits for the pool while it holds a connection or a lock, and the pool cannot be part of a deadlock.
+
+mod slots;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::SeqCst;
@@ -14,8 +16,10 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use quartet_pgwire::{SqlError, SqlState};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, oneshot};
 
+pub(crate) use self::slots::Scope;
+use self::slots::{Limits, Slots};
 use crate::instance::Instance;
 use crate::interrupts::Interrupts;
 use crate::metrics::{Labeled, durations, signed};
@@ -37,10 +41,7 @@ pub(crate) type LoginId = [u8; 32];
 pub(crate) type SettingValues = BTreeMap<String, String>;
 
 pub(crate) struct Pool {
-    slots: Semaphore,
-    /// Slots that exist. More than `wanted_size` until enough have been returned.
-    size: AtomicUsize,
-    wanted_size: AtomicUsize,
+    slots: Mutex<Slots>,
     /// The connections that an instance accepts from all routers, and this router's share.
     server_limit: AtomicUsize,
     share: AtomicUsize,
@@ -85,15 +86,20 @@ pub(crate) enum Usage {
 
 pub(crate) struct Slot {
     pool: Arc<Pool>,
+    scope: Scope,
     usage: Usage,
+}
+
+/// A place in the queue for slots.
+struct Ticket<'a> {
+    pool: &'a Pool,
+    granted: oneshot::Receiver<Scope>,
 }
 
 impl Default for Pool {
     fn default() -> Self {
         Self {
-            slots: Semaphore::new(0),
-            size: 0.into(),
-            wanted_size: 0.into(),
+            slots: Mutex::default(),
             server_limit: ASSUMED_LIMIT.into(),
             share: 0.into(),
             sessions: Default::default(),
@@ -109,24 +115,28 @@ impl Pool {
     /// Waits for a slot, in the order of arrival.
     pub(crate) async fn slot(
         self: &Arc<Self>,
+        scope: Scope,
+        may_use_reserve: bool,
         within: Duration,
         interrupts: &Interrupts,
     ) -> Result<Slot, SqlError> {
-        if let Ok(permit) = self.slots.try_acquire() {
-            permit.forget();
-            return Ok(Slot::new(self, Usage::Active));
+        if self.slots().try_take(scope) {
+            return Ok(Slot::new(self, scope));
         }
-        let (mut slot, began) = (Slot::new(self, Usage::Waiting), Instant::now());
+        let mut ticket = Ticket::new(self, scope, may_use_reserve);
+        if let Ok(scope) = ticket.granted.try_recv() {
+            return Ok(Slot::new(self, scope));
+        }
+
+        let began = Instant::now();
         self.ask_for_slot();
-        let permit = tokio::select! {
-            permit = tokio::time::timeout(within, self.slots.acquire()) => permit,
+        let granted = tokio::select! {
+            granted = tokio::time::timeout(within, &mut ticket.granted) => granted,
             error = interrupts.raised() => return Err(error),
         };
         self.waits.observe(began.elapsed().as_secs_f64());
-        let Ok(Ok(permit)) = permit else { return Err(self.exhausted(within)) };
-        permit.forget();
-        slot.set(Usage::Active);
-        Ok(slot)
+        let Ok(Ok(scope)) = granted else { return Err(self.exhausted(within)) };
+        Ok(Slot::new(self, scope))
     }
 
     fn exhausted(&self, within: Duration) -> SqlError {
@@ -205,27 +215,16 @@ impl Pool {
         self.server_limit.store(server_limit.unwrap_or(self.server_limit.load(SeqCst)), SeqCst);
         let (share, size) = share_and_size(self.server_limit.load(SeqCst), routers);
         self.share.store(share, SeqCst);
-        self.wanted_size.store(size, SeqCst);
-        self.slots.add_permits(size.saturating_sub(self.size.fetch_max(size, SeqCst)));
-        while self.size() > size
-            && let Ok(permit) = self.slots.try_acquire()
-        {
-            permit.forget();
-            self.return_slot();
-        }
-    }
-
-    fn return_slot(&self) {
-        let one_less = |size| (size > self.wanted_size.load(SeqCst)).then(|| size - 1);
-        if self.size.fetch_update(SeqCst, SeqCst, one_less).is_err() {
-            self.slots.add_permits(1);
-        } else {
-            self.ask_for_slot();
-        }
+        // The last connection is the reserve. A tiny pool has none left, and borrows one of the router's own.
+        self.slots().set_limits(Limits { all: size, per_shard: size.max(share - 1) });
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.size.load(SeqCst)
+        self.slots().limits().all
+    }
+
+    fn slots(&self) -> MutexGuard<'_, Slots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn count(&self, usage: Usage) -> i64 {
@@ -279,10 +278,37 @@ impl InstancePool {
     }
 }
 
+impl<'a> Ticket<'a> {
+    fn new(pool: &'a Pool, scope: Scope, may_use_reserve: bool) -> Self {
+        pool.sessions[Usage::Waiting as usize].fetch_add(1, SeqCst);
+        Self { pool, granted: pool.slots().queue(scope, may_use_reserve) }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.pool.sessions[Usage::Waiting as usize].fetch_sub(1, SeqCst);
+        self.pool.slots().withdraw(&mut self.granted);
+    }
+}
+
 impl Slot {
-    fn new(pool: &Arc<Pool>, usage: Usage) -> Self {
-        pool.sessions[usage as usize].fetch_add(1, SeqCst);
-        Self { pool: pool.clone(), usage }
+    fn new(pool: &Arc<Pool>, scope: Scope) -> Self {
+        pool.sessions[Usage::Active as usize].fetch_add(1, SeqCst);
+        Self { pool: pool.clone(), scope, usage: Usage::Active }
+    }
+
+    pub(crate) fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// Makes it a slot for all shards, if there is room or `by_force`. Returns whether it has.
+    pub(crate) fn widen(&mut self, by_force: bool) -> bool {
+        let is_widened = self.pool.slots().widen(self.scope, by_force);
+        if is_widened {
+            self.scope = Scope::All;
+        }
+        is_widened
     }
 
     pub(crate) fn set(&mut self, usage: Usage) {
@@ -297,14 +323,18 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         self.pool.sessions[self.usage as usize].fetch_sub(1, SeqCst);
-        if self.usage != Usage::Waiting {
-            self.pool.return_slot();
+        let mut slots = self.pool.slots();
+        slots.give_back(self.scope);
+
+        // It may have been for another shard than the one that they wait for.
+        if slots.has_waiters() {
+            self.pool.ask_for_slot();
         }
     }
 }
 
-/// The connections of one router to one instance, and its slots. An eighth of the connections stays unused, so that a full
-/// pool still has one for most users.
+/// The connections of one router to one instance, and its slots for all shards. An eighth of the connections is left to
+/// slots for one shard, and to unused connections, so that a full pool still has one for most users.
 fn share_and_size(server_limit: usize, routers: u16) -> (usize, usize) {
     let share = (server_limit.saturating_sub(RESERVED) / usize::from(routers.max(1)))
         .saturating_sub(ADMINS_MAX)
@@ -344,14 +374,14 @@ mod tests {
         let (pool, interrupts) = (Arc::new(Pool::default()), Interrupts::default());
         pool.resize(Some(RESERVED + 2 * (ADMINS_MAX + 1)), 1);
         let mut slots = Vec::new();
-        while let Ok(slot) = pool.slot(Duration::ZERO, &interrupts).await {
+        while let Ok(slot) = pool.slot(Scope::All, false, Duration::ZERO, &interrupts).await {
             slots.push(slot);
         }
         assert_eq!(slots.len(), 11);
         pool.resize(None, 2);
         slots.truncate(1);
-        assert!(pool.slot(Duration::ZERO, &interrupts).await.is_err());
+        assert!(pool.slot(Scope::All, false, Duration::ZERO, &interrupts).await.is_err());
         slots.clear();
-        assert!(pool.slot(Duration::ZERO, &interrupts).await.is_ok());
+        assert!(pool.slot(Scope::All, false, Duration::ZERO, &interrupts).await.is_ok());
     }
 }

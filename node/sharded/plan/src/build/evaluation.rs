@@ -8,7 +8,7 @@ use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::SqlError;
 
 use crate::build::transfer::{Carrier, Stored, weighted};
-use crate::parse::expression::multi_shard_error;
+use crate::parse::expression::{is_standard, multi_shard_error};
 use crate::parse::node::{expands, values};
 use crate::parse::print::{parse, sql, statement_sql};
 use crate::parse::statement::{Statement, read_one};
@@ -34,6 +34,15 @@ impl<'a> Evaluation<'a> {
 
     pub fn carrier(&self) -> Carrier {
         Carrier::Rows(self.shape.path.clone())
+    }
+
+    /// Whether it has one row of VALUES or DEFAULT VALUES, and none of PostgreSQL's functions that return sets.
+    pub fn has_one_row(&self, statement: &Statement) -> bool {
+        let has_one_list =
+            self.source().is_none() || values(self.statement).is_some_and(|rows| rows.len() == 1);
+        let is_scalar = |name: &String| is_standard(name) || matches!(&name[..], "nextval" | "currval");
+
+        has_one_list && self.statement.with_clause.is_none() && statement.scan.functions.iter().all(is_scalar)
     }
 
     /// A query that has as many columns as the statement gives values for. `None` if the statement shows how many.

@@ -1,6 +1,7 @@
 //! Names one moment in the WAL of all shards, while the gates of all databases are closed.
 //!
 //! A prepared transaction holds the gate, so none exists at a point, and every commit is on all of its shards or on none.
+//! Shard 0 is marked last. It commits values of sequences before their rows, so its point has the values of all rows.
 
 use std::time::Duration;
 
@@ -76,8 +77,9 @@ impl Coordinator {
             gate.query(&close).await?;
         }
         let name = format!("quartet_{}", uuid::Uuid::new_v4().simple());
-        let positions =
-            value_on_each(&mut servers, &format!("SELECT pg_create_restore_point('{name}')")).await?;
+        let create = format!("SELECT pg_create_restore_point('{name}')");
+        let mut positions = value_on_each(&mut servers[1..], &create).await?;
+        positions.insert(0, servers[0].value(&create).await?);
         let at = now();
         // Fails if a gate has not been closed all the time.
         on_each(&mut gates.iter_mut().collect::<Vec<_>>(), "ROLLBACK").await?;

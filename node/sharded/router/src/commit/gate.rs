@@ -1,13 +1,18 @@
 //! Lets a reader take its snapshots on several shards between two commits, so that it never sees half of one.
 //!
 //! The gate is a lock on an empty table. Commits over several shards share it, and readers share it, but the two
-//! exclude each other. All take it in the order of the shards. Readers hold it on the router's own connections, so they
-//! can release it while their statement still runs.
+//! exclude each other. Readers hold it on the router's own connections, so they can release it while their statement
+//! still runs.
+//!
+//! All *try* it on their shards at once. If a shard refuses, they release it on the later shards, wait for that one, and
+//! try the rest again. So nobody waits for a gate while holding a later one, and there is no deadlock.
 
-use quartet_pgwire::SqlState;
+use futures::future::join_all;
+use quartet_pgwire::{Backend, Field, SqlState, field_of};
 use tokio::sync::SemaphorePermit;
 
-use crate::instance::{QueryError, on_each, transaction_lost};
+use super::BY_ROUTER;
+use crate::instance::{Instance, QueryError, on_each, transaction_lost};
 use crate::interrupts::Interrupts;
 use crate::shards::{Admin, Shards};
 use crate::topology::{Role, Target};
@@ -16,9 +21,15 @@ use crate::topology::{Role, Target};
 pub(crate) const CLOSE: &str =
     "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; LOCK quartet.gate IN SHARE MODE";
 
-/// While it exists, no transaction commits on more than one of the shards.
+/// Marks the notice of a successful try.
+const TAKEN: &str = "quartet_gate";
+
+/// While it is closed, no transaction commits on more than one of the shards. The default has no shards.
+#[derive(Default)]
 pub(crate) struct Gate<'a> {
     admins: Vec<Admin<'a>>,
+    /// The number of shards, from the first, on which it is closed.
+    held: usize,
     _turn: Option<SemaphorePermit<'a>>,
 }
 
@@ -30,36 +41,152 @@ impl<'a> Gate<'a> {
         targets: &[Target],
         interrupts: &Interrupts,
     ) -> Result<Self, QueryError> {
+        let mut gate = Self::connect(shards, database, targets, interrupts).await?;
+        gate.try_to_close().await?;
+        gate.close_rest().await?;
+        Ok(gate)
+    }
+
+    /// The first step of [`Self::close`].
+    pub(crate) async fn connect(
+        shards: &'a Shards,
+        database: &str,
+        targets: &[Target],
+        interrupts: &Interrupts,
+    ) -> Result<Self, QueryError> {
         let targets: Vec<&Target> = targets.iter().filter(|target| target.role == Role::Primary).collect();
         if targets.len() < 2 {
-            return Ok(Self { admins: Vec::new(), _turn: None });
+            return Ok(Self::default());
         }
         let turn = tokio::select! {
             turn = shards.gate_turns.acquire() => turn.ok(),
             error = interrupts.raised() => return Err(error.into()),
         };
-        let mut admins = Vec::new();
-        for target in targets {
-            let mut admin = shards.at(database, target).await?;
-            admin.interrupts = interrupts.clone();
-            admins.push(admin);
-        }
+
+        let connecting: Vec<_> = targets.into_iter().map(|target| shards.at(database, target)).collect();
+        let mut admins = join_all(connecting).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         for admin in &mut admins {
-            match admin.query(CLOSE).await {
-                Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => {
-                    let why =
-                        format!("a commit on shard {} is waiting for another shard", admin.target.shard);
-                    return Err(transaction_lost(&why).into());
-                }
-                closed => closed?,
-            };
+            admin.interrupts = interrupts.clone();
+            admin.queue("BEGIN")?;
         }
-        Ok(Self { admins, _turn: turn })
+        Ok(Self { admins, held: 0, _turn: turn })
+    }
+
+    /// The second step. It waits for no commit.
+    pub(crate) async fn try_to_close(&mut self) -> Result<(), QueryError> {
+        self.held = Party::Reader.try_after(0, &mut self.instances()).await?;
+        Ok(())
+    }
+
+    /// The last step.
+    pub(crate) async fn close_rest(&mut self) -> Result<(), QueryError> {
+        let held = self.held;
+        Party::Reader.take_after(held, &mut self.instances()).await
     }
 
     /// Fails if the gate has not been closed all the time.
     pub(crate) async fn open(mut self) -> Result<(), QueryError> {
-        let mut instances: Vec<_> = self.admins.iter_mut().map(|admin| &mut **admin).collect();
-        on_each(&mut instances, "ROLLBACK").await
+        on_each(&mut self.instances(), "ROLLBACK").await
     }
+
+    fn instances(&mut self) -> Vec<&mut Instance> {
+        self.admins.iter_mut().map(|admin| &mut **admin).collect()
+    }
+}
+
+/// Lets a commit hold the gate in its transactions. The first instance runs `first_step` as soon as it has its gate.
+pub(super) async fn enter(instances: &mut [&mut Instance], first_step: &str) -> Result<(), QueryError> {
+    let party = Party::Commit { first_step };
+    let held = party.try_after(0, instances).await?;
+    party.take_after(held, instances).await
+}
+
+#[derive(Clone, Copy)]
+enum Party<'a> {
+    Reader,
+    Commit { first_step: &'a str },
+}
+
+impl<'a> Party<'a> {
+    /// Tries the gates after the first `held` ones. Returns how many it then holds.
+    async fn try_after(self, held: usize, instances: &mut [&mut Instance]) -> Result<usize, QueryError> {
+        let rest = &mut instances[held..];
+        // Nothing follows the last gate, so it is simply waited for.
+        if rest.len() < 2 {
+            return Ok(held);
+        }
+
+        let mut tries = Vec::new();
+        for (position, instance) in (held..).zip(rest.iter_mut()) {
+            let savepoint = if position > held { "SAVEPOINT quartet_gate; " } else { "" };
+            // PostgreSQL would log each refusal that is not caught.
+            let sql = format!(
+                "{savepoint}{}; DO $$BEGIN BEGIN {} NOWAIT; EXCEPTION WHEN lock_not_available THEN RETURN; END; {} \
+                 RAISE INFO 'taken' USING CONSTRAINT = '{TAKEN}'; END$$",
+                self.timeouts(),
+                self.lock(),
+                self.next_step(position)
+            );
+            tries.push(is_taken(instance, sql));
+        }
+        let answers = join_all(tries).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+
+        let taken = answers.into_iter().take_while(|is_taken| *is_taken).count();
+        for instance in rest.iter_mut().skip(taken + 1) {
+            // The next request reads the response.
+            instance.begin_query("ROLLBACK TO quartet_gate").await?;
+        }
+        Ok(held + taken)
+    }
+
+    /// Returns when it holds all gates.
+    async fn take_after(self, mut held: usize, instances: &mut [&mut Instance]) -> Result<(), QueryError> {
+        while let Some(instance) = instances.get_mut(held) {
+            let sql = format!("{}; {}; {}", self.timeouts(), self.lock(), self.next_step(held));
+            match instance.query(&sql).await {
+                Err(error) if error.code() == SqlState::LOCK_NOT_AVAILABLE => {
+                    let why =
+                        format!("a commit on shard {} is waiting for another shard", instance.target.shard);
+                    return Err(transaction_lost(&why).into());
+                }
+                taken => taken?,
+            };
+            held = self.try_after(held + 1, instances).await?;
+        }
+        Ok(())
+    }
+
+    /// A router that hangs must not keep the gate locked, or a transaction undecided.
+    fn timeouts(self) -> String {
+        let idle = "SET LOCAL idle_in_transaction_session_timeout = '5s'";
+        match self {
+            Self::Reader => idle.to_owned(),
+            Self::Commit { .. } => format!("{BY_ROUTER} {idle}; SET LOCAL lock_timeout = 0"),
+        }
+    }
+
+    fn lock(self) -> &'static str {
+        match self {
+            Self::Reader => "LOCK quartet.gate IN SHARE MODE",
+            Self::Commit { .. } => "LOCK quartet.gate IN ROW EXCLUSIVE MODE",
+        }
+    }
+
+    /// Empty, or a statement with its semicolon.
+    fn next_step(self, position: usize) -> &'a str {
+        match self {
+            Self::Commit { first_step } if position == 0 => first_step,
+            _ => "",
+        }
+    }
+}
+
+async fn is_taken(instance: &mut Instance, sql: String) -> Result<bool, QueryError> {
+    instance.begin_query(&sql).await?;
+
+    let mut is_taken = false;
+    while let Some(frame) = instance.next_message().await? {
+        is_taken |= frame.tag == Backend::NoticeResponse && field_of(&frame.body, Field::Constraint) == TAKEN;
+    }
+    Ok(is_taken)
 }

@@ -2,18 +2,19 @@
 //!
 //! If it has written on several shards, the first of them decides:
 //!
-//! 1. The deciding shard inserts the transaction's ID into `quartet.decisions`, without committing.
+//! 1. All take the `gate`. The deciding shard inserts the transaction's ID into `quartet.decisions`, without committing.
 //! 2. The others prepare. The name of a prepared transaction contains the ID and the deciding shard.
 //! 3. The deciding shard commits. This is the decision: it is replicated and fails over with the data.
 //! 4. The others commit. If the router or a primary fails, `recovery` does that, or rolls them back.
 //!
-//! Each shard holds the `gate` from its first step until it has committed.
+//! The shards do each step at the same time, and hold the gate until they have committed.
 
 pub(crate) mod gate;
 pub(crate) mod prepared;
 
 use std::time::Instant;
 
+use futures::future::join_all;
 use quartet_pgwire::{Backend, SqlState};
 
 use crate::instance::{Instance, QueryError, outcome_unknown, transaction_lost};
@@ -38,9 +39,8 @@ const HAS_WRITTEN: &str = "SET CONSTRAINTS ALL IMMEDIATE; \
     THEN pg_catalog.set_config('transaction_read_only', NULL, true) IS NULL END; \
     SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
 
-/// A router that hangs must not keep the transaction undecided and the gate locked.
-const ENTER: &str = "SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = 0; \
-    LOCK quartet.gate IN ROW EXCLUSIVE MODE";
+/// A shard accepts the router's own writes only in a request that begins with this. Clients cannot send that.
+pub(crate) const BY_ROUTER: &str = "SET LOCAL quartet.commit = on;";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Committer<'a> {
@@ -58,7 +58,7 @@ impl Committer<'_> {
         let mut written = match instances.len() {
             0 | 1 => vec![true],
             _ => {
-                let answers = futures::future::join_all(instances.iter_mut().map(|it| has_written(it))).await;
+                let answers = join_all(instances.iter_mut().map(|it| has_written(it))).await;
                 answers.into_iter().collect::<Result<_, _>>()?
             }
         };
@@ -66,7 +66,9 @@ impl Committer<'_> {
             // A shard cannot see a cycle of dependencies that runs through another one. So all such transactions that
             // overlap are made to conflict.
             for instance in instances.iter_mut() {
-                instance.query("UPDATE quartet.serializable SET commits = commits + 1").await?;
+                instance
+                    .query(&format!("{BY_ROUTER} UPDATE quartet.serializable SET commits = commits + 1"))
+                    .await?;
             }
             written.fill(true);
         }
@@ -82,61 +84,60 @@ impl Committer<'_> {
             [] => {}
             [only] if is_sync(only) => drop(decide(only, &format!("{DURABLE}; COMMIT")).await?),
             [only] => drop(decide(only, "COMMIT").await?),
-            [decider, others @ ..] => Box::pin(self.in_two_phases(decider, others)).await?,
+            several => Box::pin(self.in_two_phases(several)).await?,
         }
+
         // Last, because they hold locks that the client expects to last until its writes are visible.
-        for (reader, _) in readers {
-            if let Err(error) = reader.query("COMMIT").await {
-                if writers.is_empty() {
-                    return Err(error);
-                }
-                reader.abandon().await;
+        let mut readers: Vec<&mut Instance> =
+            readers.into_iter().map(|(instance, _)| &mut **instance).collect();
+        let ended = join_all(readers.iter_mut().map(|reader| reader.query("COMMIT"))).await;
+        for (reader, ended) in readers.into_iter().zip(ended) {
+            match ended {
+                Ok(_) => {}
+                Err(error) if writers.is_empty() => return Err(error),
+                Err(_) => reader.abandon().await,
             }
         }
         Ok(())
     }
 
-    async fn in_two_phases(
-        self,
-        decider: &mut Instance,
-        others: &mut [&mut Instance],
-    ) -> Result<(), QueryError> {
+    async fn in_two_phases(self, writers: &mut [&mut Instance]) -> Result<(), QueryError> {
         self.shards.commits.inc();
         let _open = Counted::new(&self.shards.open_commits);
-        let prepared = Prepared { decider: decider.target.shard, id: uuid::Uuid::now_v7() };
-        decider
-            .query(&format!("{ENTER}; INSERT INTO quartet.decisions (id) VALUES ('{}')", prepared.id))
+        let prepared = Prepared { decider: writers[0].target.shard, id: uuid::Uuid::now_v7() };
+        gate::enter(writers, &format!("INSERT INTO quartet.decisions (id) VALUES ('{}');", prepared.id))
             .await?;
-        let mut count = 0;
-        let steps = async {
-            for other in others.iter_mut() {
-                // One that fails may be prepared anyway. Recovery finds it.
-                prepare(other, prepared).await?;
-                count += 1;
-            }
-            check_alive(decider).await?;
-            let sql = with_replica(decider, format!("{DURABLE_AFTER_TRIGGERS}; COMMIT"));
-            decide(decider, &sql).await
+        let [decider, others @ ..] = writers else { return Ok(()) };
+
+        // One that fails may be prepared anyway. Recovery finds it.
+        let answers = join_all(others.iter_mut().map(|other| prepare(other, prepared))).await;
+        let are_prepared: Vec<bool> = answers.iter().map(Result::is_ok).collect();
+        let outcome = match answers.into_iter().find_map(Result::err) {
+            Some(error) => Err(error),
+            None => commit_decision(decider).await,
         };
-        let outcome = steps.await;
         decider.interrupts.take();
-        let is_passed_on = matches!(outcome, Ok(true));
-        if let Err(error) = outcome {
-            for other in others[..count]
-                .iter_mut()
-                .filter(|_| error.code() != SqlState::TRANSACTION_RESOLUTION_UNKNOWN)
-            {
-                other.query(&prepared.finish(false)).await.ok();
+
+        let is_passed_on = match outcome {
+            Ok(is_passed_on) => is_passed_on,
+            Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => return Err(error),
+            Err(error) => {
+                let (sql, mut rollbacks) = (prepared.finish(false), Vec::new());
+                for (other, is_prepared) in others.iter_mut().zip(are_prepared) {
+                    if is_prepared {
+                        rollbacks.push(other.query(&sql));
+                    }
+                }
+                join_all(rollbacks).await;
+                return Err(error);
             }
-            return Err(error);
-        }
+        };
         if !is_passed_on {
             await_replica(decider)
                 .await
                 .map_err(|error| outcome_unknown(prepared.decider, &error.describe()))?;
         }
-        let finished =
-            futures::future::join_all(others.iter_mut().map(|other| self.finish(other, prepared))).await;
+        let finished = join_all(others.iter_mut().map(|other| self.finish(other, prepared))).await;
         finished.into_iter().collect()
     }
 
@@ -163,6 +164,42 @@ impl Committer<'_> {
     }
 }
 
+/// Commits a transaction that has only drawn values of sequences, as safely as a decision. Others may then commit them.
+pub(crate) async fn commit_draws(instance: &mut Instance) -> Result<(), QueryError> {
+    let committed = match commit_decision(instance).await {
+        Ok(false) => await_replica(instance).await,
+        other => other.map(drop),
+    };
+    confirmed_draws(instance, committed).await
+}
+
+/// The single statements with which a request can do the same as [`commit_draws`]. [`confirmed_draws`] must follow.
+pub(crate) fn steps_of_safe_commit(instance: &Instance) -> Vec<&'static str> {
+    let wait = has_async_replica(instance).then_some(AWAIT_REPLICA);
+    DURABLE_AFTER_TRIGGERS.split("; ").chain(["COMMIT"]).chain(wait).collect()
+}
+
+/// Like [`confirmed`]. But no row has the values yet, so the outcome for the client is known.
+pub(crate) async fn confirmed_draws<T>(
+    instance: &Instance,
+    result: Result<T, QueryError>,
+) -> Result<T, QueryError> {
+    match confirmed(instance, result).await {
+        Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {
+            instance.interrupts.check()?;
+            Err(transaction_lost("shard 0 has not confirmed the values of its sequences").into())
+        }
+        other => other,
+    }
+}
+
+/// Returns whether it has already waited for a replica.
+async fn commit_decision(decider: &mut Instance) -> Result<bool, QueryError> {
+    check_alive(decider).await?;
+    let sql = with_replica(decider, format!("{DURABLE_AFTER_TRIGGERS}; COMMIT"));
+    decide(decider, &sql).await
+}
+
 /// Also runs the deferred triggers, which must not wait for locks while the gate is held.
 async fn has_written(instance: &mut Instance) -> Result<bool, QueryError> {
     Ok(instance.has_written || instance.value(HAS_WRITTEN).await? == "t")
@@ -176,10 +213,7 @@ async fn check_alive(instance: &mut Instance) -> Result<(), QueryError> {
 }
 
 async fn prepare(instance: &mut Instance, prepared: Prepared) -> Result<(), QueryError> {
-    let sql = with_replica(
-        instance,
-        format!("{ENTER}; {DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"),
-    );
+    let sql = with_replica(instance, format!("{DURABLE_AFTER_TRIGGERS}; PREPARE TRANSACTION '{prepared}'"));
     match instance.query(&sql).await {
         // Nothing is decided yet, so the outcome is known.
         Err(error) if error.code() == SqlState::TRANSACTION_RESOLUTION_UNKNOWN => {

@@ -98,6 +98,7 @@ impl Instance {
             interrupts: Interrupts::default(),
             canceled: None,
             queued: BytesMut::new(),
+            unsent: None,
             unread: 0,
             failure: None,
             in_transaction: false,

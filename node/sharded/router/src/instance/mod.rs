@@ -9,6 +9,8 @@ mod error;
 mod incoming;
 mod lease;
 mod login;
+mod pipeline;
+mod table_locks;
 
 use std::collections::HashSet;
 use std::io;
@@ -26,6 +28,7 @@ pub(crate) use login::{Credentials, keep_alive};
 use postgres_protocol::message::frontend;
 use quartet_pgwire::{Backend, Field, Frame, Reader, Subject, TransactionStatus, field_of};
 use quartet_security::WriteHalf;
+pub(crate) use table_locks::{end_try, lock_on_each};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep, timeout};
@@ -64,6 +67,8 @@ pub(crate) struct Instance {
     canceled: Option<Instant>,
     /// Requests that are sent together with the next one.
     queued: BytesMut,
+    /// The rest of a request that is written while its response is read.
+    unsent: Option<Bytes>,
     /// Responses that have not ended. All but the last are skipped.
     unread: usize,
     /// The error of the response that is being read.
@@ -87,11 +92,7 @@ pub(crate) struct Instance {
 impl Instance {
     /// Sends a request that ends with Sync or is a Query. Unread responses to earlier ones are skipped.
     pub(crate) async fn send(&mut self, request: &[u8]) -> io::Result<()> {
-        self.confirm_sent_begin().await?;
-        self.unread += 1;
-        for (name, _) in self.portals.extract_if(.., |(_, user)| user.strong_count() == 0) {
-            frontend::close(Subject::Portal.into(), &name, &mut self.queued)?;
-        }
+        self.begin_request().await?;
         if self.queued.is_empty() {
             return self.write(request).await;
         }
@@ -100,7 +101,17 @@ impl Instance {
         self.write(&queued).await
     }
 
+    async fn begin_request(&mut self) -> io::Result<()> {
+        self.confirm_sent_begin().await?;
+        self.unread += 1;
+        for (name, _) in self.portals.extract_if(.., |(_, user)| user.strong_count() == 0) {
+            frontend::close(Subject::Portal.into(), &name, &mut self.queued)?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.broken |= self.unsent.take().is_some_and(|rest| !rest.is_empty());
         // It stays set if the future is dropped after a part was written.
         if std::mem::replace(&mut self.broken, true) {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "the connection was closed"));
@@ -220,6 +231,7 @@ impl Instance {
             }
             tokio::select! {
                 biased;
+                written = pipeline::write_rest(&mut self.writer, &mut self.unsent) => written?,
                 frame = self.incoming.next() => return frame?.ok_or_else(|| {
                     io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} closed the connection", self.target.address))
                 }),
@@ -303,10 +315,11 @@ impl Instance {
         !self.broken && !self.is_busy() && self.canceled.is_none()
     }
 
-    /// Closes a prepared statement if there are too many, because each needs memory in the server.
+    /// Closes prepared statements if there are too many, because each needs memory in the server.
     pub(crate) fn make_room(&mut self) {
-        let any = self.prepared.iter().copied().find(|number| *number != 0);
-        if let Some(number) = any.filter(|_| self.prepared.len() >= PREPARED_LIMIT) {
+        while self.prepared.len() >= PREPARED_LIMIT
+            && let Some(number) = self.prepared.iter().copied().find(|number| *number != 0)
+        {
             self.close(number);
         }
     }

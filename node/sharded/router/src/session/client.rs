@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -29,6 +30,8 @@ pub(super) struct Client {
     flushed: u64,
     /// The result is returned in parts, so nothing may be flushed before it is complete.
     pub(super) in_parts: bool,
+    /// The types of the running statement's columns, if the client has them from another response than its rows.
+    pub(super) column_types: Option<Arc<[u32]>>,
     /// The filter for the answers, with the position in `out` up to which it has been applied.
     filter: Option<(Filter, usize)>,
     /// Settings that were reported to the client.
@@ -55,6 +58,7 @@ impl Client {
             out,
             flushed: 0,
             in_parts: false,
+            column_types: None,
             reported: HashMap::new(),
         }
     }
@@ -99,6 +103,11 @@ impl Client {
             self.out = BytesMut::new();
         }
         self.frames.shrink();
+    }
+
+    /// Whether the client can read rows with columns of these types.
+    pub(super) fn can_read(&self, types: impl Iterator<Item = u32>) -> bool {
+        self.column_types.as_ref().is_none_or(|known| types.eq(known.iter().copied()))
     }
 
     pub(super) fn mark(&self) -> Mark {

@@ -91,12 +91,12 @@ impl Shared {
     }
 
     /// Returns when an idle session should give up its connections. `kept_until`: for `currval`.
-    pub(super) async fn until_wanted(&self, kept_until: Option<Instant>, is_outdated: bool) {
+    pub(super) async fn until_wanted(&self, kept_until: Option<Instant>, at_once: bool) {
         let by_others = async {
             if let Some(until) = kept_until {
                 tokio::time::sleep_until(until.into()).await;
             }
-            if !is_outdated {
+            if !at_once {
                 self.pool.until_wanted().await;
             }
         };

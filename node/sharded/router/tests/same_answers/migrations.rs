@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 
 use crate::fetching::lines;
 use crate::fixture::{Cluster, Server, replica, shared};
-use crate::sessions::{run, test};
+use crate::sessions::{code, run, test};
 use crate::{Answer, extended, simple};
 
 /// `data` has the ids from 6 on on shard 1. `tickets` is sharded by hash, and `home` is not sharded.
@@ -196,6 +196,71 @@ fn a_replica_serves_a_join_only_while_it_has_the_columns_of_the_plan() {
             run(&client, migration).await;
             assert_eq!(lines(&client, join).await, [expected], "{migration}");
             assert_eq!(lines(&client, "SELECT m FROM data WHERE id = 9").await, ["20"]);
+        }
+    });
+}
+
+#[test]
+fn rows_have_the_columns_of_their_description_while_replicas_lack_a_migration() {
+    shared().block_on(async {
+        let reads = Reads { from: Source::Replica, max_lag_ms: 1500, read_your_writes: false };
+        let (one, cluster) = (Server::start(), Cluster::with(|it| it.reads = reads).await);
+        let (oracle, client) = (one.client("postgres").await, cluster.client().await);
+        run(&oracle, TABLES).await;
+        run(&client, TABLES).await;
+
+        let copies: Vec<Server> = cluster.shards.iter().map(Server::copy).collect();
+        for (shard, copy) in copies.iter().enumerate() {
+            copy.until("true").await;
+            cluster
+                .view
+                .send_modify(|view| view.shards[shard].replicas = vec![replica(copy, Duration::ZERO)]);
+        }
+
+        for migration in [ADD_COLUMN, "ALTER TABLE data DROP extra, DROP m, ADD other text DEFAULT 'o'"] {
+            run(&oracle, migration).await;
+            run(&client, migration).await;
+            for sql in [
+                "UPDATE data SET n = data.id FROM home WHERE home.id = data.id RETURNING data.*",
+                "SELECT data.*, home.id FROM data JOIN home ON home.id = data.id",
+                "SELECT * FROM data",
+                "UPDATE data SET n = 2 WHERE id = 9 RETURNING *",
+            ] {
+                let expected = simple(&oracle, sql).await.sorted(false);
+                assert_eq!(simple(&client, sql).await.sorted(false), expected, "{migration}: {sql}");
+                let expected = extended(&oracle, sql).await.sorted(false);
+                assert_eq!(extended(&client, sql).await.sorted(false), expected, "{migration}: {sql}");
+            }
+            let sql = "SELECT * FROM data WHERE id = 9";
+            assert_eq!(extended(&client, sql).await, extended(&oracle, sql).await, "{migration}");
+        }
+    });
+}
+
+#[test]
+fn a_prepared_statement_that_waits_for_other_columns_fails_as_on_one_server() {
+    test(async |cluster| {
+        let migrator = cluster.other_client().await;
+        for begin in ["", "BEGIN"] {
+            for sql in ["SELECT * FROM data WHERE id = 9", "UPDATE data SET n = 0 WHERE id = 9 RETURNING *"] {
+                run(&migrator, TABLES).await;
+                let client = cluster.client().await;
+                // Makes this router's catalog current.
+                run(&client, "SELECT count(*) FROM data").await;
+                let statement = client.prepare(sql).await.unwrap();
+                run(&client, begin).await;
+
+                run(&migrator, &format!("BEGIN; {ADD_COLUMN}")).await;
+                let commit = async {
+                    cluster.shards[1].until("EXISTS (SELECT FROM pg_locks WHERE NOT granted)").await;
+                    run(&migrator, "COMMIT").await;
+                };
+                let (rows, ()) = tokio::join!(client.query(&statement, &[]), commit);
+
+                assert_eq!(code(&rows.unwrap_err()), "0A000", "{begin}: {sql}");
+                run(&client, "COMMIT").await;
+                assert_eq!(lines(&client, "SELECT n FROM data WHERE id = 9").await, ["2"]);
+            }
         }
     });
 }

@@ -3,13 +3,15 @@
 mod defaults;
 pub(super) mod settings;
 mod sharing;
+mod slot;
 mod termination;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use quartet_client::sharding::Source;
 use quartet_pgwire::{SqlError, SqlState};
 
@@ -19,7 +21,7 @@ use self::sharing::{Leftovers, reset_sql};
 use self::termination::Termination;
 use super::context::Context;
 use crate::instance::{Credentials, Instance, QueryError};
-use crate::pool::{LoginId, Pooled, Slot, Usage};
+use crate::pool::{LoginId, Pooled, Scope, Slot, Usage};
 use crate::shards::{RETRY_INTERVAL, unreachable};
 use crate::topology::{Role, Target};
 
@@ -45,7 +47,7 @@ impl Connection {
         Self { shard, role: Role::Primary }
     }
 
-    fn to(target: &Target) -> Self {
+    pub(super) fn to(target: &Target) -> Self {
         Self { shard: target.shard, role: target.role }
     }
 }
@@ -60,11 +62,12 @@ pub(super) struct Connections {
     written: HashMap<u16, u64>,
     login: LoginId,
     /// Those of the session's start.
-    defaults: Option<Defaults>,
+    defaults: OnceLock<Defaults>,
     /// The connections in use, in the order of the shards. Closed before the slot is returned.
     #[allow(clippy::vec_box, reason = "they move to the pool and back for each transaction")]
     held: Vec<Box<Pooled>>,
     slot: Option<Slot>,
+    may_use_reserve: bool,
 }
 
 impl Connections {
@@ -76,9 +79,10 @@ impl Connections {
             leftovers: Leftovers::default(),
             written: HashMap::new(),
             login: LoginId::default(),
-            defaults: None,
+            defaults: OnceLock::new(),
             held: Vec::new(),
             slot: None,
+            may_use_reserve: false,
         }
     }
 
@@ -144,7 +148,9 @@ impl Connections {
             tokio::time::sleep_until(due.into()).await;
             // The first statement reports an error.
             if self.all().any(|it| it.is_busy())
-                || Box::pin(self.connection(self.context.any_shard(), Access::Write)).await.is_ok()
+                || Box::pin(self.connection_for(Scope::All, self.context.any_shard(), Access::Write))
+                    .await
+                    .is_ok()
             {
                 return Ok(());
             }
@@ -158,13 +164,23 @@ impl Connections {
         self.check_terminated().await.and(Err(locks_lost()))
     }
 
-    /// Returns a connection with the session's settings. It must not be in a transaction.
+    /// Returns a connection with the session's settings, for work on this shard alone. It must not be in a transaction.
     pub(super) async fn connection(&mut self, shard: u16, access: Access) -> Result<Connection, QueryError> {
+        self.connection_for(Scope::Shard(shard), shard, access).await
+    }
+
+    /// Like [`Self::connection`]. `scope`: the shards that the work may need.
+    pub(super) async fn connection_for(
+        &mut self,
+        scope: Scope,
+        shard: u16,
+        access: Access,
+    ) -> Result<Connection, QueryError> {
         self.check_terminated().await?;
         self.context.handle.interrupts.check()?;
         if access == Access::Read && self.context.direct.is_none() {
             for target in self.replicas(shard) {
-                self.take_slot().await?;
+                self.take_slot(scope).await?;
                 match self.connect(&target).await {
                     Ok(connection) => return Ok(connection),
                     Err(error) => {
@@ -180,7 +196,7 @@ impl Connections {
                 target = self.context.router.shards.topology.wait_for_primary(shard, deadline) => target?,
                 error = self.context.handle.interrupts.raised() => return Err(error.into()),
             };
-            self.take_slot().await?;
+            self.take_slot(scope).await?;
             match self.connect(&target).await {
                 // The instance and this router get a new password at different times.
                 Err(error)
@@ -198,6 +214,36 @@ impl Connections {
                 connected => return connected,
             }
         }
+    }
+
+    /// Does the work of [`Self::connection_for`] for these shards at the same time. That must follow, and reports errors.
+    pub(super) async fn connect_ahead(&mut self, shards: &[u16], access: Access) -> Result<(), QueryError> {
+        let preferred = |shard: &u16| {
+            let replica = (access == Access::Read).then(|| self.replicas(*shard).into_iter().next());
+            replica.flatten().or_else(|| self.context.router.shards.topology.primary(*shard))
+        };
+        let Some(targets) = shards.iter().map(preferred).collect::<Option<Vec<Target>>>() else {
+            return Ok(());
+        };
+        self.check_terminated().await?;
+        self.take_slot(Scope::All).await?;
+
+        let mut obtaining = Vec::new();
+        for target in targets.iter().filter(|target| self.position(Connection::to(target)).is_none()) {
+            obtaining.push(self.obtain(target));
+        }
+        for pooled in join_all(obtaining).await.into_iter().flatten() {
+            self.hold(pooled);
+        }
+
+        let mut applying = Vec::new();
+        for pooled in &mut self.held {
+            if targets.contains(&pooled.instance.target) && pooled.instance.is_open() {
+                applying.push(self.settings.apply(&mut pooled.instance));
+            }
+        }
+        join_all(applying).await;
+        Ok(())
     }
 
     /// The replicas that are current enough, the preferred one first. None if reads go to primaries.
@@ -229,14 +275,6 @@ impl Connections {
         targets
     }
 
-    async fn take_slot(&mut self) -> Result<(), QueryError> {
-        if self.slot.is_none() {
-            let within = self.context.router.shards.topology.primary_timeout;
-            self.slot = Some(self.context.router.pool.slot(within, &self.context.handle.interrupts).await?);
-        }
-        Ok(())
-    }
-
     async fn connect(&mut self, target: &Target) -> Result<Connection, QueryError> {
         let connection = Connection::to(target);
         if !self.get(connection).is_ok_and(|it| it.target == *target && it.is_open()) {
@@ -244,21 +282,29 @@ impl Connections {
                 return Err(locks_lost().into());
             }
             self.held.retain(|it| Connection::to(&it.instance.target) != connection);
-            let pooled = match self.reuse(target).await {
-                Some(pooled) => pooled,
-                None => Box::pin(self.open_connection(target)).await?,
-            };
-            let at = self.held.partition_point(|it| it.instance.target.shard < target.shard);
-            self.held.insert(at, pooled);
-            self.publish_processes();
+            let pooled = self.obtain(target).await?;
+            self.hold(pooled);
         }
         let (instance, settings) = self.with_settings(connection)?;
         settings.apply(instance).await?;
         Ok(connection)
     }
 
+    fn hold(&mut self, pooled: Box<Pooled>) {
+        let at = self.held.partition_point(|it| it.instance.target.shard < pooled.instance.target.shard);
+        self.held.insert(at, pooled);
+        self.publish_processes();
+    }
+
+    async fn obtain(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+        match self.reuse(target).await {
+            Some(pooled) => Ok(pooled),
+            None => Box::pin(self.open_connection(target)).await,
+        }
+    }
+
     /// An unused connection, without the state of its last session.
-    async fn reuse(&mut self, target: &Target) -> Option<Box<Pooled>> {
+    async fn reuse(&self, target: &Target) -> Option<Box<Pooled>> {
         let mut pooled = self.context.router.pool.take(target, &self.login, self.settings.values())?;
         pooled.instance.interrupts = self.context.handle.interrupts.clone();
         if !pooled.is_clean || pooled.settings != *self.settings.values() {
@@ -278,11 +324,11 @@ impl Connections {
         Some(pooled)
     }
 
-    async fn open_connection(&mut self, target: &Target) -> Result<Box<Pooled>, QueryError> {
+    async fn open_connection(&self, target: &Target) -> Result<Box<Pooled>, QueryError> {
         let open = self.context.router.pool.make_room(target);
         let mut instance = log_in(&self.context, target, &self.context.credentials).await?;
         let current = Defaults::read(&mut instance).await?;
-        let own = self.defaults.get_or_insert_with(|| current.clone());
+        let own = self.defaults.get_or_init(|| current.clone());
         if *own != current {
             instance.abandon().await;
             let login = own
@@ -321,14 +367,21 @@ impl Connections {
         activity.backends.extend(primaries.map(|it| (it.target.shard, it.process.0)));
     }
 
-    /// For `readYourWrites`: records the WAL position that a replica must reach before this client reads from it.
-    pub(super) async fn record_position(&mut self, connection: Connection) {
+    /// For `readYourWrites`: records the WAL positions that replicas must reach before this client reads from them.
+    pub(super) async fn record_positions(&mut self, connections: &[Connection]) {
         if !self.context.router.shards.settings.borrow().reads.read_your_writes {
             return;
         }
-        let position = async { self.get(connection)?.value("SELECT pg_current_wal_lsn() - '0/0'").await };
-        let position = position.await.ok().and_then(|position| position.parse().ok());
-        self.written.insert(connection.shard, position.unwrap_or(u64::MAX));
+        self.written.extend(connections.iter().map(|connection| (connection.shard, u64::MAX)));
+
+        let (mut shards, mut reads) = (Vec::new(), Vec::new());
+        for instance in self.several(connections) {
+            shards.push(instance.target.shard);
+            reads.push(instance.value("SELECT pg_current_wal_lsn() - '0/0'"));
+        }
+        for (shard, position) in shards.into_iter().zip(join_all(reads).await) {
+            self.written.extend(position.ok().and_then(|position| Some((shard, position.parse().ok()?))));
+        }
     }
 }
 

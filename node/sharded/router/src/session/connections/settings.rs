@@ -25,7 +25,7 @@ const HOLDS_LOCKS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks \
     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())";
 
 pub(super) const CHANGED: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings \
-    WHERE source = 'session' AND name !~ '^transaction_(isolation|read_only|deferrable)'";
+    WHERE source = 'session' AND name !~ '^transaction_(isolation|read_only|deferrable)' AND name <> 'backtrace_functions'";
 const DEFAULTS: &str = "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings WHERE source <> 'session'";
 
 /// Not sent when a connection is opened, so that clients with different names can share it.

@@ -41,16 +41,30 @@ const SEQUENCE_MEMORY: Duration = Duration::from_mins(10);
 
 /// What the session may have left on its connections.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Leftovers {
     cause: Cause,
     /// PostgreSQL has shown state since the last statement that can change it.
     is_found: bool,
     /// It has state that PostgreSQL cannot show.
     is_hidden: bool,
+    /// A statement has used sequences, locks or the like.
+    has_effects: bool,
+    /// The connections are from an earlier request.
+    pub(super) is_kept: bool,
     /// Words that may be names of an application's own settings. PostgreSQL cannot list those.
     names: BTreeSet<String>,
     /// None once it has asked for the value.
     used_sequence: Option<SequenceUse>,
+}
+
+/// What PostgreSQL shows of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    None,
+    Some,
+    /// None, but code has removed prepared statements of the router.
+    LostStatements,
 }
 
 /// The client cannot ask for the value while it waits for the pool or for its statement.
@@ -70,6 +84,10 @@ enum Cause {
 }
 
 impl Leftovers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.cause == Cause::None
+    }
+
     fn add(&mut self, cause: Cause) {
         (self.cause, self.is_found) = (self.cause.max(cause), false);
     }
@@ -83,9 +101,33 @@ impl Leftovers {
 
 impl Connections {
     /// Whether the session needs its connections for a reason that the router knows without asking.
-    fn must_stay(&self) -> bool {
+    pub(super) fn must_stay(&self) -> bool {
         // With direct access, the router does not know what stored code does.
         self.context.direct.is_some() || self.settings.holds_locks || self.leftovers.is_hidden
+    }
+
+    /// Whether a statement, also the one that is about to run, may leave more on a connection than a trigger can.
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.must_stay() || self.leftovers.cause == Cause::AnyCode || self.leftovers.has_effects
+    }
+
+    /// Only for connections that have run no statement that [`Self::may_leave_state`].
+    pub(super) async fn has_state_on_shard(&mut self) -> bool {
+        for connection in self.list() {
+            let has_state = match self.shows_state(connection).await {
+                Ok(State::Some) => true,
+                Ok(State::None) => false,
+                Ok(State::LostStatements) => {
+                    self.held.retain(|it| Connection::to(&it.instance.target) != connection);
+                    false
+                }
+                Err(_) => self.get(connection).is_ok_and(crate::instance::Instance::is_open),
+            };
+            if has_state {
+                return true;
+            }
+        }
+        false
     }
 
     /// Before every statement. Those with a plan also get [`Self::note_plan`].
@@ -122,6 +164,15 @@ impl Connections {
         let is_builtin = |name: &String| only_reads(name) && catalog.schema.only_reads(name);
         let is_known = !is_dynamic && scan.functions.iter().all(is_builtin);
         leftovers.add(if is_known { Cause::KnownCode } else { Cause::AnyCode });
+        let has_identity = |table: &String| {
+            catalog
+                .schema
+                .shapes
+                .get(table)
+                .is_none_or(|shape| shape.columns.iter().any(|column| column.identity))
+        };
+        leftovers.has_effects |=
+            plan.effects != Effects::default() || scan.inserts.iter().any(|(table, _)| has_identity(table));
         if is_dynamic {
             leftovers.add_names(&statement.text);
         }
@@ -143,9 +194,11 @@ impl Connections {
 
     /// Between transactions. Returns whether the session keeps connections that it would give to a waiting session.
     pub(in crate::session) fn become_idle(&mut self) -> bool {
+        self.may_use_reserve = false;
         if !self.has_slot() {
             return false;
         }
+        self.leftovers.is_kept = !self.leftovers.is_empty();
         if self.must_stay() || self.leftovers.is_found {
             self.set_usage(Usage::Pinned);
             return false;
@@ -191,32 +244,45 @@ impl Connections {
     }
 
     async fn has_state(&mut self, client: &mut Client, connection: Connection) -> Result<bool, QueryError> {
-        let cause = self.leftovers.cause;
-        let (instance, settings) = self.with_settings(connection)?;
-        if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
-            instance.abandon().await;
-        }
-        let found = instance.query(HAS_STATE).await?.concat();
-        let [has_state, prepared] = &found[..] else { return Ok(true) };
-        if has_state != "f" {
+        let state = self.shows_state(connection).await?;
+        if state == State::Some {
             return Ok(true);
         }
-        let has_lost_statements = *prepared != instance.prepared.len().to_string();
-        if cause == Cause::AnyCode {
+
+        if self.leftovers.cause == Cause::AnyCode {
+            let (instance, settings) = self.with_settings(connection)?;
             settings.apply(instance).await?;
             let mut names = instance.query(CHANGED).await?.concat();
             names.extend(self.leftovers.names.iter().cloned());
             self.read_back_names(client, connection, names).await?;
         }
-        if has_lost_statements {
+        if state == State::LostStatements {
             self.get(connection)?.abandon().await;
         }
         Ok(false)
     }
 
+    async fn shows_state(&mut self, connection: Connection) -> Result<State, QueryError> {
+        let instance = self.get(connection)?;
+        if !instance.topology.has_role(&instance.target) && !instance.is_still_primary().await {
+            instance.abandon().await;
+        }
+
+        Ok(match &instance.query(HAS_STATE).await?.concat()[..] {
+            [has_state, prepared] if has_state == "f" && *prepared == instance.prepared.len().to_string() => {
+                State::None
+            }
+            [has_state, _] if has_state == "f" => State::LostStatements,
+            _ => State::Some,
+        })
+    }
+
     /// Finds out which connections the session can share. A connection that was opened before the role or the database
     /// changed would skip PostgreSQL's checks, and have old defaults.
     pub(in crate::session) async fn identify(&mut self) {
+        // The client may have come to find out why the pool is full.
+        self.allow_reserve();
+
         let (router, user) = (&self.context.router, escape_literal(&self.context.credentials.user));
         let sql = format!(
             "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, \
@@ -240,7 +306,7 @@ impl Connections {
         let facts = match row.await.as_deref() {
             Some([limit, facts, defaults]) => {
                 router.pool.resize(limit.parse().ok(), router.shards.settings.borrow().routers);
-                self.defaults = Defaults::parse(defaults).ok();
+                self.defaults = Defaults::parse(defaults).map(Into::into).unwrap_or_default();
                 format!("{facts}{defaults}")
             }
             // It shares with no other session.

@@ -13,6 +13,7 @@ use quartet_plan::{Action, Outline, read_part};
 
 use super::prepared::{Description, Prepared};
 use super::response::{Describe, Request, put_columns, relay, rows_of, without_position};
+use super::together::Spread;
 use super::{Execution, Executor};
 use crate::instance::QueryError;
 use crate::session::connections::{Access, Connection};
@@ -94,7 +95,8 @@ impl Executor<'_> {
         let sql = format!("{start}{}", query.sql);
         let request = Request { number: None, sql: &sql, ..query };
         let (router, requests) = (self.context.router.clone(), vec![request; connections.len()]);
-        let (gate, oids) = self.parse_and_close_gate(&router, catalog, &requests, connections).await?;
+        let (gate, oids) =
+            self.parse_and_close_gate(&router, Spread::new(catalog, &requests, connections)).await?;
         // Only a cursor on one shard has its check here, and it needs no gate.
         self.stop_if_outdated()?;
         let mut instances = self.transaction.connections.several(connections);

@@ -4,22 +4,21 @@ use std::sync::Arc;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_pgwire::{Backend, Frame, SqlError};
-use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::catalog::Oids;
 use quartet_plan::{Column, Merge, Statement, Stored, Strategy, shared_time};
 
 use super::arrays::arrays;
 use super::prepared::Description;
 use super::replan::may_lock_targets;
 use super::response::{
-    BUFFER_LIMIT, Describe, Request, buffer, is_refusal, is_undefined, put_columns, relay, rows_of,
-    without_position,
+    BUFFER_LIMIT, Describe, Request, buffer, is_changed_result, is_refusal, is_undefined, put_columns, relay,
+    rows_of, without_position,
 };
 use super::sources::can_read_twice;
+use super::together::Spread;
 use super::{Execution, Executor, Planned};
-use crate::commit::gate::Gate;
 use crate::instance::QueryError;
 use crate::session::connections::{Access, Connection};
-use crate::session::shared::Shared;
 use crate::session::transaction::Kind;
 
 /// Larger results are read again as fetched rows, which the router does not hold. Not all rows can be locked that way.
@@ -68,7 +67,7 @@ impl Executor<'_> {
                     self.has_locked = true;
                 }
                 let connections = self.transaction.enter(&shards, access, planned.needs()).await?;
-                if !may_lock_targets(planned) {
+                if !may_lock_targets(planned) && (is_fetched || !self.checks_at_start(planned)) {
                     self.confirm_catalog(planned, &connections).await?;
                 }
                 self.confirm_replicas(planned, strategy, &connections).await?;
@@ -137,7 +136,8 @@ impl Executor<'_> {
             QueryError::Postgres(_) => {
                 self.transaction.uses_replica() && self.context.handle.interrupts.reason().is_none()
             }
-            QueryError::Router(_) | QueryError::Client(_) => false,
+            QueryError::Router(_) => is_changed_result(error) && self.transaction.uses_replica(),
+            QueryError::Client(_) => false,
         }
     }
 
@@ -147,6 +147,8 @@ impl Executor<'_> {
         execution: Execution<'_>,
     ) -> Result<Arc<Description>, QueryError> {
         let description = self.describe(execution.prepared).await?;
+        self.expect_columns(execution);
+
         let Execution { describe, bind, .. } = execution;
         if describe == Describe::All || (describe == Describe::RowsOnly && description.rows.is_some()) {
             put_columns(&mut self.client.out, description.rows.as_ref(), &bind.results)?;
@@ -170,11 +172,19 @@ impl Executor<'_> {
         request: Request<'_>,
         connections: &[Connection],
     ) -> Result<(), QueryError> {
-        self.bind_together(planned.catalog, &vec![request; connections.len()], connections).await?;
-        for connection in connections.iter().filter(|_| !planned.execution.statement.scan.locks) {
-            Request::execute(self.transaction.connections.get(*connection)?).await?;
-        }
-        Ok(())
+        let requests = vec![request; connections.len()];
+        let unchecked = self.checks_at_start(planned).then_some(planned);
+        let spread = Spread { unchecked, ..Spread::new(planned.catalog, &requests, connections) };
+        self.bind_together(spread, !planned.execution.statement.scan.locks).await
+    }
+
+    /// Whether [`Self::start`] checks the catalog of a query whose rows are not fetched. That saves a round trip.
+    fn checks_at_start(&self, planned: Planned<'_>) -> bool {
+        let is_plain = self.opening.is_none()
+            && self.analysis.is_none()
+            && !planned.execution.statement.reads_statistics()
+            && !self.is_in_parts(planned);
+        is_plain && !may_lock_targets(planned) && !self.transaction.uses_replica()
     }
 
     /// Rows are locked in the order of the shards, so that equal statements do not deadlock.
@@ -183,54 +193,6 @@ impl Executor<'_> {
             Request::execute(self.transaction.connections.get(connection)?).await?;
         }
         Ok(())
-    }
-
-    /// Binds one request on each connection. On primaries, their snapshots contain the same commits.
-    pub(super) async fn bind_together(
-        &mut self,
-        catalog: &Catalog,
-        requests: &[Request<'_>],
-        connections: &[Connection],
-    ) -> Result<(), QueryError> {
-        let router = self.context.router.clone();
-        let (gate, oids) = self.parse_and_close_gate(&router, catalog, requests, connections).await?;
-        let mut instances = self.transaction.connections.several(connections);
-        let binds = instances
-            .iter_mut()
-            .zip(requests)
-            .zip(&oids)
-            .map(|((instance, request), oids)| request.bind(instance, oids));
-        let bound = futures::future::join_all(binds.collect::<Vec<_>>()).await;
-        gate.open().await?;
-        bound.into_iter().collect()
-    }
-
-    /// The caller then takes the snapshots, and opens the gate.
-    pub(super) async fn parse_and_close_gate<'a>(
-        &mut self,
-        router: &'a Shared,
-        catalog: &Catalog,
-        requests: &[Request<'_>],
-        connections: &[Connection],
-    ) -> Result<(Gate<'a>, Vec<Arc<Oids>>), QueryError> {
-        let mut all = Vec::new();
-        // In the order of the shards, as DDL takes its locks, and before the gate, which must not wait for DDL.
-        for (request, connection) in requests.iter().zip(connections) {
-            let oids = self.context.oids(catalog, connection.shard).await?;
-            let instance = self.transaction.connections.get(*connection)?;
-            instance.forget_old_plans(catalog.snapshot.fingerprint);
-            request.parse(instance, &oids).await?;
-            all.push(oids);
-        }
-        let has_snapshot = self.transaction.has_snapshot();
-        let instances = self.transaction.connections.several(connections);
-        let targets: Vec<_> =
-            instances.iter().filter(|_| !has_snapshot).map(|it| it.target.clone()).collect();
-        Ok((
-            Gate::close(&router.shards, &self.context.database, &targets, &self.context.handle.interrupts)
-                .await?,
-            all,
-        ))
     }
 
     async fn stream(

@@ -1,4 +1,4 @@
-//! Runs an INSERT whose rows shard 0 must compute first, and keeps values of sequences from being used twice.
+//! Runs an INSERT whose rows shard 0 must compute first.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use quartet_pgwire::SqlError;
 use quartet_plan::catalog::Oids;
 use quartet_plan::{self as plan, Effects, Evaluation, Parameters, Route, Stored};
 
-use super::fetch::{Filled, not_rewritable};
+use super::draw::{has_no_other_effects, only_draws};
+use super::fetch::Filled;
 use super::modify::Part;
 use super::replan::may_lock_targets;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
@@ -18,15 +19,16 @@ use crate::instance::QueryError;
 use crate::session::connections::{Access, Connection};
 use crate::session::transaction::Kind;
 
-/// A sequence writes its advance to the WAL once for many values, maybe in another transaction that never commits. This
-/// makes the transaction one that has written on shard 0, so its commit waits until all earlier WAL is safe there.
-pub(super) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'quartet', '')";
-
 /// The rows, and for RETURNING their original positions, by the shards that get them.
 type Spools = BTreeMap<Vec<u16>, (Spool, Vec<usize>)>;
 
 impl Executor<'_> {
-    pub(super) async fn insert_evaluated(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
+    /// `had_at_most_drawn`: what shard 0 had done in the transaction before this statement.
+    pub(super) async fn insert_evaluated(
+        &mut self,
+        planned: Planned<'_>,
+        had_at_most_drawn: bool,
+    ) -> Result<String, QueryError> {
         let Planned { execution: Execution { statement, bind, .. }, catalog, .. } = planned;
         let (schema, description) = (&catalog.schema, self.describe_to_client(planned.execution).await?);
         let (evaluation, types) = (Evaluation::new(schema, statement)?, &description.parameters);
@@ -55,17 +57,19 @@ impl Executor<'_> {
                 rows: rows.clone(),
             }));
         }
-        self.change(planned, parts)
-            .await
-            .map_err(|error| homeless.filter(|_| guard::is_violation(&error)).map_or(error, Into::into))
-    }
 
-    /// Before a statement that may use a sequence, on shard 0 and inside a transaction.
-    pub(super) fn secure_sequences(&mut self, effects: Effects, first: Connection) -> Result<(), QueryError> {
-        if effects.has_any(Effects::SEQUENCE) {
-            self.transaction.connections.get(first)?.queue(WRITE_WAL)?;
+        let has_only_drawn = had_at_most_drawn
+            && has_no_other_effects(planned.plan.effects)
+            && parts.iter().all(|part| part.shard != 0)
+            && only_draws(catalog, &plan::read_one(&query)?);
+        let tag = self
+            .change(planned, parts)
+            .await
+            .map_err(|error| homeless.filter(|_| guard::is_violation(&error)).map_or(error, Into::into))?;
+        if has_only_drawn {
+            self.transaction.note_only_draws();
         }
-        Ok(())
+        Ok(tag)
     }
 
     /// Computes the rows, and sorts them by their shards. Also returns the error for the first key that has no shard.
@@ -161,8 +165,8 @@ impl Executor<'_> {
         let restore = self.avoid_loops(planned, &filled, connections[0]).await?;
         self.secure_sequences(plan.effects, connections[0])?;
         let instance = self.transaction.connections.get(connections[0])?;
-        filled.request().parse(instance, &Oids::default()).await.map_err(not_rewritable)?;
-        filled.request().bind(instance, &Oids::default()).await?;
+        // The request for the first rows reads the response.
+        filled.request().send(instance, &Oids::default(), false).await?;
         restore.iter().try_for_each(|sql| instance.queue(sql))?;
         Ok((filled, connections[0], plan.effects))
     }

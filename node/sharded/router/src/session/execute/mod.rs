@@ -3,10 +3,12 @@
 mod analysis;
 mod arguments;
 mod arrays;
+pub(super) mod batch;
 mod caution;
 mod copy;
 mod cursors;
 mod define;
+mod draw;
 mod estimates;
 mod explain;
 mod fetch;
@@ -19,6 +21,7 @@ mod lending;
 mod lookup;
 mod modify;
 mod now;
+mod one_shard;
 pub(super) mod parts;
 pub(super) mod prepared;
 mod replan;
@@ -26,33 +29,30 @@ pub(super) mod response;
 mod sources;
 mod spool;
 mod temporary;
+mod together;
 mod views;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use pg_query::NodeEnum;
-use quartet_pgwire::{Bind, Delivery};
+use quartet_pgwire::Bind;
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{
-    self as plan, Action, Effects, Keys, Parameters, Plan, Route, Schema, Statement, Strategy, shared_time,
+    self as plan, Action, Effects, Keys, Parameters, Plan, Route, Schema, Statement, Strategy,
 };
 
 use self::parts::Source;
 use self::prepared::Prepared;
-use self::response::{Describe, Request, is_refusal, is_undefined, relay, without_position};
+use self::response::{Describe, is_refusal, without_position};
 use super::client::Client;
-use super::connections::{Access, Connection};
 use super::context::Context;
 use super::transaction::cursors::Cursor;
 use super::transaction::participants::Needs;
 use super::transaction::{Kind, Transaction};
-use crate::commit::{confirmed, is_sync};
 use crate::guard;
-use crate::instance::{QueryError, outcome_unknown};
-use crate::topology::Role;
+use crate::instance::QueryError;
 
 /// Exists for one request of the client.
 pub(super) struct Executor<'a> {
@@ -172,10 +172,24 @@ impl<'a> Executor<'a> {
     }
 
     async fn query(&mut self, execution: Execution<'_>) -> Result<String, QueryError> {
+        self.allow_reserve_for(execution.statement);
         if self.reads_catalog(execution.statement).await? {
             return Box::pin(self.introspect(execution)).await;
         }
         self.run_with_current_catalog(execution).await
+    }
+
+    /// From here on, rows must have the columns with which the statement was described.
+    fn expect_columns(&mut self, execution: Execution<'_>) {
+        let is_query = execution.statement.action == Action::Query && self.analysis.is_none();
+        self.client.column_types = execution.prepared.column_types().filter(|_| is_query);
+    }
+
+    /// `quartet.activity` shows who has filled the pool, so it must work then.
+    fn allow_reserve_for(&mut self, statement: &Statement) {
+        if statement.scan.functions.contains("quartet.activity") && !self.transaction.is_open() {
+            self.transaction.connections.allow_reserve();
+        }
     }
 
     /// Plans the statement with the catalog that the session knows, and runs it.
@@ -244,11 +258,10 @@ impl<'a> Executor<'a> {
 
     /// The types of the parameters, as far as they are needed to read the values.
     async fn parameter_types(&mut self, execution: Execution<'_>) -> Result<Vec<u32>, QueryError> {
-        let (bind, types) = (execution.bind, execution.prepared.types());
-        if (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0)) {
+        if lacks_types(execution) {
             return Ok(Box::pin(self.describe(execution.prepared)).await?.parameters.clone());
         }
-        Ok(types)
+        Ok(execution.prepared.types())
     }
 
     async fn run_planned(&mut self, planned: Planned<'_>) -> Result<String, QueryError> {
@@ -303,146 +316,30 @@ impl<'a> Executor<'a> {
             return Box::pin(self.gather(planned, strategy, shards)).await;
         }
 
+        if matches!(strategy, Strategy::Evaluated)
+            && let Some(tag) = Box::pin(self.insert_drawn_row(planned)).await?
+        {
+            return Ok(tag);
+        }
+
+        let had_at_most_drawn = self.transaction.has_at_most_drawn();
         Box::pin(self.confirm_for_change(planned, strategy, shards)).await?;
         match strategy {
             Strategy::Local(sql) if !planned.plan.effects.changes_session() => {
                 Box::pin(self.insert_locally(planned, sql, shards)).await
             }
-            Strategy::Evaluated | Strategy::Local(_) => Box::pin(self.insert_evaluated(planned)).await,
+            Strategy::Evaluated | Strategy::Local(_) => {
+                Box::pin(self.insert_evaluated(planned, had_at_most_drawn)).await
+            }
             _ => Box::pin(self.modify(planned, strategy, shards)).await,
         }
     }
+}
 
-    /// Runs the statement as it is. A read outside of a transaction is repeated if its instance fails.
-    async fn on_one_shard(&mut self, planned: Planned<'_>, shard: u16) -> Result<String, QueryError> {
-        let Planned { execution, catalog, plan } = planned;
-        if execution.statement.adds_data() {
-            self.context.check_space(&[shard])?;
-        }
-        if shard > 0 && self.transaction.is_confined_to(shard) {
-            let code = plan::effects_for_key(&catalog.schema, execution.statement);
-            if code.has_any(Effects::SEQUENCE | Effects::DYNAMIC) {
-                return Box::pin(self.run_with_loans(planned, shard, code)).await;
-            }
-        }
-        let (mut access, mut tries) = (self.access(plan.reads), 0);
-        let mut needs = planned.needs();
-        needs.snapshot = execution.statement.action != Action::FirstShard;
-        // Its values may go to another shard. A change on shard 0 writes WAL there anyway.
-        let draws = plan.effects.has_any(Effects::SEQUENCE)
-            && matches!(execution.statement.node, NodeEnum::SelectStmt(_))
-            && catalog.schema.shards > 1;
-        if draws {
-            self.transaction.begin(Kind::Statement);
-        }
-        loop {
-            let connection = self.transaction.enter(&[shard], access, needs).await?[0];
-            if draws {
-                self.secure_sequences(plan.effects, connection)?;
-            }
-            self.transaction.before_code(
-                &[connection],
-                execution.statement,
-                execution.bind,
-                catalog,
-                plan.effects,
-            );
-            let mark = self.client.mark();
-            let error = match self.run_at(planned, connection).await {
-                Err(error) if plan.reads && !self.transaction.is_open() => error,
-                done => return done,
-            };
-            tries += 1;
-            // Replicas receive new tables with a delay.
-            let is_late = connection.role == Role::Replica && is_undefined(&error);
-            let is_lost = matches!(error, QueryError::ConnectionLost(_)) && tries < 3;
-            if !(is_late || is_lost) || !self.client.withdraw(mark) {
-                return Err(error);
-            }
-            if is_late {
-                access = Access::Write;
-            }
-        }
-    }
-
-    async fn run_at(&mut self, planned: Planned<'_>, connection: Connection) -> Result<String, QueryError> {
-        let Planned { execution: Execution { prepared, statement, bind, describe }, catalog, plan } = planned;
-        if let Some(lookup) = statement.lookup.as_ref().filter(|_| !self.transaction.is_open())
-            && let Some(tag) = Box::pin(self.look_up(planned, lookup, connection)).await?
-        {
-            return Ok(tag);
-        }
-        let is_late = statement.scan.timed && !self.transaction.has_own_time(connection);
-        let rewritten = is_late.then(|| shared_time(&statement.text, None)).flatten();
-        let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
-        // PostgreSQL checks the columns only of statements that it has prepared itself.
-        let is_prepared = number.is_some_and(|number| {
-            self.transaction.connections.get(connection).is_ok_and(|it| it.prepared.contains(&number))
-        });
-        if prepared.is_described() && !is_prepared {
-            Box::pin(self.describe(prepared)).await?;
-        }
-        let (oids, types) = (self.context.oids(catalog, connection.shard).await?, prepared.types());
-        // Only a Query returns the rows of a rule's SELECT, and leaves no entry in `pg_cursors`.
-        let is_query = catalog.schema.shards == 1
-            && describe == Describe::RowsOnly
-            && !prepared.named
-            && types.is_empty()
-            && bind.delivery == Delivery::Whole
-            && bind.results.is_empty()
-            && !statement.text.contains('\\');
-        let mut bind = Cow::Borrowed(bind);
-        if is_query {
-            bind.to_mut().delivery = Delivery::Simple;
-        }
-        let bind = &*bind;
-        let request =
-            Request { number, sql: rewritten.as_ref().unwrap_or(&statement.text), types: &types, bind };
-        if self.opening.is_some() {
-            Box::pin(self.queue_check(planned, connection)).await?;
-            return Box::pin(self.open_cursor(catalog, request, &[connection])).await;
-        }
-        if self.is_in_parts(planned) {
-            return Box::pin(self.open_parts(planned, request, &[connection])).await;
-        }
-        let commits = !plan.reads && !self.transaction.is_open();
-        let is_free =
-            may_commit(statement) && self.transaction.is_single_statement() && !self.keeps_journal(planned);
-        let check = self.check_in_request(planned, connection);
-        let instance = self.transaction.connections.get(connection)?;
-        if is_free {
-            instance.queue("COMMIT")?;
-        }
-        request.send_checked(instance, &oids, commits && is_sync(instance), check).await?;
-        let mut tag = relay(self.client, instance, &oids, number, describe).await;
-        response::note_tag(instance, catalog, tag.as_deref().unwrap_or_default());
-        if plan.effects.has_any(Effects::DYNAMIC) {
-            // The code may have run DEALLOCATE ALL.
-            instance.forget_checks();
-        }
-        if commits || is_free {
-            tag = confirmed(instance, tag).await;
-        }
-        if is_free && tag.is_ok() {
-            // The commit of this transaction waits until a replica has those of the code, whatever that has set.
-            let begun = instance
-                .query(&format!("BEGIN; {}", if is_sync(instance) { insert::WRITE_WAL } else { "" }))
-                .await;
-            let unknown = |error: QueryError| outcome_unknown(connection.shard, &error.describe());
-            begun.map_err(unknown)?;
-            Box::pin(self.transaction.end_statement(self.client)).await.map_err(unknown)?;
-        }
-        let tag = tag.map_err(|error| if rewritten.is_some() { without_position(error) } else { error })?;
-        if commits
-            && (statement.scan.writes || !statement.returns_result() || !statement.scan.functions.is_empty())
-        {
-            self.transaction.connections.record_position(connection).await;
-        }
-        if plan.effects.changes_session() {
-            Box::pin(self.transaction.share_settings(self.client, connection)).await?;
-        }
-        Ok(tag)
-    }
+/// Whether a binary value cannot be read without a description of the statement.
+fn lacks_types(Execution { prepared, bind, .. }: Execution<'_>) -> bool {
+    let types = prepared.types();
+    (0..bind.values.len()).any(|at| bind.is_binary(at) && types.get(at).is_none_or(|oid| *oid == 0))
 }
 
 /// Whether it can end transactions, if it runs outside of a block.

@@ -9,8 +9,9 @@ use quartet_plan::{Route, Strategy};
 
 use super::fetch::{Filled, not_rewritable};
 use super::response::{
-    BUFFER_LIMIT, Buffered, Request, buffer, note_tag, rows_of, with_rows, without_position,
+    BUFFER_LIMIT, Buffered, Request, buffer, changed_result, note_tag, rows_of, with_rows, without_position,
 };
+use super::together::Spread;
 use super::{Execution, Executor, Planned};
 use crate::instance::{Instance, QueryError, on_each};
 use crate::session::connections::Access;
@@ -141,7 +142,7 @@ impl Executor<'_> {
         self.transaction.before_code(&connections, statement, bind, catalog, plan.effects);
         let (router, requests) = (self.context.router.clone(), vec![filled.request(); shards.len()]);
         let (gate, oids) = self
-            .parse_and_close_gate(&router, catalog, &requests, &connections)
+            .parse_and_close_gate(&router, Spread::new(catalog, &requests, &connections))
             .await
             .map_err(without_position)?;
         let mut instances = self.transaction.connections.several(&connections);
@@ -217,6 +218,9 @@ impl Executor<'_> {
             let mut response =
                 buffer(notices, instance, &oids, &mut space_left).await.map_err(without_position)?;
             self.analysis.iter_mut().try_for_each(|it| it.add_plan("", part.shard, &mut response))?;
+            if !response.rows.is_empty() && !self.client.can_read(response.columns.iter().map(|it| it.oid)) {
+                return Err(changed_result().into());
+            }
             note_tag(instance, catalog, &response.tag);
             if is_copied {
                 digests.push((response.tag.clone(), instance.value(END_COPIES).await?));

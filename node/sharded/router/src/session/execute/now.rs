@@ -24,10 +24,7 @@ impl Executor<'_> {
         execution: Execution<'_>,
     ) -> Result<Option<(Arc<Prepared>, Bind)>, QueryError> {
         let Execution { prepared, statement, bind, .. } = execution;
-        let says_now =
-            |at: &usize| !bind.is_binary(*at) && bind.values[*at].as_deref().is_some_and(is_now_input);
-        let parameters: Vec<usize> = (0..bind.values.len()).filter(says_now).collect();
-        if (!statement.scan.says_now && parameters.is_empty()) || self.catalog().await?.schema.shards < 2 {
+        if !says_now(execution) || self.catalog().await?.schema.shards < 2 {
             return Ok(None);
         }
         let literals = now_literals(&statement.text);
@@ -45,6 +42,7 @@ impl Executor<'_> {
         let connection =
             self.transaction.enter(&[shard], Access::Write, Needs { snapshot: true, time: false }).await?[0];
         let time = self.transaction.transaction_time().await?.replace('T', " ");
+        let parameters: Vec<usize> = parameters_with_now(bind).collect();
         let (mut text, mut bind) = (statement.text.clone(), bind.clone());
         for literal in literals.into_iter().rev() {
             if self.is_time(connection, &text, &literal, &types).await? {
@@ -75,4 +73,13 @@ impl Executor<'_> {
         self.transaction.connections.get(connection)?.query("ROLLBACK TO quartet; RELEASE quartet").await?;
         Ok(parsed.is_err_and(|error| error.code() == SqlState::INVALID_DATETIME_FORMAT))
     }
+}
+
+pub(super) fn says_now(execution: Execution<'_>) -> bool {
+    execution.statement.scan.says_now || parameters_with_now(execution.bind).next().is_some()
+}
+
+fn parameters_with_now(bind: &Bind) -> impl Iterator<Item = usize> {
+    (0..bind.values.len())
+        .filter(|at| !bind.is_binary(*at) && bind.values[*at].as_deref().is_some_and(is_now_input))
 }

@@ -9,6 +9,7 @@ use quartet_pgwire::{Backend, Delivery, Subject};
 use quartet_plan::catalog::Oids;
 
 use super::response::{Request, relay};
+use super::together::Spread;
 use super::{Executor, Planned};
 use crate::instance::QueryError;
 use crate::session::client::FLUSH_BYTES;
@@ -54,7 +55,8 @@ impl Executor<'_> {
             request.send_checked(instance, oids, false, check).await?;
             relay(self.client, instance, oids, request.number, planned.execution.describe).await?;
         } else {
-            self.bind_together(planned.catalog, &vec![request; connections.len()], connections).await?;
+            let requests = vec![request; connections.len()];
+            self.bind_together(Spread::new(planned.catalog, &requests, connections), false).await?;
         }
         *self.opened = sources;
         Ok("SELECT 0".into())

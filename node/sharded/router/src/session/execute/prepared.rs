@@ -13,7 +13,7 @@ use quartet_plan::catalog::{Catalog, Oids};
 use quartet_plan::{self as plan, Column, Plan, Statement};
 
 use super::Executor;
-use super::response::{columns, is_undefined};
+use super::response::{changed_result, columns, may_be_from_delay};
 use crate::instance::{Instance, QueryError};
 use crate::session::connections::{Access, Connection};
 use crate::session::transaction::participants::Needs;
@@ -52,6 +52,8 @@ pub(in crate::session) struct Description {
     /// The body of RowDescription. `None` if the statement returns no rows.
     pub(in crate::session) rows: Option<Bytes>,
     pub(in crate::session) columns: Vec<Column>,
+    /// The types of `columns`.
+    pub(in crate::session) types: Arc<[u32]>,
 }
 
 impl Prepared {
@@ -85,6 +87,19 @@ impl Prepared {
 
     pub(super) fn is_described(&self) -> bool {
         self.described().is_some()
+    }
+
+    /// Whether its description must be confirmed for this catalog, and for an epoch of the settings if one is given.
+    pub(super) fn has_old_description(&self, catalog: &Catalog, settings: Option<u64>) -> bool {
+        self.described().is_some_and(|it| {
+            it.catalog.snapshot.fingerprint != catalog.snapshot.fingerprint
+                || settings.is_some_and(|settings| it.settings != settings)
+        })
+    }
+
+    /// The types of its columns, if it has been described.
+    pub(super) fn column_types(&self) -> Option<Arc<[u32]>> {
+        self.described().map(|it| it.description.types.clone())
     }
 
     /// Makes PostgreSQL describe it again. If the client `has_seen` the columns, they must stay the same.
@@ -233,6 +248,8 @@ impl Executor<'_> {
         {
             return Ok(known.description.clone());
         }
+
+        self.allow_reserve_for(statement);
         let description = Arc::new(if self.may_use_temporary(statement) {
             let home = self
                 .transaction
@@ -243,9 +260,7 @@ impl Executor<'_> {
             self.ask(&statement.text, &prepared.types(), &catalog).await?
         });
         if known.is_some_and(|known| known.description.columns != description.columns) {
-            let error =
-                SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
-            return Err(SqlError { routine: "RevalidateCachedQuery", ..error }.into());
+            return Err(changed_result().into());
         }
         let described = Described { description: description.clone(), catalog, settings };
         *prepared.description.lock().unwrap_or_else(PoisonError::into_inner) = Some(described);
@@ -262,17 +277,30 @@ impl Executor<'_> {
         let mut access = self.access(!self.transaction.is_open());
         let mut tries = 0;
         loop {
-            let connection =
-                self.transaction.connections.connection(self.context.any_shard(), access).await?;
+            let shard = self.transaction.connections.nearest_shard();
+            let connection = self.transaction.connections.connection(shard, access).await?;
+            if connection.role == Role::Replica && !self.may_describe_on(connection, catalog).await {
+                access = Access::Write;
+                continue;
+            }
             match self.ask_at(connection, sql, types, catalog).await {
-                // Replicas receive new tables with a delay.
-                Err(error) if connection.role == Role::Replica && is_undefined(&error) => {
+                Err(error) if connection.role == Role::Replica && may_be_from_delay(&error) => {
                     access = Access::Write;
                 }
                 Err(QueryError::ConnectionLost(_)) if tries < 2 => tries += 1,
                 described => return described,
             }
         }
+    }
+
+    /// A replica that lacks DDL of the catalog would describe other columns than a primary returns.
+    async fn may_describe_on(&mut self, replica: Connection, catalog: &Catalog) -> bool {
+        let has_primary = self.context.router.shards.topology.primary(replica.shard).is_some();
+        let Some(needed) = catalog.snapshot.version().filter(|_| has_primary) else { return true };
+        let Ok(instance) = self.transaction.connections.get(replica) else { return false };
+
+        let version = instance.value("SELECT quartet.catalog_version()").await;
+        version.is_ok_and(|version| version.parse().is_ok_and(|version: u64| version >= needed))
     }
 
     pub(super) async fn ask_at(
@@ -314,6 +342,7 @@ impl Description {
                 Backend::RowDescription => {
                     let (body, _) = oids.columns(frame.body)?;
                     description.columns = columns(&body)?;
+                    description.types = description.columns.iter().map(|column| column.oid).collect();
                     description.rows = Some(body);
                 }
                 _ => {}

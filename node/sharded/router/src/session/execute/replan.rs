@@ -18,24 +18,23 @@
 //!
 //! A statement never starves beside a stream of DDL: once it keeps its locks, it takes the catalog that it reads next.
 
+mod checks;
+
 use std::sync::Arc;
 
 use pg_query::NodeEnum;
-use quartet_pgwire::{Reader, SqlError, SqlState};
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
 use quartet_plan::catalog::{Catalog, Oids};
-use quartet_plan::{Effects, Parameters, Route, Strategy};
+use quartet_plan::{Effects, Parameters, Route};
 
-use super::modify::is_broadcast_with_rows;
-use super::prepared::Description;
 use super::response::is_refusal;
 use super::{Execution, Executor, Planned, may_commit};
 use crate::guard;
-use crate::instance::{CatalogCheck, QueryError};
+use crate::instance::QueryError;
 use crate::session::client::Mark;
-use crate::session::connections::{Access, Connection};
+use crate::session::connections::Access;
 use crate::session::transaction::Kind;
-use crate::topology::Role;
 
 /// A statement that is its own transaction gives up its locks after each of these. Then it goes on as in a client's.
 const FREE_ATTEMPTS: usize = 2;
@@ -71,6 +70,13 @@ struct Run {
     shard: u16,
     effects: Effects,
     only_reads: bool,
+}
+
+impl Run {
+    fn new(planned: Planned<'_>, shard: u16) -> Self {
+        let Planned { catalog, plan, .. } = planned;
+        Self { snapshot: catalog.snapshot.clone(), shard, effects: plan.effects, only_reads: plan.reads }
+    }
 }
 
 /// Why a plan must not be used.
@@ -135,10 +141,7 @@ impl Executor<'_> {
             let Some(mismatch) = self.take_mismatch() else { break };
             let run = self.attempt().run.take();
             if run.is_some() && done.is_err() {
-                self.context.router.catalogs.forget(&self.context.database);
-                // A guard has rejected what the old plan has sent to its shard.
-                return done
-                    .map_err(|it| if it.code() == SqlState::ASSERT_FAILURE { outdated() } else { it });
+                return done.map_err(|error| self.after_failed_run(error));
             }
 
             if let Some(run) = run {
@@ -159,6 +162,32 @@ impl Executor<'_> {
             done = self.run_once(execution).await;
         }
         done
+    }
+
+    /// Returns `done`, the result of a batch, unless the catalog has changed so that a statement would run differently.
+    pub(super) async fn confirm_batch(
+        &mut self,
+        batch: &[Planned<'_>],
+        shard: u16,
+        done: Result<String, QueryError>,
+    ) -> Result<String, QueryError> {
+        let Some(mismatch) = self.take_mismatch() else { return done };
+        let tag = done.map_err(|error| self.after_failed_run(error))?;
+
+        self.follow(mismatch).await?;
+        for planned in batch {
+            if !self.would_run_alike(planned.execution, &Run::new(*planned, shard)).await {
+                return Err(outdated());
+            }
+        }
+        Ok(tag)
+    }
+
+    /// The error for a statement that has run with an old plan.
+    fn after_failed_run(&self, error: QueryError) -> QueryError {
+        self.context.router.catalogs.forget(&self.context.database);
+        // A guard has rejected what the old plan has sent to its shard.
+        if error.code() == SqlState::ASSERT_FAILURE { outdated() } else { error }
     }
 
     /// Decides what attempt `number` must still check.
@@ -243,20 +272,6 @@ impl Executor<'_> {
         shards == [run.shard] && run.effects | plan.effects == run.effects
     }
 
-    /// In a transaction: locks the tables of `sql` on shard 0, where DDL begins. Returns a catalog that is right for them.
-    pub(super) async fn lock_and_follow(&mut self, sql: &str) -> Result<Arc<Catalog>, QueryError> {
-        let catalog = self.catalog().await?;
-        let Some(version) = catalog.snapshot.version() else { return Ok(catalog) };
-
-        let home = self.transaction.enter_for_more(&[0], false).await?[0];
-        let instance = self.transaction.connections.get(home)?;
-        instance.queue_check(sql, Vec::new(), version)?;
-        instance.skip_responses().await?;
-
-        let Some(version) = instance.newer_version.take() else { return Ok(catalog) };
-        self.catalog_with(version).await
-    }
-
     /// The catalog with all DDL that has been confirmed so far, unless the transaction has its own.
     pub(super) async fn current_catalog(&self) -> Result<Arc<Catalog>, QueryError> {
         if self.context.direct.is_some() || self.transaction.uncommitted_catalog().is_some() {
@@ -300,140 +315,6 @@ impl Executor<'_> {
         Ok(catalog)
     }
 
-    /// The check for the request of a statement on one shard. `None` if it needs none.
-    pub(super) fn check_in_request(
-        &mut self,
-        planned: Planned<'_>,
-        connection: Connection,
-    ) -> Option<CatalogCheck> {
-        let version = self.version_to_check(planned).filter(|_| connection.role == Role::Primary)?;
-        let attempt = self.attempt();
-        if !attempt.is_own {
-            attempt.run = Some(Run {
-                snapshot: planned.catalog.snapshot.clone(),
-                shard: connection.shard,
-                effects: planned.plan.effects,
-                only_reads: planned.plan.reads,
-            });
-        }
-        Some(CatalogCheck { version, stops: attempt.is_own })
-    }
-
-    /// Before a statement changes rows on several shards.
-    pub(super) async fn confirm_for_change(
-        &mut self,
-        planned: Planned<'_>,
-        strategy: &Strategy,
-        shards: &[u16],
-    ) -> Result<(), QueryError> {
-        let is_evaluated = matches!(strategy, Strategy::Evaluated)
-            || (matches!(strategy, Strategy::Local(_)) && planned.plan.effects.changes_session());
-        let fetches = is_evaluated || is_broadcast_with_rows(planned, strategy);
-        if fetches && may_lock_targets(planned) {
-            return Ok(());
-        }
-
-        self.transaction.begin(Kind::Statement);
-        let connections = if is_evaluated {
-            // Its rows may need no other shard than one where the transaction has locked their table. DDL may be waiting
-            // for that lock, and have those of the shards before it.
-            let shard = self.transaction.first_shard_with(&planned.execution.statement.scan.targets);
-            self.transaction.enter_for_more(&[shard.unwrap_or(0)], false).await?
-        } else {
-            let mut shards = shards.to_vec();
-            shards.sort_unstable();
-            shards.dedup();
-            self.transaction.enter(&shards, Access::Write, planned.needs()).await?
-        };
-        self.confirm_catalog(planned, &connections).await
-    }
-
-    /// In a transaction, before a statement does anything on these connections.
-    pub(super) async fn confirm_catalog(
-        &mut self,
-        planned: Planned<'_>,
-        connections: &[Connection],
-    ) -> Result<(), QueryError> {
-        let is_due = self.version_to_check(planned).is_some();
-        let Some(primary) = connections.iter().find(|it| is_due && it.role == Role::Primary) else {
-            return Ok(());
-        };
-
-        self.queue_check(planned, *primary).await?;
-        self.transaction.connections.get(*primary)?.skip_responses().await?;
-        self.stop_if_outdated()
-    }
-
-    /// Like [`Self::confirm_catalog`], for the replicas among the connections of a query.
-    pub(super) async fn confirm_replicas(
-        &mut self,
-        planned: Planned<'_>,
-        strategy: &Strategy,
-        connections: &[Connection],
-    ) -> Result<(), QueryError> {
-        let (catalog, named) = (planned.catalog, &planned.execution.statement.scan.relations);
-        let is_own_text = matches!(strategy, Strategy::Rows) && named.len() == 1;
-        if is_own_text || self.attempt.is_none() || !self.transaction.uses_replica() {
-            return Ok(());
-        }
-
-        let is_named = |it: &&Relation| {
-            named.iter().any(|(_, name)| *name == it.name) && catalog.schema.shapes.contains_key(&it.name)
-        };
-        let tables: Vec<&Relation> = catalog.snapshot.relations.iter().filter(is_named).collect();
-        let paths: Vec<&str> = tables.iter().map(|it| &it.path[..]).collect();
-        let sql = format!("SELECT * FROM {}", paths.join(", "));
-
-        for replica in connections.iter().filter(|it| it.role == Role::Replica && !tables.is_empty()) {
-            let description = self.ask_at(*replica, &sql, &[], catalog).await;
-            let is_current = match description {
-                Ok(description) => has_columns_of(&description, &tables)?,
-                Err(QueryError::Postgres(_)) if self.context.handle.interrupts.reason().is_none() => false,
-                Err(error) => return Err(error),
-            };
-            if !is_current {
-                self.attempt().has_late_replica = true;
-                return Err(outdated());
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks the catalog together with the next request, which must change nothing. [`Self::stop_if_outdated`] follows it.
-    pub(super) async fn queue_check(
-        &mut self,
-        planned: Planned<'_>,
-        connection: Connection,
-    ) -> Result<(), QueryError> {
-        let Some(version) = self.version_to_check(planned) else { return Ok(()) };
-        let Execution { prepared, statement, .. } = planned.execution;
-
-        let oids = self.context.oids(planned.catalog, connection.shard).await?;
-        let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
-        Ok(self.transaction.connections.get(connection)?.queue_check(&statement.text, types, version)?)
-    }
-
-    /// Like [`Self::queue_check`], but locks only a view and its tables, and only for reading.
-    pub(super) fn queue_check_of_view(
-        &mut self,
-        catalog: &Catalog,
-        path: &str,
-        connection: Connection,
-    ) -> Result<(), QueryError> {
-        let is_due = self.attempt.as_ref().is_some_and(|it| !it.is_confirmed && !it.has_confirmed_views);
-        let Some(version) = catalog.snapshot.version().filter(|_| is_due) else { return Ok(()) };
-        Ok(self.transaction.connections.get(connection)?.queue_check(
-            &format!("SELECT FROM {path}"),
-            Vec::new(),
-            version,
-        )?)
-    }
-
-    /// The error leads to another attempt.
-    pub(super) fn stop_if_outdated(&mut self) -> Result<(), QueryError> {
-        if self.has_mismatch() { Err(outdated()) } else { Ok(()) }
-    }
-
     /// The rest of the statement needs no check.
     pub(super) fn trust_catalog(&mut self) {
         if let Some(attempt) = &mut self.attempt {
@@ -449,17 +330,6 @@ impl Executor<'_> {
     pub(super) fn access(&self, only_reads: bool) -> Access {
         let avoids_replicas = self.attempt.as_ref().is_some_and(|it| it.avoids_replicas);
         if only_reads && !avoids_replicas { Access::Read } else { Access::Write }
-    }
-
-    /// Also records that the statement is about to reach a shard.
-    fn version_to_check(&mut self, planned: Planned<'_>) -> Option<u64> {
-        let attempt = self.attempt.as_mut()?;
-        attempt.has_started = true;
-        attempt.version = planned.catalog.snapshot.version();
-
-        let scan = &planned.execution.statement.scan;
-        let names_something = !scan.relations.is_empty() || !scan.functions.is_empty();
-        planned.catalog.snapshot.version().filter(|_| names_something && !attempt.is_confirmed)
     }
 
     fn attempt(&mut self) -> &mut Attempt {
@@ -484,25 +354,6 @@ impl Executor<'_> {
 pub(super) fn may_lock_targets(planned: Planned<'_>) -> bool {
     let statement = planned.execution.statement;
     statement.scan.changes > usize::from(matches!(statement.node, NodeEnum::InsertStmt(_)))
-}
-
-/// Whether the result has the columns of exactly these tables.
-fn has_columns_of(description: &Description, tables: &[&Relation]) -> Result<bool, SqlError> {
-    let sources = Reader::new(description.rows.clone().unwrap_or_default()).list(|column| {
-        column.text()?;
-        let table = column.u32()?;
-        column.take(14)?;
-        Ok(table)
-    })?;
-
-    let expected: Vec<_> =
-        tables.iter().flat_map(|table| table.columns.iter().map(|it| (table.oid, it))).collect();
-    let mut pairs = expected.iter().zip(sources.iter().zip(&description.columns));
-    // A result shows the type that a domain is based on.
-    Ok(expected.len() == sources.len()
-        && pairs.all(|((table, own), (source, found))| {
-            table == source && own.name == found.name && (own.domain || own.oid == found.oid)
-        }))
 }
 
 fn outdated() -> QueryError {

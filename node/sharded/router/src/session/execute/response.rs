@@ -53,30 +53,45 @@ impl Request<'_> {
         if self.bind.delivery == Delivery::Simple && !durable && check.is_none() {
             return Ok(instance.begin_query(self.sql).await?);
         }
-        let last = Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
         if durable && !instance.prepared.contains(&DURABLE_NUMBER) {
-            Box::pin(last.parse(instance, oids)).await?;
-            instance.prepared.insert(DURABLE_NUMBER);
+            Box::pin(prepare_durable(instance)).await?;
         }
-        let mut out = BytesMut::with_capacity(256);
-        if self.number.is_none_or(|number| !instance.prepared.contains(&number)) {
+        let is_prepared = self.number.is_some_and(|number| instance.prepared.contains(&number));
+        if !is_prepared {
             instance.make_room();
-            self.put_parse(oids, &mut out)?;
         }
-        oids.parameters(self.bind, self.types)?.write(&mut out, &self.name());
-        if let Some(check) = check {
-            instance.put_check(check, &mut out)?;
-        }
-        match self.bind.server_portal() {
-            "" => put_execute(&mut out)?,
-            name => frontend::describe(Subject::Portal.into(), name, &mut out)?,
-        }
+
+        let mut out = BytesMut::with_capacity(256);
+        self.put(instance, oids, is_prepared, check, &mut out)?;
         if durable {
-            last.bind.write(&mut out, &last.name());
+            Bind::default().write(&mut out, &format!("q{DURABLE_NUMBER}"));
             frontend::execute("", 0, &mut out)?;
         }
         frontend::sync(&mut out);
         Ok(instance.send(&out).await?)
+    }
+
+    /// Adds its messages to a request.
+    pub(super) fn put(
+        &self,
+        instance: &mut Instance,
+        oids: &Oids,
+        is_prepared: bool,
+        check: Option<CatalogCheck>,
+        out: &mut BytesMut,
+    ) -> Result<(), QueryError> {
+        if !is_prepared {
+            self.put_parse(oids, out)?;
+        }
+        oids.parameters(self.bind, self.types)?.write(out, &self.name());
+        if let Some(check) = check {
+            instance.put_check(check, out)?;
+        }
+        match self.bind.server_portal() {
+            "" => put_execute(out)?,
+            name => frontend::describe(Subject::Portal.into(), name, out)?,
+        }
+        Ok(())
     }
 
     /// The first of three steps in a transaction. It takes the locks on the tables.
@@ -110,6 +125,17 @@ impl Request<'_> {
     }
 }
 
+/// Lets the instance run [`DURABLE`] without another request.
+pub(super) async fn prepare_durable(instance: &mut Instance) -> Result<(), QueryError> {
+    if !instance.prepared.contains(&DURABLE_NUMBER) {
+        let request =
+            Request { number: Some(DURABLE_NUMBER), sql: DURABLE, types: &[], bind: &Bind::default() };
+        request.parse(instance, &Oids::default()).await?;
+        instance.prepared.insert(DURABLE_NUMBER);
+    }
+    Ok(())
+}
+
 fn put_execute(out: &mut BytesMut) -> std::io::Result<()> {
     frontend::describe(Subject::Portal.into(), "", out)?;
     frontend::execute("", 0, out)
@@ -131,8 +157,26 @@ pub(in crate::session) enum Describe {
     RowsOnly,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Until {
+    EndOfResponse,
+    /// Other statements of the client follow in the response.
+    EndOfStatement,
+}
+
 /// Forwards rows to the client, and returns the command tag.
-pub(super) async fn relay(
+pub(super) fn relay(
+    client: &mut Client,
+    instance: &mut Instance,
+    oids: &Oids,
+    number: Option<u64>,
+    describe: Describe,
+) -> impl Future<Output = Result<String, QueryError>> {
+    relay_until(Until::EndOfResponse, client, instance, oids, number, describe)
+}
+
+pub(super) async fn relay_until(
+    until: Until,
     client: &mut Client,
     instance: &mut Instance,
     oids: &Oids,
@@ -140,19 +184,29 @@ pub(super) async fn relay(
     describe: Describe,
 ) -> Result<String, QueryError> {
     let (mut tag, mut types, mut fits) = (None, Vec::new(), true);
+    let mut is_readable = true;
     while let Some(mut frame) = instance.next_message().await? {
         match frame.tag {
             Backend::NoticeResponse => {}
             // The response to DURABLE follows.
-            _ if tag.is_some() => continue,
+            _ if tag.is_some() || !is_readable => continue,
             Backend::DataRow if fits => frame.body = oids.row(frame.body, &types),
-            Backend::RowDescription => (frame.body, types) = oids.columns(frame.body)?,
+            Backend::RowDescription => {
+                (frame.body, types) = oids.columns(frame.body)?;
+                is_readable = client.can_read(types_of(&frame.body));
+                if !is_readable {
+                    continue;
+                }
+            }
             Backend::NoData if describe == Describe::All => {}
             other => {
                 instance.prepared.extend(number.filter(|_| other == Backend::ParseComplete));
                 tag = (other == Backend::CommandComplete)
                     .then(|| Reader::new(frame.body).text())
                     .transpose()?;
+                if tag.is_some() && until == Until::EndOfStatement {
+                    break;
+                }
                 continue;
             }
         }
@@ -164,6 +218,13 @@ pub(super) async fn relay(
         } else if client.out.len() > FLUSH_BYTES {
             client.flush().await?;
         }
+    }
+
+    if !is_readable {
+        if let Some(number) = number {
+            instance.close(number);
+        }
+        return Err(changed_result().into());
     }
     if fits { Ok(tag.unwrap_or_default()) } else { Err(too_large().into()) }
 }
@@ -208,6 +269,23 @@ fn too_large() -> SqlError {
     let why =
         format!("the result is larger than {} MiB, the most that the router buffers", BUFFER_LIMIT >> 20);
     SqlError::unsupported(why, "Add a WHERE or LIMIT.")
+}
+
+/// Drivers recognize PostgreSQL's error by this, and prepare the statement again.
+const CHANGED_RESULT_ROUTINE: &str = "RevalidateCachedQuery";
+
+pub(super) fn changed_result() -> SqlError {
+    let error = SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
+    SqlError { routine: CHANGED_RESULT_ROUTINE, ..error }
+}
+
+pub(super) fn is_changed_result(error: &QueryError) -> bool {
+    matches!(error, QueryError::Router(error) if error.routine == CHANGED_RESULT_ROUTINE)
+}
+
+/// Whether the error of a replica may come from DDL that it lacks, or is applying.
+pub(super) fn may_be_from_delay(error: &QueryError) -> bool {
+    is_undefined(error) || is_changed_result(error) || error.code() == SqlState::T_R_SERIALIZATION_FAILURE
 }
 
 /// Whether the router does not support the statement.
@@ -258,6 +336,17 @@ pub(in crate::session) fn columns(body: &Bytes) -> Result<Vec<Column>, SqlError>
         let modifier = body.u32()?;
         body.take(2)?;
         Ok(Column { name, oid, modifier })
+    })
+}
+
+/// The types in a RowDescription. Unlike [`columns`], it allocates nothing.
+fn types_of(body: &[u8]) -> impl Iterator<Item = u32> {
+    let mut rest = body.get(2..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let name_end = rest.iter().position(|byte| *byte == 0)?;
+        let (field, after) = rest[name_end + 1..].split_at_checked(18)?;
+        rest = after;
+        Some(u32::from_be_bytes([field[6], field[7], field[8], field[9]]))
     })
 }
 

@@ -16,6 +16,7 @@ use super::caution::may_be_avoidable;
 use super::fetch::{Fetching, Filled, not_rewritable};
 use super::response::Request;
 use super::spool::{HELD_BYTES_MAX, REQUESTED_ROWS, Spool, in_portal, read_rows, request_rows};
+use super::together::Spread;
 use super::{Executor, Planned};
 use crate::instance::QueryError;
 use crate::session::connections::Connection;
@@ -112,16 +113,20 @@ impl Executor<'_> {
 
     async fn try_restrictions<'a>(&mut self, whole: &Reading<'a>) -> Result<Option<Reading<'a>>, QueryError> {
         let Fetching { planned, connections, .. } = *whole.fetching;
+        if !self.has_locked {
+            let (readers, queries): (Vec<Connection>, Vec<Filled>) =
+                connections.iter().filter_map(|it| Some((*it, whole.query(&whole.needed(), *it)?))).unzip();
+            let requests: Vec<_> = queries.iter().map(Filled::request).collect();
+            self.parse_together(Spread::new(planned.catalog, &requests, &readers))
+                .await
+                .map_err(not_rewritable)?;
+        }
         for connection in connections {
-            let oids = self.context.oids(planned.catalog, connection.shard).await?;
             let instance = self.transaction.connections.get(*connection)?;
             instance.forget_old_plans(planned.catalog.snapshot.fingerprint);
-            // This locks the tables in the order of the shards, as DDL does.
-            if let Some(query) = whole.query(&whole.needed(), *connection).filter(|_| !self.has_locked) {
-                query.request().parse(instance, &oids).await.map_err(not_rewritable)?;
-            }
             instance.queue("SAVEPOINT quartet_restricted")?;
         }
+
         let mut found = None;
         for _ in 0..ATTEMPTS_MAX {
             let mut reading = Reading::new(whole.fetching);
@@ -231,7 +236,9 @@ impl Executor<'_> {
         }
         if together {
             let requests: Vec<_> = queries.iter().map(Filled::request).collect();
-            self.bind_together(planned.catalog, &requests, &open).await.map_err(not_rewritable)?;
+            self.bind_together(Spread::new(planned.catalog, &requests, &open), false)
+                .await
+                .map_err(not_rewritable)?;
         }
         Ok(Portal { bind, open })
     }

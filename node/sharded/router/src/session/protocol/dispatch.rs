@@ -8,6 +8,7 @@ use quartet_plan::{Action, Statement, Step};
 
 use super::Session;
 use crate::instance::QueryError;
+use crate::session::context::Context;
 use crate::session::execute::Execution;
 use crate::session::execute::prepared::Prepared;
 use crate::session::execute::response::Describe;
@@ -42,6 +43,7 @@ impl Session {
         describe: Describe,
     ) -> Result<String, QueryError> {
         self.check_not_failed(prepared)?;
+        self.client.column_types = None;
         if describe == Describe::All && !prepared.statement.as_ref().is_some_and(Statement::returns_result) {
             Backend::NoData.write(&mut self.client.out);
         }
@@ -124,21 +126,22 @@ impl Session {
             Action::FirstShard => self.executor().run_at_home(execution).await?,
             Action::Query | Action::Explain => self.executor().run_query(execution).await?,
         };
-        let samples = &self.context.router.samples;
-        if samples.is_on() && self.context.direct.is_none() {
-            samples.record(
-                &self.context.database,
-                &statement.text,
-                bind,
-                prepared.types(),
-                self.transaction.may_have_key(),
-            );
-        }
+        self.record_sample(prepared, bind);
         if shards == 1 {
             self.transaction.follow_definitions().await?;
         }
         self.transaction.end_statement(&mut self.client).await?;
         Ok(tag)
+    }
+
+    pub(super) fn record_sample(&self, prepared: &Prepared, bind: &Bind) {
+        let Context { router, database, direct, .. } = &*self.context;
+        if let Some(statement) =
+            prepared.statement.as_ref().filter(|_| router.samples.is_on() && direct.is_none())
+        {
+            let has_key = self.transaction.may_have_key();
+            router.samples.record(database, &statement.text, bind, prepared.types(), has_key);
+        }
     }
 
     pub(super) fn check_not_failed(&self, prepared: &Prepared) -> Result<(), SqlError> {
@@ -169,7 +172,7 @@ impl Session {
     }
 
     /// A manager cancels statements that would fill its volume.
-    fn with_cause(&self, error: QueryError, statement: Option<&Statement>) -> QueryError {
+    pub(super) fn with_cause(&self, error: QueryError, statement: Option<&Statement>) -> QueryError {
         let is_canceled =
             matches!(&error, QueryError::Postgres(body) if code_of(body) == SqlState::QUERY_CANCELED);
         let adds_data = statement.is_some_and(|it| it.adds_data() || is_import(it));

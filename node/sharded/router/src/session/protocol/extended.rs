@@ -24,10 +24,17 @@ pub(super) struct Portal {
     prepared: Arc<Prepared>,
     bind: Bind,
     /// The client has requested a description, which is sent together with the rows.
-    describe: bool,
+    pub(super) describe: bool,
     stage: Stage,
     /// The session's counter when it was bound. A rollback to an earlier savepoint closes it.
     pub(super) number: u64,
+}
+
+impl Portal {
+    /// The client has got all its rows.
+    pub(super) fn completed(prepared: Arc<Prepared>, bind: Bind, tag: String, number: u64) -> Self {
+        Self { prepared, bind, describe: false, stage: Stage::Started(BytesMut::new(), tag), number }
+    }
 }
 
 enum Stage {
@@ -79,7 +86,7 @@ impl Session {
                 Frontend::Query => Box::pin(self.simple(frame)).await?,
                 Frontend::FunctionCall => Box::pin(self.call_function(frame)).await?,
                 _ => {
-                    if let Err(error) = self.message(frame, group).await {
+                    if let Err(error) = self.message_or_batch(frame, group).await {
                         self.skipping = true;
                         self.portals.values_mut().for_each(|portal| portal.describe = false);
                         Box::pin(self.fail(error)).await?;
@@ -103,6 +110,17 @@ impl Session {
             self.portals.clear();
         }
         self.ready().await
+    }
+
+    async fn message_or_batch(&mut self, frame: Frame<Frontend>, group: Group) -> Result<(), QueryError> {
+        if group.executions > 1 && matches!(frame.tag, Frontend::Parse | Frontend::Bind) {
+            self.client.pending.push_front(frame.clone());
+            if Box::pin(self.run_batch()).await? {
+                return Ok(());
+            }
+            self.client.pending.pop_front();
+        }
+        self.message(frame, group).await
     }
 
     async fn message(&mut self, frame: Frame<Frontend>, group: Group) -> Result<(), QueryError> {
@@ -158,14 +176,7 @@ impl Session {
             )
             .into());
         }
-        // With what is before it, so that positions in errors are right.
-        let statement = statements.pop().map(|statement| {
-            if text.contains(&statement.text) {
-                Statement { text: text.to_owned(), ..statement }
-            } else {
-                statement
-            }
-        });
+        let statement = statements.pop().map(|statement| with_whole_text(statement, text));
         let mut prepared = Prepared::new(statement, types, !name.is_empty());
         self.check_not_failed(&prepared)?;
         if let Some(statement) = &prepared.statement {
@@ -216,14 +227,7 @@ impl Session {
 
     fn bind(&mut self, bind: Bind) -> Result<(), SqlError> {
         let prepared = self.statement(&bind.statement)?;
-        let highest =
-            prepared.statement.as_ref().filter(|it| it.returns_result()).map_or(0, |it| it.scan.parameters);
-        let (given, needed) = (bind.values.len(), prepared.types().len().max(highest.into()));
-        if given != needed {
-            let why =
-                format!("bind message supplies {given} parameters, but the statement requires {needed}");
-            return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, why));
-        }
+        check_parameter_count(&prepared, &bind)?;
         self.check_not_failed(&prepared)?;
         if prepared.statement.is_none() {
             self.transaction.check_usable()?;
@@ -309,7 +313,7 @@ impl Session {
             )
             .into());
         };
-        let rows = send_part(&mut self.client.out, rest, limit);
+        let rows = send_part(&mut self.client.out, rest, (limit > 0).then_some(limit));
         if limit > 0 && rows == limit {
             Backend::PortalSuspended.write(&mut self.client.out);
         } else if tag.is_empty() {
@@ -369,11 +373,16 @@ impl Session {
         let was_in_parts = std::mem::replace(&mut self.client.in_parts, in_parts);
         let tag = self.run_statement(&portal.prepared, &portal.bind, describe).await;
         self.client.in_parts = was_in_parts;
-        let rest = before.map(|before| std::mem::replace(&mut self.client.out, before)).unwrap_or_default();
+        let mut rest =
+            before.map(|before| std::mem::replace(&mut self.client.out, before)).unwrap_or_default();
         portal.stage = match (&tag, std::mem::take(&mut self.opened)) {
             (Ok(tag), sources) if sources.is_empty() => Stage::Started(rest, tag.clone()),
             (Ok(_), sources) => Stage::Open(rest, sources),
-            (Err(_), _) => Stage::Failed,
+            (Err(_), _) => {
+                // The description and the notices come before the error.
+                send_part(&mut self.client.out, &mut rest, Some(0));
+                Stage::Failed
+            }
         };
         self.portals.insert(name, portal);
         tag.map(|_| true)
@@ -392,12 +401,28 @@ impl Session {
     }
 }
 
+/// With what is before the statement, so that positions in errors are right.
+pub(super) fn with_whole_text(statement: Statement, text: &str) -> Statement {
+    if text.contains(&statement.text) { Statement { text: text.to_owned(), ..statement } } else { statement }
+}
+
+pub(super) fn check_parameter_count(prepared: &Prepared, bind: &Bind) -> Result<(), SqlError> {
+    let highest =
+        prepared.statement.as_ref().filter(|it| it.returns_result()).map_or(0, |it| it.scan.parameters);
+    let (given, needed) = (bind.values.len(), prepared.types().len().max(highest.into()));
+    if given != needed {
+        let why = format!("bind message supplies {given} parameters, but the statement requires {needed}");
+        return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, why));
+    }
+    Ok(())
+}
+
 /// Sends messages with up to `limit` rows. Returns the number of rows.
-fn send_part(out: &mut BytesMut, rest: &mut BytesMut, limit: u32) -> u32 {
+fn send_part(out: &mut BytesMut, rest: &mut BytesMut, limit: Option<u32>) -> u32 {
     let mut rows = 0;
     while let [tag, a, b, c, d, ..] = rest[..] {
         let is_row = Backend::from(tag) == Backend::DataRow;
-        if is_row && limit > 0 && rows == limit {
+        if is_row && limit == Some(rows) {
             break;
         }
         rows += u32::from(is_row);

@@ -1,5 +1,6 @@
 //! Speaks the protocol with one client, and keeps its prepared statements and portals.
 
+mod batch;
 mod dispatch;
 mod extended;
 mod named;
@@ -110,8 +111,10 @@ impl Session {
             self.leave(can_give_way);
             let (context, may_end) = (&self.context, is_idle && self.may_end_with_move());
             let kept_until = self.transaction.connections.kept_for_currval_until();
-            let is_outdated = can_give_way && self.transaction.connections.all().any(|it| it.is_outdated());
-            let wanted = context.router.until_wanted(kept_until, is_outdated);
+            let connections = &mut self.transaction.connections;
+            let at_once =
+                can_give_way && (connections.has_reserve() || connections.all().any(|it| it.is_outdated()));
+            let wanted = context.router.until_wanted(kept_until, at_once);
             let frame = tokio::select! {
                 biased;
                 error = termination.found() => break error,

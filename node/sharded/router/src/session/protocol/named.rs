@@ -72,6 +72,7 @@ impl Session {
             parameters: Vec::new(),
             rows: own.rows.clone(),
             columns: own.columns.clone(),
+            types: own.types.clone(),
         }))
     }
 

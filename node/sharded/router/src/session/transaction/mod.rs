@@ -1,7 +1,8 @@
-//! The start and the end of transactions, and their savepoints.
+//! The start of transactions, and their savepoints.
 
 mod clock;
 pub(super) mod cursors;
+mod end;
 mod listen;
 pub(super) mod participants;
 mod settings;
@@ -11,7 +12,7 @@ mod tenant;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quartet_pgwire::{Field, Frame, SqlError, SqlState, field_of};
+use quartet_pgwire::{SqlError, SqlState};
 use quartet_plan::catalog::Catalog;
 use quartet_plan::{Statement, Step};
 
@@ -22,8 +23,6 @@ use super::client::Client;
 use super::connections::settings::Changes;
 use super::connections::{Access, Connection, Connections};
 use super::context::Context;
-use crate::catalogs::renew_version;
-use crate::commit::Committer;
 use crate::instance::QueryError;
 use crate::metrics::Reach;
 
@@ -355,101 +354,6 @@ impl Transaction {
         if is_block {
             self.begin(Kind::Block);
             self.open.iter_mut().for_each(|transaction| transaction.failed = true);
-        }
-    }
-
-    /// Commits a transaction that was not started with BEGIN.
-    pub(super) async fn end_implicit(&mut self, client: &mut Client) -> Result<(), QueryError> {
-        match &self.open {
-            Some(transaction) if transaction.kind != Kind::Block => Box::pin(self.commit(client)).await,
-            _ => Ok(()),
-        }
-    }
-
-    async fn commit(&mut self, client: &mut Client) -> Result<(), QueryError> {
-        let Some(transaction) = &self.open else { return Ok(()) };
-        let used = transaction.connections(|participant| participant.is_used);
-        for connection in &used {
-            self.reach.add(connection.shard, connection.role);
-        }
-        let (mut instances, mut outcome) = (self.connections.several(&used), Ok(()));
-        if !matches!(transaction.kind, Kind::Read(_)) {
-            for instance in &mut instances {
-                instance.notices.clear();
-                // It may have been made read-only, or have got deferred triggers.
-                instance.has_written &= transaction.changes.is_empty()
-                    && transaction.steps.iter().all(|it| it.savepoint.is_some())
-                    && transaction.catalog.is_none();
-            }
-            let committer =
-                Committer { shards: &self.context.router.shards, database: &self.context.database };
-            let has_version = transaction.catalog.as_ref().is_some_and(|it| it.snapshot.version().is_some());
-            if has_version && instances.len() > 1 {
-                outcome = Box::pin(renew_version(&mut instances)).await;
-            }
-            if outcome.is_ok() {
-                outcome =
-                    committer.commit(&mut instances, transaction.isolation == Isolation::Serializable).await;
-            }
-
-            // The notices come from deferred triggers. Those of a reference table fire on every shard.
-            for instance in &mut instances {
-                let is_repeated = |notice: &Frame| {
-                    let caller = field_of(&notice.body, Field::Where);
-                    transaction
-                        .copied_triggers
-                        .iter()
-                        .any(|function| caller.contains(&format!("{function}()")))
-                };
-                let is_first = instance.target.shard == 0;
-                instance.notices.retain(|notice| is_first || !is_repeated(notice));
-                client.forward(&instance.notices);
-            }
-            for connection in if outcome.is_ok() { used } else { Vec::new() } {
-                self.connections.record_position(connection).await;
-            }
-        }
-        let is_definition = self.take_defined() || self.open.as_ref().is_some_and(|it| it.catalog.is_some());
-        if is_definition {
-            self.context.router.catalogs.announce_change(&self.context.database).await;
-        }
-        // Shards that only have its settings are left.
-        let interrupt = self.context.handle.interrupts.take();
-        self.end(client, if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
-        if let Some(interrupt) = interrupt.filter(|_| outcome.is_err()) {
-            self.context.handle.interrupts.raise(interrupt);
-        }
-        outcome
-    }
-
-    pub(super) async fn roll_back(&mut self, client: &mut Client) {
-        self.end(client, "ROLLBACK").await;
-    }
-
-    /// Ends the transaction on the shards where it is still open.
-    async fn end(&mut self, client: &mut Client, sql: &str) {
-        let Some(transaction) = self.open.take() else { return };
-        self.cursors.end_transaction(sql == "COMMIT");
-        self.listening.end_transaction(sql == "COMMIT");
-        let mut instances = self.connections.several(&transaction.connections(|_| true));
-        if instances.len() > 1 && !transaction.changes.is_empty() {
-            // Its settings may have ended differently, for example on a shard that was prepared.
-            for instance in &mut instances {
-                instance.settings = 0;
-            }
-        }
-        let ends = instances.into_iter().filter(|instance| instance.is_busy()).map(async |instance| {
-            // PostgreSQL rolls back the transaction of a closed connection.
-            if !instance.topology.has_role(&instance.target) || instance.query(sql).await.is_err() {
-                instance.abandon().await;
-            }
-        });
-        futures::future::join_all(ends.collect::<Vec<_>>()).await;
-        if let Err(error) = self.connections.read_back(client, transaction.changes).await
-            && sql == "COMMIT"
-        {
-            let why = format!("terminating connection because its settings were lost: {}", error.describe());
-            self.fatal_error = Some(SqlError::fatal(SqlState::ADMIN_SHUTDOWN, why));
         }
     }
 }

@@ -2,24 +2,43 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use postgres_protocol::escape::escape_literal;
 use quartet_plan::Statement;
 
 use super::{Kind, Open, Repeated, Transaction};
 use crate::commit::gate::Gate;
-use crate::instance::{QueryError, on_each, transaction_lost};
+use crate::instance::{Instance, QueryError, lock_on_each, on_each, transaction_lost};
+use crate::pool::Scope;
 use crate::session::connections::{Access, Connection};
 
 const ISOLATION: &str = "SHOW transaction_isolation";
+/// Proves that the router has set the time, because the request begins with that. A replica may lack the function.
+const CONFIRM_TIME: &str = "DO $$ BEGIN IF pg_catalog.to_regproc('quartet.confirm_time') IS NOT NULL \
+    THEN PERFORM quartet.confirm_time(); END IF; END $$";
 
 pub(super) struct Participant {
     pub(in crate::session) connection: Connection,
     /// It has run a statement, not only settings.
     pub(super) is_used: bool,
+    /// Its statements have only drawn values of sequences for other shards.
+    pub(super) has_only_drawn: bool,
     /// `quartet.now` is set there.
     pub(super) has_time: bool,
     /// The names of the relations that its statements have used, and probably locked.
     pub(super) relations: BTreeSet<String>,
+}
+
+impl Participant {
+    fn new(instance: &Instance) -> Self {
+        Self {
+            connection: Connection::to(&instance.target),
+            is_used: false,
+            has_only_drawn: false,
+            has_time: false,
+            relations: BTreeSet::new(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,19 +81,18 @@ impl Transaction {
         access: Access,
         needs: Needs,
     ) -> Result<Vec<Connection>, QueryError> {
-        let mut connections = Vec::new();
-        for shard in shards {
-            connections.push(match self.open {
-                Some(_) => self.join(*shard).await?,
-                None => self.connections.connection(*shard, access).await?,
-            });
-        }
+        let connections = match (&self.open, shards) {
+            (None, [shard]) => vec![self.connections.connection(*shard, access).await?],
+            _ => self.join(shards, access).await?,
+        };
         for connection in &connections {
             self.reach.add(connection.shard, connection.role);
         }
         let Some(transaction) = &mut self.open else { return Ok(connections) };
         for participant in &mut transaction.participants {
-            participant.is_used |= connections.contains(&participant.connection);
+            if connections.contains(&participant.connection) {
+                (participant.is_used, participant.has_only_drawn) = (true, false);
+            }
         }
         if let Some(first) = connections.first() {
             transaction.clock.get_or_insert((transaction.begun_on.unwrap_or(*first), None));
@@ -92,7 +110,8 @@ impl Transaction {
     /// The first participant. One joins if there is none.
     pub(in crate::session) async fn any_participant(&mut self) -> Result<Connection, QueryError> {
         let first = self.open.as_ref().and_then(|it| it.participants.first());
-        self.join(first.map_or(self.context.any_shard(), |participant| participant.connection.shard)).await
+        let shard = first.map_or(self.context.any_shard(), |participant| participant.connection.shard);
+        Ok(self.join(&[shard], Access::Write).await?[0])
     }
 
     pub(super) fn note_relations(&mut self, connections: &[Connection], statement: &Statement) {
@@ -107,6 +126,28 @@ impl Transaction {
         let participants = self.open.iter().flat_map(|it| &it.participants);
         let users = participants.filter(|it| relations.iter().any(|name| it.relations.contains(name)));
         users.map(|it| it.connection.shard).min()
+    }
+
+    /// Whether the transaction has used all relations of the statement on this shard.
+    pub(in crate::session) fn has_used(&self, shard: u16, statement: &Statement) -> bool {
+        self.participant(shard).is_some_and(|participant| {
+            statement.scan.relations.iter().all(|(_, name)| participant.relations.contains(name))
+        })
+    }
+
+    /// Whether shard 0 has at most drawn values of sequences.
+    pub(in crate::session) fn has_at_most_drawn(&self) -> bool {
+        self.participant(0).is_none_or(|home| !home.is_used || home.has_only_drawn)
+    }
+
+    pub(in crate::session) fn note_only_draws(&mut self) {
+        for participant in self.open.iter_mut().flat_map(|it| &mut it.participants) {
+            participant.has_only_drawn = participant.connection.shard == 0;
+        }
+    }
+
+    fn participant(&self, shard: u16) -> Option<&Participant> {
+        self.open.as_ref()?.participants.iter().find(|participant| participant.connection.shard == shard)
     }
 
     /// Records a statement that fixes the options of its transaction, such as the isolation level.
@@ -124,55 +165,92 @@ impl Transaction {
         Ok(first)
     }
 
-    async fn join(&mut self, shard: u16) -> Result<Connection, QueryError> {
+    /// New shards join at the same time. `access` counts only outside of a transaction.
+    async fn join(&mut self, shards: &[u16], access: Access) -> Result<Vec<Connection>, QueryError> {
         self.context.handle.interrupts.check()?;
-        let Some(transaction) = &self.open else {
-            return self.connections.connection(shard, Access::Write).await;
+        let (access, is_read) = match self.open.as_ref().map(|it| it.kind) {
+            None => (access, false),
+            Some(Kind::Read(access)) => (access, true),
+            Some(_) => (Access::Write, false),
         };
-        if let Some(known) = transaction.participants.iter().find(|it| it.connection.shard == shard) {
-            let (connection, is_read) = (known.connection, matches!(transaction.kind, Kind::Read(_)));
-            if !is_read && !self.connections.get(connection)?.is_still_primary().await {
-                return Err(transaction_lost(&format!("shard {shard} has lost its primary")).into());
+
+        let mut new: Vec<u16> =
+            shards.iter().copied().filter(|shard| self.participant(*shard).is_none()).collect();
+        new.dedup();
+        if let Some(shard) = new.first().filter(|_| self.has_snapshot()) {
+            let why = format!("shard {shard} had no primary when the snapshot was taken");
+            return Err(transaction_lost(&why).into());
+        }
+        if new.len() > 1 {
+            Box::pin(self.connections.connect_ahead(&new, access)).await?;
+        }
+
+        let (mut connections, mut joining) = (Vec::new(), Vec::new());
+        for shard in shards {
+            if let Some(connection) = self.participant(*shard).map(|known| known.connection) {
+                if !is_read && !self.connections.get(connection)?.is_still_primary().await {
+                    return Err(transaction_lost(&format!("shard {shard} has lost its primary")).into());
+                }
+                connections.push(connection);
+            } else {
+                let connection = self.connections.connection_for(Scope::All, *shard, access).await?;
+                connections.push(connection);
+                joining.push(connection);
             }
-            return Ok(connection);
         }
-        if transaction.has_snapshot {
-            return Err(transaction_lost(&format!(
-                "shard {shard} had no primary when the snapshot was taken"
-            ))
-            .into());
+
+        if !joining.is_empty() {
+            self.begin_on(&joining).await?;
         }
-        let access = if let Kind::Read(access) = transaction.kind { access } else { Access::Write };
-        let connection = self.connections.connection(shard, access).await?;
-        let Some(transaction) = &mut self.open else { return Ok(connection) };
-        let relations = BTreeSet::new();
-        transaction.participants.push(Participant { connection, is_used: false, has_time: false, relations });
-        let (instance, settings) = self.connections.with_settings(connection)?;
-        let (epoch, is_unchanged) =
-            (settings.epoch(), transaction.steps.is_empty() && transaction.changes.is_empty());
+        Ok(connections)
+    }
+
+    /// Makes the connections participants, with the transaction's savepoints and settings.
+    async fn begin_on(&mut self, connections: &[Connection]) -> Result<(), QueryError> {
+        let Some(transaction) = &mut self.open else { return Ok(()) };
+        let epoch = self.connections.settings.epoch();
+        let is_unchanged = transaction.steps.is_empty() && transaction.changes.is_empty();
+        let mut instances = self.connections.several(connections);
+
         let known = self.last_begin.as_ref().filter(|it| it.epoch == epoch && it.sql == transaction.begin);
-        if let Some(known) = known.filter(|_| is_unchanged && !instance.is_busy()) {
+        if let Some(known) = known.filter(|_| is_unchanged && !instances.iter().any(|it| it.is_busy())) {
             transaction.isolation = known.isolation;
-            instance.queue_begin(&known.sql)?;
-            return Ok(connection);
+            for instance in instances {
+                transaction.participants.push(Participant::new(instance));
+                instance.queue_begin(&known.sql)?;
+            }
+            return Ok(());
         }
+
         // A statement may end with a comment.
         let steps = transaction.steps.iter().map(|step| &step.sql[..]);
-        let sql: Vec<&str> = [&transaction.begin[..]].into_iter().chain(steps).chain([ISOLATION]).collect();
-        match instance.value(&sql.join("\n;")).await {
-            Ok(isolation) => transaction.isolation = Isolation::of(&isolation),
-            Err(error) => {
-                // It may lack savepoints, so the transaction cannot continue there.
-                transaction.participants.pop();
-                instance.abandon().await;
-                return Err(error);
+        let sql = [&transaction.begin[..]]
+            .into_iter()
+            .chain(steps)
+            .chain([ISOLATION])
+            .collect::<Vec<_>>()
+            .join("\n;");
+        let answers = join_all(instances.iter_mut().map(|instance| instance.value(&sql))).await;
+
+        let mut outcome = Ok(());
+        for (instance, answer) in instances.into_iter().zip(answers) {
+            match answer {
+                Ok(isolation) => {
+                    transaction.isolation = Isolation::of(&isolation);
+                    transaction.participants.push(Participant::new(instance));
+                }
+                Err(error) => {
+                    // It may lack savepoints, so the transaction cannot continue there.
+                    instance.abandon().await;
+                    outcome = outcome.and(Err(error));
+                }
             }
         }
-        if is_unchanged {
+        if is_unchanged && outcome.is_ok() {
             self.last_begin =
                 Some(KnownBegin { sql: transaction.begin.clone(), epoch, isolation: transaction.isolation });
         }
-        Ok(connection)
+        outcome
     }
 
     /// Runs a statement that has changed the transaction on one shard on the others, too, and on those that join later.
@@ -216,11 +294,9 @@ impl Transaction {
             level = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; ";
         }
         // The estimates for fetched rows are too rough to decide on compiling.
-        let sql = format!("{level}SET LOCAL jit = off; LOCK {tables} IN ACCESS SHARE MODE");
-        for connection in connections {
-            self.connections.get(connection)?.query(&sql).await?;
-        }
-        Ok(())
+        let first = format!("{level}SET LOCAL jit = off");
+        let lock = format!("LOCK {tables} IN ACCESS SHARE MODE");
+        lock_on_each(&mut self.connections.several(&connections), &first, &lock).await
     }
 
     /// For REPEATABLE READ and SERIALIZABLE: takes the snapshot on all shards at once, because any may be used later.
@@ -232,14 +308,13 @@ impl Transaction {
             return Ok(());
         }
         let may_spread = self.open.as_ref().is_some_and(|it| !it.is_single_statement());
-        let mut connections = Vec::new();
-        for shard in 0..shards {
-            let has_joined =
-                self.open.iter().flat_map(|it| &it.participants).any(|it| it.connection.shard == shard);
-            if has_joined || (may_spread && router.shards.topology.primary(shard).is_some()) {
-                connections.push(self.join(shard).await?);
-            }
-        }
+        let is_included = |shard: &u16| {
+            self.participant(*shard).is_some()
+                || (may_spread && router.shards.topology.primary(*shard).is_some())
+        };
+        let included: Vec<u16> = (0..shards).filter(is_included).collect();
+        let connections = self.join(&included, Access::Write).await?;
+
         let mut instances = self.connections.several(&connections);
         let targets: Vec<_> = instances.iter().map(|instance| instance.target.clone()).collect();
         let gate =
@@ -265,7 +340,9 @@ impl Transaction {
                 continue;
             }
             let time = escape_literal(&self.transaction_time().await?);
-            self.connections.get(*connection)?.queue(&format!("SET LOCAL quartet.now = {time}"))?;
+            self.connections
+                .get(*connection)?
+                .queue(&format!("SET LOCAL quartet.now = {time}; {CONFIRM_TIME}"))?;
             for participant in self.open.iter_mut().flat_map(|it| &mut it.participants) {
                 participant.has_time |= participant.connection == *connection;
             }

@@ -1,0 +1,224 @@
+//! Sends several executions to one shard in one request.
+//!
+//! A batch has only statements that the shard gets as the client wrote them, and after which the router has nothing to do:
+//! they change no settings, no schema and not the state of the transaction. They run in the client's transaction, and each
+//! checks the catalog as it would alone. After an error, PostgreSQL skips the rest, as it would for the client.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use pg_query::NodeEnum;
+use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Bind};
+use quartet_plan::catalog::{Catalog, Oids};
+use quartet_plan::{Action, Effects, Parameters, Plan, Route, Statement, only_reads, shared_time};
+
+use super::now::says_now;
+use super::prepared::Prepared;
+use super::response::{Describe, Request, Until, note_tag, relay_until, without_position};
+use super::{Execution, Executor, Planned, lacks_types};
+use crate::guard;
+use crate::instance::{CatalogCheck, QueryError};
+use crate::session::connections::{Access, Connection};
+use crate::session::transaction::Kind;
+use crate::session::transaction::participants::Needs;
+
+/// The client's messages for one execution: maybe Parse, then Bind, maybe Describe, and Execute.
+pub(in crate::session) struct Call {
+    pub(in crate::session) prepared: Arc<Prepared>,
+    pub(in crate::session) bind: Bind,
+    pub(in crate::session) has_parse: bool,
+    pub(in crate::session) describe: Describe,
+}
+
+#[derive(Default)]
+pub(in crate::session) struct Batch {
+    calls: Vec<(Call, Arc<Plan>)>,
+    /// The shard and the catalog of all calls.
+    place: Option<(u16, Arc<Catalog>)>,
+    /// How many calls have been answered, also with an error.
+    started: usize,
+}
+
+/// What a shard gets for a call.
+struct Sent {
+    number: Option<u64>,
+    is_rewritten: bool,
+}
+
+impl Call {
+    fn execution(&self) -> Option<Execution<'_>> {
+        let statement = self.prepared.statement.as_ref()?;
+        Some(Execution { prepared: &self.prepared, statement, bind: &self.bind, describe: self.describe })
+    }
+}
+
+impl Batch {
+    pub(in crate::session) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// The calls that have run. After an error, the last of them has failed.
+    pub(in crate::session) fn into_started(self) -> Vec<Call> {
+        self.calls.into_iter().take(self.started).map(|(call, _)| call).collect()
+    }
+}
+
+impl Executor<'_> {
+    /// False if the call must run alone, or in another batch. It sends nothing on the session's connections.
+    pub(in crate::session) async fn add_to_batch(&mut self, batch: &mut Batch, call: Call) -> bool {
+        let Some(execution) = call.execution().filter(|execution| self.is_plain(*execution)) else {
+            return false;
+        };
+        let Ok((catalog, plan)) = self.plan(execution.prepared, execution.statement).await else {
+            return false;
+        };
+        let Some(shard) = self.only_shard(Planned { execution, catalog: &catalog, plan: &plan }) else {
+            return false;
+        };
+
+        let (first_shard, first_catalog) = batch.place.get_or_insert_with(|| (shard, catalog.clone()));
+        let fits = shard == *first_shard && Arc::ptr_eq(&catalog, first_catalog);
+        if fits {
+            batch.calls.push((call, plan));
+        }
+        fits
+    }
+
+    /// Sends the client all responses but the last command tag, which it returns.
+    pub(in crate::session) async fn run_batch(&mut self, batch: &mut Batch) -> Result<String, QueryError> {
+        let Batch { calls, place: Some((shard, catalog)), started } = batch else { return Ok(String::new()) };
+        let mut all = Vec::new();
+        for (call, plan) in calls.iter() {
+            all.extend(call.execution().map(|execution| Planned { execution, catalog, plan }));
+        }
+
+        self.transaction.begin(Kind::Pipeline);
+        let needs = Needs { snapshot: true, time: all.iter().any(|planned| planned.needs().time) };
+        let connection = self.transaction.enter(&[*shard], Access::Write, needs).await?[0];
+        let oids = self.context.oids(catalog, *shard).await?;
+        let sent = self.send_batch(&all, connection, &oids).await?;
+
+        let instance = self.transaction.connections.get(connection)?;
+        let mut done = Ok(String::new());
+        for ((call, _), Sent { number, is_rewritten }) in calls.iter().zip(sent) {
+            let Ok(last_tag) = &done else { break };
+            if *started > 0 {
+                self.client.complete(last_tag);
+            }
+            if call.has_parse {
+                Backend::ParseComplete.write(&mut self.client.out);
+            }
+            Backend::BindComplete.write(&mut self.client.out);
+
+            self.client.column_types = call.prepared.column_types();
+
+            *started += 1;
+            let until = if *started < calls.len() { Until::EndOfStatement } else { Until::EndOfResponse };
+            done = relay_until(until, self.client, instance, &oids, number, call.describe).await;
+            done = done.map_err(|error| if is_rewritten { without_position(error) } else { error });
+            note_tag(instance, catalog, done.as_deref().unwrap_or_default());
+        }
+        instance.make_room();
+
+        self.confirm_batch(&all, *shard, done).await
+    }
+
+    async fn send_batch(
+        &mut self,
+        all: &[Planned<'_>],
+        connection: Connection,
+        oids: &Oids,
+    ) -> Result<Vec<Sent>, QueryError> {
+        let has_own_time = self.transaction.has_own_time(connection);
+        let (mut out, mut parsed, mut sent) = (BytesMut::new(), HashSet::new(), Vec::new());
+
+        for Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } in all {
+            self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
+            let is_late = statement.scan.timed && !has_own_time;
+            let rewritten = if is_late { shared_time(&statement.text, None) } else { None };
+            let number = (prepared.named && rewritten.is_none()).then_some(prepared.number);
+            let sql = rewritten.as_ref().unwrap_or(&statement.text);
+            let request = Request { number, sql, types: &prepared.types(), bind };
+            let version = catalog.snapshot.version().filter(|_| catalog.schema.shards > 1);
+            let check = version.map(|version| CatalogCheck { version, stops: false });
+
+            let instance = self.transaction.connections.get(connection)?;
+            let is_prepared =
+                number.is_some_and(|number| instance.prepared.contains(&number) || !parsed.insert(number));
+            if let Err(error) = request.put(instance, oids, is_prepared, check, &mut out) {
+                instance.forget_checks();
+                return Err(error);
+            }
+            sent.push(Sent { number, is_rewritten: rewritten.is_some() });
+        }
+
+        frontend::sync(&mut out);
+        self.transaction.connections.get(connection)?.send_while_reading(&out).await?;
+        Ok(sent)
+    }
+
+    /// What can be seen without a plan.
+    fn is_plain(&self, execution: Execution<'_>) -> bool {
+        let statement = execution.statement;
+        let is_query = statement.action == Action::Query
+            && matches!(
+                statement.node,
+                NodeEnum::SelectStmt(_)
+                    | NodeEnum::InsertStmt(_)
+                    | NodeEnum::UpdateStmt(_)
+                    | NodeEnum::DeleteStmt(_)
+                    | NodeEnum::MergeStmt(_)
+            );
+
+        is_query
+            && self.context.direct.is_none()
+            && self.context.check_support(statement).is_ok()
+            && !self.transaction.may_have_key()
+            && !self.may_use_temporary(statement)
+            && !guard::reads_catalog(statement)
+            && !says_now(execution)
+            && !lacks_types(execution)
+    }
+
+    /// The shard of a statement that can be part of a batch.
+    fn only_shard(&mut self, planned: Planned<'_>) -> Option<u16> {
+        let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+        let shard = match &plan.route {
+            Route::FirstShard => 0,
+            Route::Sharded { keys, .. } => {
+                let parameters = Parameters { bind, types: &prepared.types() };
+                let [shard] = keys.shards(&catalog.schema, parameters)[..] else { return None };
+                keys.without_shard(&catalog.schema, parameters).is_none().then_some(shard)?
+            }
+            Route::AllShards(_) | Route::Views => return None,
+        };
+
+        // A change on shard 0 makes its values as safe as its rows.
+        let draws_for_own_rows = plan.effects == Effects::SEQUENCE && shard == 0 && !is_select(statement);
+        let has_no_effects = plan.effects == Effects::default() || draws_for_own_rows;
+        let has_space = !statement.adds_data() || self.context.check_space(&[shard]).is_ok();
+
+        // A read is repeated if a migration changes its plan, and a batch cannot do that.
+        let has_locks = self.transaction.has_used(shard, statement);
+        let has_fixed_plan = has_locks && statement.scan.functions.iter().all(|name| only_reads(name));
+        let needs_no_repeat = !plan.reads || catalog.schema.shards == 1 || has_fixed_plan;
+
+        // PostgreSQL checks the columns only of statements that it has prepared itself.
+        let connections = &mut self.transaction.connections;
+        let is_prepared = has_locks
+            && !statement.scan.timed
+            && connections
+                .get(Connection::primary(shard))
+                .is_ok_and(|it| it.prepared.contains(&prepared.number));
+        let settings = (!prepared.named || !is_prepared).then(|| connections.settings.epoch());
+        let has_known_columns = !prepared.has_old_description(catalog, settings);
+
+        (has_no_effects && has_space && needs_no_repeat && has_known_columns).then_some(shard)
+    }
+}
+
+fn is_select(statement: &Statement) -> bool {
+    matches!(statement.node, NodeEnum::SelectStmt(_))
+}

@@ -1,0 +1,224 @@
+//! Keeps the values of sequences from being used twice, without a commit in two phases.
+//!
+//! Shard 0 *draws* a value, and another shard stores it. If shard 0 lost the draw in a failover, it would give out the value
+//! again. So the draw must be as safe as a commit before the row commits. If shard 0 has done nothing else, it simply
+//! commits first: a value without a row is only a gap. A restore point keeps that order (`backup/point.rs`).
+//!
+//! | INSERT | shard 0 commits |
+//! |---|---|
+//! | of one row, as its own transaction | in the request that computes the row. The row's shard then gets one request |
+//! | any other | when the transaction ends, before the other shards (`Transaction::commit`) |
+
+use bytes::{Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+use quartet_pgwire::{Backend, Bind, Reader, SqlError};
+use quartet_plan::catalog::Catalog;
+use quartet_plan::{self as plan, Effects, Evaluation, Statement, Stored};
+
+use super::fetch::{Filled, not_rewritable};
+use super::response::{Describe, Request, prepare_durable, relay, without_position};
+use super::spool::Spool;
+use super::{Execution, Executor, Planned};
+use crate::commit::{confirmed, confirmed_draws, is_sync, steps_of_safe_commit};
+use crate::guard;
+use crate::instance::{Instance, QueryError};
+use crate::session::connections::{Access, Connection};
+
+/// A sequence writes its advance to the WAL once for many values, maybe in another transaction that never commits. This
+/// makes the transaction one that has written on shard 0, so its commit waits until all earlier WAL is safe there.
+pub(super) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'quartet', '')";
+
+/// What the query of an [`Evaluation`] calls for the defaults of sequences, and to pass on its rows.
+const DRAWING_FUNCTIONS: [&str; 5] =
+    ["nextval", "currval", "quartet.next_identity", "has_sequence_privilege", "record_send"];
+
+/// A row that shard 0 has computed.
+struct Drawn {
+    /// The sharding column as text.
+    key: Option<Bytes>,
+    row: Bytes,
+}
+
+impl Executor<'_> {
+    /// Before a statement that may use a sequence, on shard 0 and inside a transaction.
+    pub(super) fn secure_sequences(&mut self, effects: Effects, first: Connection) -> Result<(), QueryError> {
+        if effects.has_any(Effects::SEQUENCE) {
+            self.transaction.connections.get(first)?.queue(WRITE_WAL)?;
+        }
+        Ok(())
+    }
+
+    /// Runs an INSERT of one row as its own transaction. `None` for any other statement, and nothing was sent.
+    pub(super) async fn insert_drawn_row(
+        &mut self,
+        planned: Planned<'_>,
+    ) -> Result<Option<String>, QueryError> {
+        let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
+        let is_own = !self.transaction.is_open() && self.analysis.is_none();
+        if !is_own || !has_no_other_effects(plan.effects) || statement.scan.timed {
+            return Ok(None);
+        }
+        let evaluation = Evaluation::new(&catalog.schema, statement)?;
+        if evaluation.table.placement.sharding.is_none() || !evaluation.has_one_row(statement) {
+            return Ok(None);
+        }
+
+        let types = self.describe(planned.execution.prepared).await?.parameters.clone();
+        let (query, insert) =
+            statement.depth.with_stack(|| evaluation.statements(0, types.len() + 1, Stored::default()))?;
+        let parsed = plan::read_one(&query)?;
+        // The two transactions would have different times.
+        if !only_draws(catalog, &parsed) || parsed.scan.timed {
+            return Ok(None);
+        }
+        let Some(check) = self.check_in_request(planned, Connection::primary(0)) else { return Ok(None) };
+        self.describe_to_client(planned.execution).await?;
+
+        let query = Request { number: None, sql: &query, types: &types, bind: &bind.with_results(vec![1]) };
+        let uses_sequence = plan::plan(&catalog.schema, &parsed)?.effects.has_any(Effects::SEQUENCE);
+        let drawn = self.draw(planned, query, uses_sequence, check.version).await?;
+
+        let key = drawn.as_ref().and_then(|drawn| std::str::from_utf8(drawn.key.as_deref()?).ok());
+        // Without a place, the constraint of shard 0 rejects the row.
+        let place = evaluation.table.place(key);
+        let mut spool = Spool::new(&[evaluation.carrier()]);
+        if let Some(Drawn { row, .. }) = drawn {
+            spool.push(row)?;
+        }
+        let mut filled = Filled::new(insert, &types, bind);
+        spool.fill(&mut filled);
+
+        let shard = place.as_ref().map_or(0, |shard| *shard);
+        match (self.commit_row(planned, shard, filled.request(), check.version).await, place) {
+            (Err(error), Err(homeless)) if guard::is_violation(&error) => Err(homeless.into()),
+            (tag, _) => tag.map(Some),
+        }
+    }
+
+    /// Runs the query on shard 0, and commits it. It may also compute a key without a sequence.
+    async fn draw(
+        &mut self,
+        planned: Planned<'_>,
+        query: Request<'_>,
+        uses_sequence: bool,
+        version: u64,
+    ) -> Result<Option<Drawn>, QueryError> {
+        let Planned { execution: Execution { statement, bind, .. }, catalog, plan } = planned;
+        let home = self.transaction.enter(&[0], Access::Write, planned.needs()).await?[0];
+        let instance = self.transaction.connections.get(home)?;
+        instance.skip_responses().await?;
+        instance.queue_begin("BEGIN")?;
+        self.transaction.before_code(&[home], statement, bind, catalog, plan.effects);
+
+        let instance = self.transaction.connections.get(home)?;
+        instance.queue_stopping_check(&statement.text, query.types.to_vec(), version)?;
+        let mut request = BytesMut::new();
+        if uses_sequence {
+            put_step(WRITE_WAL, &[], &Bind::default(), &mut request)?;
+        }
+        put_step(query.sql, query.types, query.bind, &mut request)?;
+        for sql in steps_of_safe_commit(instance) {
+            put_step(sql, &[], &Bind::default(), &mut request)?;
+        }
+        frontend::sync(&mut request);
+        instance.send(&request).await?;
+
+        let drawn = read_drawn(&mut self.client.out, instance).await;
+        if instance.is_busy() && instance.query("ROLLBACK").await.is_err() {
+            instance.abandon().await;
+        }
+        confirmed_draws(instance, drawn).await
+    }
+
+    /// Shard 0 has released its lock on the table, so this shard checks the catalog again.
+    async fn commit_row(
+        &mut self,
+        planned: Planned<'_>,
+        shard: u16,
+        insert: Request<'_>,
+        version: u64,
+    ) -> Result<String, QueryError> {
+        let Planned { execution: Execution { prepared, statement, bind, .. }, catalog, plan } = planned;
+        self.context.check_space(&[shard])?;
+        let connection = self.transaction.enter(&[shard], Access::Write, planned.needs()).await?[0];
+        self.transaction.before_code(&[connection], statement, bind, catalog, plan.effects);
+        let oids = self.context.oids(catalog, shard).await?;
+        let types = prepared.types().into_iter().map(|oid| oids.to_shard(oid)).collect();
+
+        let instance = self.transaction.connections.get(connection)?;
+        let durable = is_sync(instance);
+        if durable {
+            prepare_durable(instance).await?;
+        }
+        // Nothing can fail between the check and the request that it belongs to.
+        oids.parameters(insert.bind, insert.types)?;
+        instance.queue_stopping_check(&statement.text, types, version)?;
+        insert.send(instance, &oids, durable).await?;
+
+        let tag = relay(self.client, instance, &oids, None, Describe::Nothing).await;
+        let tag = confirmed(instance, tag).await.map_err(without_position)?;
+        self.transaction.connections.record_positions(&[connection]).await;
+        Ok(tag)
+    }
+}
+
+/// Identity columns use a sequence without that effect.
+pub(super) fn has_no_other_effects(effects: Effects) -> bool {
+    effects | Effects::SEQUENCE == Effects::SEQUENCE
+}
+
+/// Whether a query changes nothing but sequences, and takes no lock that its transaction must keep.
+pub(super) fn only_draws(catalog: &Catalog, query: &Statement) -> bool {
+    let (scan, schema) = (&query.scan, &catalog.schema);
+    let is_harmless = |function: &String| {
+        schema.only_reads(function)
+            || (DRAWING_FUNCTIONS.contains(&&function[..]) && !schema.functions.contains_key(function))
+    };
+    // Such as the functions of operators and casts.
+    let implied = catalog.snapshot.implied.iter().filter(|(name, _)| scan.words.contains(name));
+
+    scan.relations.is_empty()
+        && scan
+            .functions
+            .iter()
+            .chain(&scan.fields)
+            .chain(implied.map(|(_, function)| function))
+            .all(is_harmless)
+}
+
+fn put_step(sql: &str, types: &[u32], bind: &Bind, out: &mut BytesMut) -> std::io::Result<()> {
+    frontend::parse("", sql, types.iter().copied(), out)?;
+    bind.write(out, "");
+    frontend::execute("", 0, out)
+}
+
+async fn read_drawn(notices: &mut BytesMut, instance: &mut Instance) -> Result<Option<Drawn>, QueryError> {
+    let (mut drawn, mut rows) = (None, 0);
+    // The first statement is the client's own text.
+    let mut is_valid = false;
+
+    loop {
+        let frame = match instance.next_message().await {
+            Ok(Some(frame)) => frame,
+            Ok(None) if rows <= 1 => return Ok(drawn),
+            Ok(None) => {
+                return Err(
+                    SqlError::unsupported("VALUES has returned a set", "Use INSERT with SELECT.").into()
+                );
+            }
+            Err(error) => return Err(if is_valid { not_rewritable(error) } else { error }),
+        };
+        match frame.tag {
+            Backend::ParseComplete => is_valid = true,
+            // The other steps return at most one column.
+            Backend::DataRow => {
+                if let [key, Some(row)] = &Reader::new(frame.body).list(Reader::value)?[..] {
+                    drawn = Some(Drawn { key: key.clone(), row: row.clone() });
+                    rows += 1;
+                }
+            }
+            Backend::NoticeResponse => frame.write(notices),
+            _ => {}
+        }
+    }
+}

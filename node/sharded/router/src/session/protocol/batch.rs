@@ -1,0 +1,139 @@
+//! Finds the executions in a group of messages that one shard can get as a batch.
+//!
+//! It only looks at the messages, and changes the session after the batch has run. So a batch can use only the unnamed
+//! portal, and parse only the unnamed statement.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use pg_query::NodeEnum;
+use quartet_pgwire::{Bind, Frame, Frontend, Reader};
+
+use super::Session;
+use super::extended::{Portal, check_parameter_count, with_whole_text};
+use crate::instance::QueryError;
+use crate::session::execute::batch::{Batch, Call};
+use crate::session::execute::prepared::Prepared;
+use crate::session::execute::response::Describe;
+
+/// They limit the memory for the request, and the time for planning it.
+const CALLS_MAX: usize = 1000;
+const BYTES_MAX: usize = 4 << 20;
+
+const DESCRIBE_UNNAMED_PORTAL: &[u8] = b"P\0";
+
+impl Session {
+    /// Runs the next messages as a batch. False if they are none.
+    pub(super) async fn run_batch(&mut self) -> Result<bool, QueryError> {
+        let (mut batch, frames) = self.next_batch().await;
+        if batch.len() < 2 {
+            return Ok(false);
+        }
+        self.client.pending.drain(..frames);
+        self.transaction.connections.check_terminated().await?;
+
+        let (began, outer) = (Instant::now(), std::mem::take(&mut self.transaction.reach));
+        let tag = self.executor().run_batch(&mut batch).await;
+        let reach = std::mem::replace(&mut self.transaction.reach, outer);
+
+        let mut calls = batch.into_started();
+        let took = began.elapsed() / u32::try_from(calls.len().max(1)).unwrap_or(u32::MAX);
+        for call in &calls {
+            if call.has_parse {
+                self.statements.insert(String::new(), call.prepared.clone());
+            }
+            self.context.router.metrics.record_statement(reach, took);
+        }
+        let last = calls.last().and_then(|call| call.prepared.statement.as_ref());
+        let tag = tag.map_err(|error| self.with_cause(error, last))?;
+
+        for call in &calls {
+            self.record_sample(&call.prepared, &call.bind);
+        }
+        if self.context.router.shards.count() == 1 {
+            self.transaction.follow_definitions().await?;
+        }
+        self.client.complete(&tag);
+        if let Some(Call { prepared, bind, .. }) = calls.pop() {
+            let portal = Portal::completed(prepared, bind, tag, self.transaction.savepoints_made());
+            self.portals.insert(String::new(), portal);
+        }
+        Ok(true)
+    }
+
+    /// Also returns the number of its messages.
+    async fn next_batch(&mut self) -> (Batch, usize) {
+        let (mut batch, mut frames, mut bytes) = (Batch::default(), 0, 0);
+        let has_other_work = self.portals.iter().any(|(name, portal)| !name.is_empty() || portal.describe);
+        if has_other_work || self.transaction.check_usable().is_err() {
+            return (batch, 0);
+        }
+
+        let mut unnamed = self.statements.get("").cloned();
+        while batch.len() < CALLS_MAX
+            && bytes < BYTES_MAX
+            && let Some((call, end)) = self.call_at(frames, &mut unnamed)
+        {
+            if !self.executor().add_to_batch(&mut batch, call).await {
+                break;
+            }
+            bytes += self.client.pending.range(frames..end).map(|frame| frame.body.len()).sum::<usize>();
+            frames = end;
+        }
+        (batch, frames)
+    }
+
+    /// The call that begins at this position of the group, and its end. `None` for other messages, and for all errors.
+    fn call_at(&self, start: usize, unnamed: &mut Option<Arc<Prepared>>) -> Option<(Call, usize)> {
+        let mut at = start;
+        let mut take = |tag: Frontend| {
+            let Frame { body, .. } = self.client.pending.get(at).filter(|frame| frame.tag == tag)?;
+            at += 1;
+            Some(body.clone())
+        };
+        let parse = take(Frontend::Parse);
+        let bind = Bind::read(take(Frontend::Bind)?).ok()?;
+        let describe = match take(Frontend::Describe) {
+            None => Describe::Nothing,
+            Some(body) if body == DESCRIBE_UNNAMED_PORTAL => Describe::All,
+            Some(_) => return None,
+        };
+        let mut execute = Reader::new(take(Frontend::Execute)?);
+        let (portal, limit) = (execute.text().ok()?, execute.u32().ok()?);
+
+        let has_parse = parse.is_some();
+        if let Some(body) = parse {
+            // The batch would not check a statement that it does not run.
+            bind.statement.is_empty().then_some(())?;
+            *unnamed = Some(self.parse_unnamed(Reader::new(body))?);
+        }
+        let prepared = if bind.statement.is_empty() {
+            unnamed.clone()?
+        } else {
+            self.statement(&bind.statement).ok()?
+        };
+        check_parameter_count(&prepared, &bind).ok()?;
+
+        // JDBC asks for one row of a change that returns none.
+        let is_whole = limit == 0 || returns_no_rows(&prepared.statement.as_ref()?.node);
+        let is_call = is_whole && portal.is_empty() && bind.portal.is_empty();
+        is_call.then_some((Call { prepared, bind, has_parse, describe }, at))
+    }
+
+    fn parse_unnamed(&self, mut body: Reader) -> Option<Arc<Prepared>> {
+        let (name, text, types) = (body.text().ok()?, body.text().ok()?, body.list(Reader::u32).ok()?);
+        name.is_empty().then_some(())?;
+
+        let [statement] = <[_; 1]>::try_from(self.context.router.parsed.read(&text).ok()?).ok()?;
+        Some(Prepared::new(Some(with_whole_text(statement, &text)), types, false))
+    }
+}
+
+fn returns_no_rows(statement: &NodeEnum) -> bool {
+    match statement {
+        NodeEnum::InsertStmt(insert) => insert.returning_clause.is_none(),
+        NodeEnum::UpdateStmt(update) => update.returning_clause.is_none(),
+        NodeEnum::DeleteStmt(delete) => delete.returning_clause.is_none(),
+        _ => false,
+    }
+}
