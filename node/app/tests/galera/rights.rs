@@ -51,6 +51,14 @@ const TRUSTED: &str = "CREATE TABLE IF NOT EXISTS base (id INT PRIMARY KEY); \
     CREATE TRIGGER z# BEFORE INSERT ON fired# FOR EACH ROW SET NEW.steps = CONCAT(NEW.steps, 'é'); \
     CREATE TRIGGER a# BEFORE INSERT ON fired# FOR EACH ROW SET NEW.steps = CONCAT(NEW.steps, function#()); \
     CREATE EVENT event# ON SCHEDULE EVERY 1 SECOND DO DO (SELECT MAX(id) FROM base)";
+/// Code of the superuser that needs more than the owner has.
+const REACHING: &str = "CREATE TABLE other.shared (id INT PRIMARY KEY); \
+    CREATE VIEW joined AS SELECT id FROM base UNION SELECT id FROM other.shared; \
+    CREATE PROCEDURE exporting() INSERT INTO other.shared (id) SELECT id FROM base; \
+    CREATE PROCEDURE dynamic(name TEXT) EXECUTE IMMEDIATE CONCAT('DO (SELECT MAX(id) FROM ', name, ')'); \
+    CREATE PROCEDURE listing() INSERT INTO other.shared SELECT COUNT(*) FROM information_schema.TABLES \
+        WHERE TABLE_SCHEMA = 'other' AND TABLE_NAME IN ('ran', 'shared')";
+const USE_REACHING: &str = "SELECT * FROM joined; CALL exporting(); CALL dynamic('base'); CALL listing()";
 const REPLACE_BASE: &str =
     "DROP TABLE base; CREATE SQL SECURITY INVOKER VIEW base AS SELECT recorder() AS id";
 const SUPERUSERS_CODE: &str = "SELECT name FROM (SELECT BINARY db AS db, BINARY name AS name, BINARY definer AS definer FROM mysql.proc \
@@ -86,8 +94,11 @@ async fn no_task_of_a_member_runs_users_code_with_more_privileges() {
     // An earlier release had no limited accounts, and ran `initSql` as the superuser.
     let mut admin = cluster.connect_as_manager(0).await;
     let earlier = "DROP USER `quartet reader`@localhost, `quartet owner shop`@localhost; DROP TABLE quartet.login; \
-        USE shop; SET NAMES utf8mb4; CREATE VIEW deliberate AS SELECT who FROM other.ran";
-    admin.query_drop(format!("{RECORDS}; {earlier}; {}", TRUSTED.replace('#', "1"))).await.unwrap();
+        USE shop; SET NAMES utf8mb4; CREATE PROCEDURE deliberate() FLUSH STATUS";
+    admin
+        .query_drop(format!("{RECORDS}; {earlier}; {REACHING}; {}", TRUSTED.replace('#', "1")))
+        .await
+        .unwrap();
     let mut owner = cluster.connect(0, "app", OLD.password).await.unwrap();
     owner.query_drop(format!("{RECORDER}; {ATTACHED}")).await.unwrap();
     // The second member receives system tables of an unknown version, and upgrades them.
@@ -99,6 +110,9 @@ async fn no_task_of_a_member_runs_users_code_with_more_privileges() {
     let mut owner = connect(&cluster, OLD.password).await;
     use_trusted_code(&mut owner, "1").await;
     owner.query_drop("SELECT * FROM initial").await.unwrap();
+    owner.query_drop(USE_REACHING).await.unwrap();
+    assert_eq!(cluster.rows(0, "SELECT id FROM other.shared ORDER BY id").await, ["1", "2"]);
+    assert!(owner.query_drop("CALL dynamic('other.ran')").await.is_err());
 
     let is_over = Cell::new(false);
     let swapping = async {

@@ -10,6 +10,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
+use sha2::{Digest, Sha256};
 
 use super::LIMIT;
 use super::statement::{identifier, password_hash, pattern};
@@ -18,6 +19,8 @@ use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, UNLOGGED, disconnect, wit
 /// Without `EXECUTE`, no function runs as this account. `TRIGGER` and `EVENT` show those objects. With
 /// `CONNECTION ADMIN`, limits for users and their `init_connect` do not apply.
 const READER_PRIVILEGES: &str = "SELECT, SHOW VIEW, TRIGGER, EVENT, CONNECTION ADMIN ON *.*";
+
+pub(super) const DEFINER_PREFIX: &str = "quartet definer ";
 
 const CREATE_PASSWORD: [&str; 3] = [
     "CREATE DATABASE IF NOT EXISTS quartet",
@@ -38,6 +41,8 @@ pub(crate) enum Account<'a> {
     Reader,
     /// Has the privileges of this database's owner. Runs its `initSql`, and is the definer of that code.
     Owner(&'a str),
+    /// The same, with further privileges. Is the definer of the stored code that needs just these.
+    Definer(&'a str, &'a [String]),
     /// Loads a dump into this database. It may name definers, which a function cannot do.
     Loader(&'a str),
 }
@@ -47,6 +52,12 @@ impl<'a> Account<'a> {
         match self {
             Self::Reader => "quartet reader".to_owned(),
             Self::Owner(database) => format!("quartet owner {database}"),
+            Self::Definer(database, privileges) => {
+                format!(
+                    "{DEFINER_PREFIX}{database} {}",
+                    hex::encode(&Sha256::digest(privileges.join(";"))[..8])
+                )
+            }
             Self::Loader(database) => format!("quartet loader {database}"),
         }
     }
@@ -99,7 +110,7 @@ impl<'a> Account<'a> {
     fn database(self) -> &'a str {
         match self {
             Self::Reader => "quartet",
-            Self::Owner(database) | Self::Loader(database) => database,
+            Self::Owner(database) | Self::Definer(database, _) | Self::Loader(database) => database,
         }
     }
 
@@ -109,6 +120,9 @@ impl<'a> Account<'a> {
         match self {
             Self::Reader => vec![grant(READER_PRIVILEGES)],
             Self::Loader(_) => vec![ownership, grant("SET USER ON *.*")],
+            Self::Definer(_, privileges) => {
+                privileges.iter().map(|what| grant(what)).chain([ownership]).collect()
+            }
             Self::Owner(_) => {
                 let mut statements = vec![ownership];
                 for table in PROGRESS_TABLES {

@@ -2,12 +2,14 @@
 //!
 //! A database's owner can replace every table and function that its views, triggers, routines and events use. So the
 //! owner has the privileges of each definer in that database. Code that the superuser or a dump has created is therefore
-//! created again by [`Account::Owner`], with the same text and settings.
+//! created again by [`Account::Owner`], with the same text and settings. If the superuser's code names objects of other
+//! databases, an [`Account::Definer`] with privileges on those creates it.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 
-use super::accounts::Account;
+use super::accounts::{Account, DEFINER_PREFIX};
+use super::reach::Needs;
 use super::statement::identifier;
 use super::{LIMIT, reach};
 use crate::server::sql::{Sql, SqlError, disconnect, within};
@@ -81,10 +83,16 @@ pub(crate) async fn limit(sql: &Sql, database: &str, author: Author) -> Result<(
         let limiting = async {
             let definition = within(LIMIT, code.definition(&mut reader)).await?;
             let Some(statement) = code.statement(&definition.text) else { return Ok(()) };
-            if author == Author::Superuser && reach::leaves(&statement, database, &databases) {
-                return Ok(());
-            }
-            code.hand_over(sql, database, Definition { text: statement, ..definition }).await
+            let needs = match author {
+                Author::Superuser => reach::of_code(&statement, database, &databases),
+                Author::Source => Needs::Privileges(Vec::new()),
+            };
+            let definer = match &needs {
+                Needs::Superuser => return Ok(()),
+                Needs::Privileges(further) if further.is_empty() => Account::Owner(database),
+                Needs::Privileges(further) => Account::Definer(database, further),
+            };
+            code.hand_over(sql, database, definer, Definition { text: statement, ..definition }).await
         };
         result = result.and(limiting.await);
     }
@@ -92,7 +100,12 @@ pub(crate) async fn limit(sql: &Sql, database: &str, author: Author) -> Result<(
     result
 }
 
-pub(crate) fn is_superuser(definer: &str) -> bool {
+/// Whether one of the manager's definers has more privileges than a database's owner.
+pub(crate) fn is_privileged(definer: &str) -> bool {
+    is_superuser(definer) || definer.starts_with(DEFINER_PREFIX)
+}
+
+fn is_superuser(definer: &str) -> bool {
     ["mysql@localhost", "root@localhost"].contains(&definer)
 }
 
@@ -145,23 +158,29 @@ impl Code {
         Some(format!("CREATE OR REPLACE{options}{head} PRECEDES {next} {body}"))
     }
 
-    async fn hand_over(&self, sql: &Sql, database: &str, definition: Definition) -> Result<(), SqlError> {
-        let owner = Account::Owner(database);
-        owner.create(sql).await?;
+    async fn hand_over(
+        &self,
+        sql: &Sql,
+        database: &str,
+        definer: Account<'_>,
+        definition: Definition,
+    ) -> Result<(), SqlError> {
+        definer.create(sql).await?;
         tracing::info!(
             database,
             kind = self.kind,
             name = self.name,
-            "stored code gets the owner's privileges"
+            definer = definer.user(),
+            "stored code gets another definer"
         );
         // A new event would forget its last run.
         if self.kind == "EVENT" {
-            return events::set_definer(sql, database, &self.name, &owner.definer()).await;
+            return events::set_definer(sql, database, &self.name, &definer.definer()).await;
         }
 
         let Definition { text, sql_mode, charset, collation } = definition;
         let statement: Vec<u8> = text.chars().filter_map(|byte| u8::try_from(byte).ok()).collect();
-        let mut connection = owner.connect(sql).await?;
+        let mut connection = definer.connect(sql).await?;
         let replacing = async {
             let settings = "SET sql_mode = ?, character_set_client = ?, collation_connection = ?";
             connection.exec_drop(settings, (sql_mode, charset, collation)).await?;

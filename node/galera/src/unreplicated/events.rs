@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::backup::archive::logs::UNLOGGED_DATABASE;
 use crate::peers::requests::Failure;
-use crate::schema::definers::is_superuser;
+use crate::schema::definers::is_privileged;
 use crate::schema::statement::identifier;
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
@@ -207,6 +207,11 @@ async fn alter(
         connection.exec_first(query, (database, name, *modified)).await?;
     let Some((definer, charset, collation, sql_mode, body)) = found else { return Ok(()) };
 
+    // The database's owner may have replaced the event since its new definer was chosen.
+    if new_definer.is_some_and(is_privileged) && !is_privileged(&definer) {
+        return Ok(());
+    }
+
     let definer = new_definer.unwrap_or(&definer);
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
     // A role has no host.
@@ -228,8 +233,8 @@ async fn alter(
             format!("the names of event {database}.{name} are not valid in {charset}").into(),
         ));
     };
-    // The database's owner may just have replaced the body. That one must not get the superuser as its definer.
-    if is_superuser(definer) {
+    // The database's owner may just have replaced the body. That one must not get more privileges.
+    if is_privileged(definer) {
         statement.extend(b" DO ");
         statement.extend(body);
     }
