@@ -32,7 +32,7 @@ const REFUSALS: [u16; 3] = [1180, 1235, 4165];
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Each follows [`TABLES`]. The cluster must refuse exactly the statements that end with `/* refused */`.
-const KNOWN: [&str; 11] = [
+const KNOWN: [&str; 12] = [
     "CREATE VIEW v AS SELECT 1; CREATE VIEW IF NOT EXISTS v AS SELECT 2; \
      EXECUTE IMMEDIATE 'CREATE /*!50001 VIEW IF NOT EXISTS */ v AS SELECT 3'",
     "CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY); CREATE TABLE a LIKE scratch; INSERT INTO a VALUES (1)",
@@ -56,6 +56,8 @@ const KNOWN: [&str; 11] = [
     "SET alter_algorithm = INSTANT; ALTER TABLE t MODIFY at CHAR(30); SET alter_algorithm = DEFAULT, innodb_strict_mode = ON; \
      CREATE TABLE a (id INT PRIMARY KEY) KEY_BLOCK_SIZE = 3",
     "SET sql_notes = OFF, max_error_count = 0; CREATE TABLE t (id INT); DROP VIEW missing",
+    "EXECUTE IMMEDIATE 'ALTER TABLE t ADD c INT DEFAULT ?' USING 7; ALTER TABLE t COMMENT 'why?'; \
+     EXECUTE IMMEDIATE 'CREATE TABLE a (id INT PRIMARY KEY) SELECT ? AS id' USING 4",
 ];
 const TABLES: &str = "CREATE TABLE t (id INT PRIMARY KEY, at DATETIME); CREATE TABLE keyless (n INT); \
     INSERT INTO t VALUES (1, '2001-01-01'), (2, '2020-07-01'); INSERT INTO keyless VALUES (2), (1)";

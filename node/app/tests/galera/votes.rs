@@ -87,6 +87,11 @@ async fn failed_ddl_costs_an_absent_member_no_copy() {
     let mut cluster = start(3).await;
     refuses_to_number_rows_in_different_orders(&cluster).await;
 
+    // Without a binary log, MariaDB would send the question mark.
+    let with_parameter = "EXECUTE IMMEDIATE 'ALTER TABLE orders ADD n INT DEFAULT ?' USING 7";
+    let refusal = run(&cluster, 0, with_parameter).await.unwrap_err().to_string();
+    assert!(refusal.contains("Put the values into the statement's text"), "{refusal}");
+
     cluster.kill(2);
     let has_left = async || cluster.report(0).await?.server.filter(|server| server.cluster_size == 2);
     until("the member has left", has_left).await;

@@ -14,7 +14,7 @@ use crate::unreplicated::{Unreplicated, Warning};
 // A client gets at most 511 bytes.
 const UNREADABLE: &str =
     "Quartet cannot read what this version of MariaDB replicates. Use the operator's image";
-const READS_SESSION: &str = "The other members do not have the variables and random values of this session. \
+const READS_SESSION: &str = "The other members do not have the parameters, variables and random values of this session. \
     Put the values into the statement's text, for example with EXECUTE IMMEDIATE CONCAT(...)";
 const UNKNOWN_ZONE: &str =
     "The time zone of this session is not in mysql.time_zone_name. Set time_zone to an offset";

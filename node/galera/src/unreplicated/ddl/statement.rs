@@ -85,8 +85,10 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// Whether a setting or a schedule needs a value that only the statement's own session has.
+    /// Whether a parameter, a setting or a schedule needs a value that only the statement's own session has.
     pub(super) fn reads_session(&self) -> bool {
+        let has_parameter = self.settings.iter().chain(&self.tokens).any(|token| token.word == "?");
+
         let settings = words(&self.settings);
         let reads_variable =
             settings.windows(3).any(|three| three[0] != "@" && three[1] == "@" && three[2] != "@");
@@ -96,7 +98,8 @@ impl<'a> Statement<'a> {
         let start = head.windows(2).position(|two| two == ["ON", "SCHEDULE"]).map_or(head.len(), |at| at + 2);
         let schedule = head[start..].split(|word| is_among(word, AFTER_SCHEDULE)).next().unwrap_or_default();
 
-        reads_variable
+        has_parameter
+            || reads_variable
             || (0..schedule.len()).any(|at| is_volatile(&schedule[at..]) || is_variable(&schedule[at..]))
     }
 
