@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
 mod crashes;
+mod keys;
 mod member;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! A single member without threads. A disk error, which would end its process, fails the test unless it is expected.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,13 +11,16 @@ use quartet_replica::GroupId;
 use quartet_replica::disk::{Disk, MemoryDisk};
 use quartet_replica::engine::{Engine, EngineSettings, Event, MemberCommand, Request, RequestId};
 use quartet_replica::store::{Identity, Store, StoreError, StoreSettings};
-use quartet_replica::wire::Failure;
+use quartet_replica::wire::{Failure, Key};
 use quartet_sync::lock;
 use quartet_sync::partition::{self, LEVEL, Partition};
 
 pub(crate) const PARTITIONS: u16 = 4;
 const ID: MemberId = MemberId { ordinal: 0, incarnation: 1 };
+const TIMEOUT: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(50);
+
+type Answers = Vec<(RequestId, Result<Bytes, Failure>)>;
 
 pub(crate) struct Member {
     pub(crate) disk: MemoryDisk,
@@ -136,9 +140,31 @@ impl Member {
         Ok(partition::Answer::decode(answer).unwrap().kind.unwrap())
     }
 
+    /// Sends these commands together to the first partition, each with its idempotency key. Returns their outcomes.
+    pub(crate) fn execute_keyed(
+        &mut self,
+        commands: Vec<(Key, partition::command::Kind)>,
+    ) -> Vec<Result<Bytes, Failure>> {
+        let count = commands.len();
+        for (id, (key, kind)) in (1..).zip(commands) {
+            let command = partition::Command { kind: Some(kind) }.encode_to_vec().into();
+            let request = Request::Execute { group: GroupId(0), key: Some(key), command };
+            self.engine.handle(self.now, Event::Request { id: RequestId(id), timeout: TIMEOUT, request });
+        }
+
+        let mut answers = BTreeMap::new();
+        while answers.len() < count {
+            answers.extend(self.try_step().unwrap());
+        }
+        answers.into_values().collect()
+    }
+
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.engine.report().size.bytes()
+    }
+
     fn request(&mut self, request: Request) -> Result<Bytes, Failure> {
-        let timeout = Duration::from_secs(10);
-        self.engine.handle(self.now, Event::Request { id: RequestId(1), timeout, request });
+        self.engine.handle(self.now, Event::Request { id: RequestId(1), timeout: TIMEOUT, request });
         std::iter::repeat_with(|| self.step()).flatten().next().unwrap()
     }
 
@@ -146,7 +172,7 @@ impl Member {
     fn step(&mut self) -> Option<Result<Bytes, Failure>> {
         if !self.has_failed {
             match self.try_step() {
-                Ok(answer) => return answer,
+                Ok(mut answers) => return answers.pop().map(|(_, answer)| answer),
                 Err(error) => assert!(self.may_fail, "{error:?}"),
             }
         }
@@ -155,8 +181,8 @@ impl Member {
     }
 
     /// One tick, the reads, one batch and one part of a snapshot.
-    fn try_step(&mut self) -> Result<Option<Result<Bytes, Failure>>, StoreError> {
-        let mut output = self.engine.take_output(self.now);
+    fn try_step(&mut self) -> Result<Answers, StoreError> {
+        let output = self.engine.take_output(self.now);
         assert_eq!(output.fatal, None);
         for read in output.reads {
             let bytes = self.store.read(&read.extents)?;
@@ -172,6 +198,6 @@ impl Member {
         self.engine.handle(self.now, Event::Synced { batch: self.batch, written });
         self.now += TICK;
         self.engine.handle(self.now, Event::Tick);
-        Ok(output.answers.pop().map(|(_, answer)| answer))
+        Ok(output.answers)
     }
 }
