@@ -2,14 +2,16 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use quartet_test_support::{Signal, until};
+use quartet_test_support::{Link, Signal, Speed, free_port, loopback, signal, until};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::cluster::{Cluster, Layout};
 use super::elections::switch_over;
 use super::instance::Instance;
+use crate::transfers::SLOW;
 
 /// A cluster of one shard on the smallest volumes that the operator allows.
 pub(super) struct Small {
@@ -19,10 +21,16 @@ pub(super) struct Small {
 
 impl Small {
     pub(super) async fn start(instances: usize) -> Self {
+        let mut small = Self::mount(instances);
+        small.cluster.start_all().await;
+        small
+    }
+
+    fn mount(instances: usize) -> Self {
         let init_sql = "CREATE TABLE data (id bigint PRIMARY KEY, value text)";
         let cluster = Cluster::new(&Layout { shards: vec![instances], init_sql, ..Layout::default() });
         let mounts = cluster.shards[0].iter().map(Instance::data).collect();
-        let mut small = Self { cluster, mounts };
+        let small = Self { cluster, mounts };
         for mount in &small.mounts {
             std::fs::create_dir(mount).unwrap();
             let status =
@@ -32,7 +40,6 @@ impl Small {
                 "cannot mount a tmpfs: this test needs root on Linux"
             );
         }
-        small.cluster.start_all().await;
         small
     }
 
@@ -182,6 +189,58 @@ async fn write_wal(small: &Small, segments: usize) {
 async fn slots(session: &Client) -> Vec<String> {
     let held = "SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL ORDER BY 1";
     session.query(held, &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+/// The process of `pg_basebackup` that receives the files. A child of it receives the WAL.
+fn copying_process(instance: &Instance) -> Option<u32> {
+    let parent = format!("PPid:\t{}\n", instance.process.id()?);
+    std::fs::read_dir("/proc").unwrap().flatten().find_map(|process| {
+        let status = std::fs::read_to_string(process.path().join("status")).ok()?;
+        let id = process.file_name().to_str()?.parse().ok()?;
+        (status.contains("pg_basebackup") && status.contains(&parent)).then_some(id)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wal_that_a_copy_has_received_does_not_count_against_the_limit() {
+    let mut small = Small::mount(2);
+    let mut link = Link::default();
+    let first = &mut small.cluster.shards[0][0];
+    first.advertised = free_port();
+    link.relay(loopback(first.advertised), loopback(first.port), Duration::ZERO).await;
+    small.cluster.start_all().await;
+    let primary = small.primary().await;
+    let until_row = async |query: &str| until(query, async || primary.query_one(query, &[]).await.ok()).await;
+
+    small.cluster.shards[0][1].kill();
+    std::fs::remove_dir_all(small.mounts[1].join("pgdata")).unwrap();
+    link.set(SLOW);
+    small.cluster.shards[0][1].start();
+    until_row("SELECT FROM pg_stat_replication WHERE application_name = 'copy_1' AND state <> 'backup' AND sent_lsn > '0/0'").await;
+    let replica = &small.cluster.shards[0][1];
+    let copy = copying_process(replica).unwrap();
+    signal(copy, Signal::STOP);
+    link.set(Speed::Full);
+
+    // The limit is ten segments. Most of them are written during the copy, and more before the replica starts.
+    write_wal(&small, 8).await;
+    until_row(
+        "SELECT FROM pg_replication_slots \
+         WHERE slot_name = 'quartet_1' AND pg_current_wal_lsn() - restart_lsn < 3 * 16 * 2 ^ 20",
+    )
+    .await;
+    replica.process.signal(Signal::STOP);
+    signal(copy, Signal::CONT);
+    until_row("SELECT FROM pg_stat_replication HAVING count(*) = 0").await;
+    write_wal(&small, 5).await;
+    replica.process.signal(Signal::CONT);
+
+    small.cluster.streaming().await;
+    assert_eq!(
+        replica.process.output().matches("copied the primary").count(),
+        2,
+        "at the start, and after the loss"
+    );
 }
 
 #[cfg(feature = "long")]
