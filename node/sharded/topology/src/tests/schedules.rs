@@ -5,6 +5,7 @@ mod losses;
 use fastrand::Rng;
 
 use super::{Fixture, SYSTEM};
+use crate::fence::{Action, FenceState};
 use crate::message::{Assignment, Duty, Id, Memory, Outcome, Report, Role, StandbySet};
 
 #[derive(Clone, Default)]
@@ -15,7 +16,10 @@ struct Instance {
     alive: bool,
     /// Disconnected from the other instances.
     cut: bool,
+    /// Until then it does not reach the topology.
+    isolated_until: u64,
     lease_until: u64,
+    fence: FenceState,
     standbys: StandbySet,
     /// A standby must have this much WAL before the new set counts as synced.
     synced_from: usize,
@@ -33,6 +37,8 @@ struct Simulation {
     next_write: u64,
     acknowledged: Vec<u64>,
     promotions: u64,
+    /// How often a paused primary has continued in a later term.
+    resumptions: u64,
     /// Real time. The clock of the topology stops now and then.
     now: u64,
     incarnations: u64,
@@ -57,6 +63,7 @@ impl Simulation {
             next_write: 0,
             acknowledged: Vec::new(),
             promotions: 0,
+            resumptions: 0,
             now: 1000,
             incarnations: 0,
             former: None,
@@ -95,8 +102,8 @@ impl Simulation {
         }
         for n in 0..self.instances.len() {
             if self.instances[n].alive {
-                self.expire(n);
-                if !faults || self.random.u8(..4) == 0 {
+                self.watch_lease(n);
+                if !faults || self.random.u8(..4) == 0 && self.now >= self.instances[n].isolated_until {
                     self.send_report(n, faults);
                 }
                 self.replicate(n, faults);
@@ -105,6 +112,8 @@ impl Simulation {
         }
         let primary = self.instances.iter().position(|it| it.alive && it.report.role() == Role::Primary);
         if let Some(n) = primary {
+            // Routers of version 0.3 pass on the rows of any server that runs.
+            assert_eq!(self.promoted.1, n, "a replaced primary runs at {}", self.now);
             let (holder, until) = self.trusted;
             assert!(holder == n || until <= self.now, "a router may still write to {holder} at {}", self.now);
             self.trusted = (n, until.max(self.instances[n].lease_until));
@@ -138,6 +147,14 @@ impl Simulation {
                 memory.longest_lease_ms = memory.longest_lease_ms.max(report.lease_ms);
             }
         }
+        if self.random.u8(..200) == 0 {
+            // One instance, or all, as if the routers were down.
+            let isolated = if self.random.bool() { n..n + 1 } else { 0..self.instances.len() };
+            let until = self.now + self.random.u64(..6000);
+            for instance in &mut self.instances[isolated] {
+                instance.isolated_until = until;
+            }
+        }
         if self.random.u8(..60) == 0 {
             self.instances[n].cut = !self.instances[n].cut;
         }
@@ -160,6 +177,7 @@ impl Simulation {
             (instance.report.boot + 1, 0, 0);
         (instance.lease_until, instance.sent, instance.upstream) = (0, None, None);
         (instance.report.released, instance.report.synced) = (false, 0);
+        instance.fence = FenceState::default();
         let others = self.instances.iter().enumerate().any(|(other, instance)| other != n && instance.alive);
         // One volume at a time, and never that of the last primary: data without any copy is always lost.
         let led = self.instances.iter().map(|instance| instance.report.led).max();
@@ -170,11 +188,13 @@ impl Simulation {
         }
     }
 
-    /// Stops a primary when its lease expires by its own clock.
-    fn expire(&mut self, n: usize) {
+    /// Carries out the actions of the fence, by the instance's own clock.
+    fn watch_lease(&mut self, n: usize) {
         let instance = &mut self.instances[n];
-        if instance.report.role() == Role::Primary && self.now >= instance.lease_until {
-            instance.report.set_role(Role::Stopped);
+        match instance.fence.next_action(self.now) {
+            Some(Action::Pause | Action::Kill) => instance.report.set_role(Role::Stopped),
+            Some(Action::Continue) => instance.report.set_role(Role::Primary),
+            None => {}
         }
     }
 
@@ -207,27 +227,37 @@ impl Simulation {
         };
         (instance.report.memory, instance.report.term) = (Some(memory), assignment.term);
         instance.report.released = false;
+        let lease_until = if assignment.lease_ms > 0 { sent + assignment.lease_ms } else { 0 };
+        instance.fence.record(assignment, lease_until);
+        self.watch_lease(n);
+
+        let instance = &mut self.instances[n];
         match assignment.duty() {
             Duty::Found => {
                 assert!(self.acknowledged.is_empty(), "initialized again");
                 instance.report.system = SYSTEM;
             }
             Duty::Lead => {
-                instance.lease_until = sent + assignment.lease_ms;
-                if instance.report.role() != Role::Primary && self.now < instance.lease_until {
-                    self.promote(n);
+                instance.lease_until = lease_until;
+                if instance.fence.has_old_sessions() {
+                    instance.fence.record_ended_sessions(assignment.term);
+                    self.resumptions += 1;
+                    self.begin_term(n);
+                } else if instance.report.role() != Role::Primary
+                    && instance.fence.begin_start(self.now, assignment.term)
+                {
+                    instance.report.timeline += 1;
+                    self.begin_term(n);
                 }
                 self.adopt(n, assignment.standbys.clone().unwrap_or_default());
             }
             Duty::Yield => {
                 instance.report.set_role(Role::Stopped);
                 (instance.report.released, instance.lease_until) = (true, 0);
+                instance.fence = FenceState::default();
                 self.trusted.1 = 0;
             }
             Duty::Follow | Duty::Wait => {
-                if instance.report.role() == Role::Primary {
-                    instance.report.set_role(Role::Stopped);
-                }
                 instance.upstream = assignment.primary.as_ref().map(|primary| primary.id.ordinal);
                 if instance.report.system != 0 && instance.report.led == 0 {
                     instance.report.set_role(Role::Standby);
@@ -236,11 +266,10 @@ impl Simulation {
         }
     }
 
-    fn promote(&mut self, n: usize) {
+    fn begin_term(&mut self, n: usize) {
         let instance = &mut self.instances[n];
         assert_eq!(instance.report.system, SYSTEM, "an empty instance is the primary");
         instance.report.set_role(Role::Primary);
-        instance.report.timeline += 1;
         (instance.report.led, instance.report.checkpointed) = (instance.report.term, true);
         (instance.standbys, instance.report.synced) = (StandbySet::default(), 0);
         self.promotions += 1;
@@ -354,7 +383,7 @@ fn seeds() -> u64 {
 
 #[test]
 fn random_failures_never_cause_two_primaries_or_the_loss_of_synced_writes() {
-    let (mut promotions, mut writes) = (0_u64, 0);
+    let (mut promotions, mut resumptions, mut writes) = (0_u64, 0, 0);
     for seed in 0..seeds() {
         let sync = seed % 4 != 0;
         let mut simulation = Simulation::new(seed, 2 + u32::try_from(seed % 2).unwrap(), sync);
@@ -362,10 +391,11 @@ fn random_failures_never_cause_two_primaries_or_the_loss_of_synced_writes() {
         simulation.heal(400);
         simulation.accepts_writes(seed);
         promotions += simulation.promotions;
+        resumptions += simulation.resumptions;
         writes += simulation.acknowledged.len();
     }
     assert!(
-        promotions > 4 * seeds() && writes > 1000,
-        "{promotions} promotions, {writes} writes: too few for a useful test"
+        promotions > 4 * seeds() && resumptions > seeds() / 4 && writes > 1000,
+        "{promotions} promotions, {resumptions} resumptions, {writes} writes: too few for a useful test"
     );
 }
