@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use postgres_protocol::IsNull;
@@ -139,6 +139,15 @@ impl Client {
 
     pub(crate) fn rows(&mut self, text: &str) -> Vec<Row> {
         self.try_rows(text).unwrap_or_else(|reply| panic!("{text}: {reply:?}"))
+    }
+
+    /// Waits until a query returns true.
+    pub(crate) fn until(&mut self, condition: &str) {
+        let began = Instant::now();
+        while self.rows(&format!("SELECT {condition}"))[0][0].text() != "t" {
+            assert!(began.elapsed() < WAIT_TIMEOUT, "timed out waiting until {condition}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     fn exchange(&mut self, request: &Request, replies: &mut Vec<Reply>) -> io::Result<()> {

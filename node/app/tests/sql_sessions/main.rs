@@ -8,6 +8,7 @@
 //! | `QUARTET_SQL_CROSS` | | if set, runs the whole cross products instead of samples. `code` takes hours |
 //! | `QUARTET_SQL_CHOICES` | | narrows the cross products, such as `way=cast;way=operator;t=range1` |
 //! | `QUARTET_SQL_SHARDS` | `2`; `1,2,3` with `--features long` | the numbers of shards. 0 checks the test itself: PostgreSQL against PostgreSQL with other plans |
+//! | `QUARTET_SQL_DELAY_MS` | | delays each message between the router and a shard |
 //! | `QUARTET_SQL_KEEP_GOING` | | if set, does not end at the first difference. `grammar` prints one example of each kind |
 //! | `QUARTET_SQL_SHRINK_SECONDS` | 20 | time for shrinking one example. It does not count as running time |
 //! | `QUARTET_SQL_ONLY` | | reports only the kinds of difference that contain this text |
@@ -19,6 +20,8 @@
     reason = "a test ends where its setting does not hold"
 )]
 
+mod batches;
+mod capacity;
 mod case;
 mod client;
 mod compare;
@@ -27,6 +30,7 @@ mod grammar;
 mod migrations;
 mod pool;
 mod request;
+mod round_trips;
 mod servers;
 mod session;
 mod tables;
@@ -97,6 +101,7 @@ struct Options {
     seed: u64,
     duration: Option<Duration>,
     shards: Vec<usize>,
+    delay: Option<Duration>,
     topics: Vec<&'static str>,
     crosses_all: bool,
     choices: Vec<String>,
@@ -126,6 +131,7 @@ impl Options {
                 .split(',')
                 .map(|one| one.parse().expect("QUARTET_SQL_SHARDS must be like 2,3"))
                 .collect(),
+            delay: number("DELAY_MS").map(Duration::from_millis),
             topics: text("TOPICS").unwrap_or(topics.join(",")).split(',').map(topic).collect(),
             crosses_all: text("CROSS").is_some(),
             choices: text("CHOICES").unwrap_or_default().split(';').map(String::from).collect(),
@@ -142,7 +148,10 @@ impl Options {
 
 fn explore(shards: usize, options: &Options, totals: &Mutex<Totals>) {
     // Each product has its own oracle, because sessions change their role.
-    let (product, oracle) = ((shards > 0).then(|| Product::start(shards)), Oracle::start());
+    let (mut product, oracle) = ((shards > 0).then(|| Product::start(shards)), Oracle::start());
+    if let (Some(product), Some(delay)) = (&mut product, options.delay) {
+        product.delay(delay);
+    }
     if let Some(product) = product.as_ref().filter(|_| shards > 1 && options.topics.contains(&GRAMMAR)) {
         transfer::check(product, &oracle, options.seed);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quartet_router::{Options, Router};
-use quartet_test_support::Server;
+use quartet_test_support::{Link, Server, loopback};
 use quartet_topology::view::{Primary, Shard, View};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -19,6 +19,8 @@ pub(crate) struct Product {
     /// The superuser on each shard's own port. Policies hide no row from it.
     pub(crate) shards: Vec<Login>,
     server: Server,
+    /// Serves at `router` after [`Self::delay`].
+    distant: Option<SecondRouter>,
 }
 
 impl Product {
@@ -41,20 +43,31 @@ impl Product {
                 .rows(&format!("SELECT lo_unlink(lo_create(0)) FROM generate_series(1, {number} * 101)"));
         }
         let router = Login { port, user: "app", password: "app".into(), database: "app".into() };
-        Self { router, shards, server }
+        Self { router, shards, server, distant: None }
+    }
+
+    /// Clients then use a router whose messages take this long to reach a shard, and as long back.
+    pub(crate) fn delay(&mut self, delay: Duration) {
+        let distant = SecondRouter::start(self);
+        distant.link.set_delay(delay);
+        self.router = distant.login.clone();
+        self.distant = Some(distant);
     }
 }
 
 /// Another router for the shards of a [`Product`]. It runs in this process until it is dropped.
 pub(crate) struct SecondRouter {
     pub(crate) login: Login,
+    /// Between this router and the shards.
+    pub(crate) link: Link,
     _runtime: Runtime,
 }
 
 impl SecondRouter {
     pub(crate) fn start(product: &Product) -> Self {
+        let (runtime, mut link) = (Runtime::new().unwrap(), Link::default());
         let shard = |login: &Login| {
-            let address = format!("127.0.0.1:{}", login.port);
+            let address = runtime.block_on(link.to(loopback(login.port))).to_string();
             let lease_until = Instant::now() + Duration::from_hours(24);
             let primary = Some(Primary { address, lease_until, full: false });
             Shard { term: 1, primary, sync: false, replicas: Vec::new() }
@@ -64,11 +77,10 @@ impl SecondRouter {
         let options = Options {
             security: quartet_security::Security::default(),
             passwords: product.server.folder.path().join("dev/database/passwords"),
-            max_connections: 5,
+            max_connections: 100,
             primary_within: Duration::from_secs(10),
         };
 
-        let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).unwrap();
         let login = Login { port: listener.local_addr().unwrap().port(), ..product.router.clone() };
         runtime.spawn(async move {
@@ -76,7 +88,7 @@ impl SecondRouter {
             let router = Router::new(options, settings.subscribe(), view.subscribe());
             router.serve(listener, stop.subscribe(), Duration::ZERO).await
         });
-        Self { login, _runtime: runtime }
+        Self { login, link, _runtime: runtime }
     }
 }
 
