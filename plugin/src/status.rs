@@ -98,3 +98,17 @@ fn table(rows: &[Value], fields: &[&str]) -> String {
     }
     lines.iter().flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cell_cannot_control_the_terminal_or_add_a_row() {
+        let rows = [json!({"type": "Importing", "message": "table \"a\u{1b}[2J\r\nReady\u{202e}\""})];
+        let shown = table(&rows, &["type", "message"]);
+        assert_eq!(shown, "TYPE        MESSAGE\nImporting   table \"a\\u{1b}[2J\\r\\nReady\\u{202e}\"\n");
+    }
+}

@@ -72,6 +72,7 @@ fn address(text: &str) -> Result<String, String> {
 }
 
 pub(crate) async fn run(postgres: Postgres) -> anyhow::Result<()> {
+    quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| postgres.passwords.clone());
     let record = postgres.settings.with_file_name(quartet_client::moves::RECORD_FILE);
     let sources = Sources {
         settings: postgres.settings,

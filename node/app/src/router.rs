@@ -63,6 +63,7 @@ pub(crate) struct Router {
 }
 
 pub(crate) async fn run(router: Router) -> anyhow::Result<()> {
+    quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| router.passwords.clone());
     let paths = (router.settings.clone(), router.passwords.clone());
     let requests = files::follow(move || Requests::read(&paths.0, &paths.1))?;
     let sources = Sources { settings: router.settings, token: router.topology_token_file.clone() };

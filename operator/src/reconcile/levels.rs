@@ -10,7 +10,8 @@ use crate::{
     plan::{Plan, list},
 };
 
-/// The fields that members apply, each with the first [level](quartet_client::about::About::level) that does.
+/// The fields that members apply, each with the first [level](quartet_client::about::About::level) that does. With `=`,
+/// only that value is meant. From level 2 on, members also report what they do not know of the additions.
 const FIELDS: &[(&str, u32)] = &[
     ("cache.durableKeys", 1),
     ("cache.evictableKeys", 1),
@@ -22,6 +23,7 @@ const FIELDS: &[(&str, u32)] = &[
     ("moves.maxPause", 1),
     ("moves.preview", 1),
     ("users.access", 1),
+    ("users.access=granted", 2),
     ("users.replication", 1),
 ];
 
@@ -32,9 +34,11 @@ pub(super) async fn check<Call>(ctx: &Context, plan: &mut Plan<Call>, spec: &Val
         return;
     }
     for members in all {
-        for (ordinal, about) in ask_all(ctx, members, |member| async move { member.about().await }).await {
-            let ignored = used.iter().filter(|(_, level)| *level > about.level);
-            let ignored = list(ignored.map(|(path, _)| format!("spec.{path}")));
+        for (ordinal, own) in ask_all(ctx, members, |member| async move { member.description().await }).await
+        {
+            let too_new = used.iter().filter(|(_, level)| *level > own.about.level);
+            let unknown = own.unknown_settings.iter().map(|path| format!("the setting {path}"));
+            let ignored = list(too_new.map(|(path, _)| format!("spec.{path}")).chain(unknown));
             if let Some(pod) = members.pods.get(&ordinal).filter(|_| !ignored.is_empty()) {
                 plan.reason = Reason::ImageTooOld;
                 plan.message = format!(
@@ -54,7 +58,10 @@ fn is_set(value: &Value, path: &str) -> bool {
         _ if path.is_empty() => true,
         _ => {
             let (field, rest) = path.split_once('.').unwrap_or((path, ""));
-            is_set(&value[field], rest)
+            match field.split_once('=') {
+                Some((field, wanted)) => value[field] == wanted,
+                None => is_set(&value[field], rest),
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use quartet_client::{database::INTERNAL_USER, rights};
+use quartet_client::{additions, database::INTERNAL_USER, rights};
 use quartet_console::fleet::ACTIVITY_USER;
 use quartet_crds::sharded_database::User;
 
@@ -29,16 +29,24 @@ pub fn passwords(valid: &Valid, seen: &Observed, fresh: &str) -> Secret {
         .users
         .iter()
         .filter_map(|user| Some((user.name.clone(), of_user(valid, seen, user, fresh)?)));
-    let special = Some(super::users::rights(&valid.spec)).filter(|all| !all.is_empty());
-    let special = special.map(|all| (rights::FILE.to_owned(), text(&serde_json::json!(all).to_string())));
     let console = valid
         .console
         .iter()
         .flat_map(|user| [USER, ACTIVITY_USER].map(|name| (name.to_owned(), text(&user.password))));
-    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(special);
+    let own = [(INTERNAL_USER.to_owned(), internal)].into_iter().chain(console).chain(settings(valid));
     let data: BTreeMap<String, ByteString> =
         users.chain(own).chain(super::import::file(valid, seen)).collect();
     secret(&valid.parent, name, data, live)
+}
+
+/// The files of settings that are in the Secret of passwords.
+fn settings(valid: &Valid) -> Vec<(String, ByteString)> {
+    let (released, mut added) = super::users::rights(&valid.spec);
+    added.import_accept = valid.spec.import.iter().flat_map(|import| import.accept.clone()).collect();
+
+    let released = (!released.is_empty()).then(|| serde_json::json!(released).to_string());
+    let files = [(rights::FILE, released), (additions::FILE, added.text())];
+    files.into_iter().filter_map(|(name, content)| Some((name.to_owned(), text(&content?)))).collect()
 }
 
 /// A live password is kept. If somebody has made it invalid, the password that is in use replaces it.

@@ -1,6 +1,9 @@
 //! What the users of the spec may do.
 
-use quartet_client::rights::{Level, Rights, UserRights};
+use quartet_client::{
+    additions::Additions,
+    rights::{self, UserAccess, UserRights},
+};
 use quartet_crds::{
     common::Access,
     sharded_database::{ShardedDatabaseSpec, User},
@@ -11,19 +14,16 @@ pub(super) fn owners(spec: &ShardedDatabaseSpec) -> impl Iterator<Item = &User> 
     spec.users.iter().filter(|user| user.access.is_owner())
 }
 
-pub(super) fn rights(spec: &ShardedDatabaseSpec) -> UserRights {
+/// The contents of the two files that describe all other users. The additions have nothing else yet.
+pub(super) fn rights(spec: &ShardedDatabaseSpec) -> (UserRights, Additions) {
     let of_user = |user: &User| {
         let access = match user.access {
-            Access::Owner => Level::Owner,
-            Access::ReadWrite => Level::ReadWrite,
-            Access::ReadOnly => Level::ReadOnly,
-            // Members refuse a user who is neither an owner nor listed here.
-            Access::Granted => return None,
+            Access::Owner => rights::Access::Owner,
+            Access::ReadWrite => rights::Access::ReadWrite,
+            Access::ReadOnly => rights::Access::ReadOnly,
+            Access::Granted => rights::Access::Granted,
         };
-        Some((
-            user.name.clone(),
-            Rights { database: user.database.clone(), access, replication: user.replication },
-        ))
+        (user.name.clone(), UserAccess::new(&user.database, access, user.replication))
     };
-    spec.users.iter().filter_map(of_user).filter(|(_, rights)| rights.are_special()).collect()
+    rights::split(spec.users.iter().map(of_user))
 }

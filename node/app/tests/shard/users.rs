@@ -1,7 +1,8 @@
 //! Access levels, through random changes of the spec and after a restore.
 
+use quartet_client::additions;
 use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
-use quartet_client::rights::{self, Rights, UserRights};
+use quartet_client::rights::{self, Access, UserAccess};
 use quartet_test_support::{random, sized, until, until_true};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
@@ -40,18 +41,27 @@ pub(super) fn edit(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Value
     std::fs::rename(file.with_extension("new"), file).unwrap();
 }
 
-/// Writes the files as the operator does. `cdc` is a replication user.
-pub(super) fn set_levels(cluster: &Cluster, levels: [Level; 3]) {
-    let (mut owners, mut special) = (Vec::new(), UserRights::new());
-    for (name, access) in USERS.into_iter().zip(levels) {
+pub(super) fn set_levels(cluster: &Cluster, levels: [impl Into<Access>; 3]) {
+    let users: Vec<_> = USERS.into_iter().zip(levels.map(Into::into)).collect();
+    set_users(cluster, &users);
+}
+
+/// Writes the files as the operator does. All have the password `secret`, and `cdc` is a replication user.
+pub(super) fn set_users(cluster: &Cluster, users: &[(&str, Access)]) {
+    for (name, _) in users {
         let password = cluster.folder.path().join("passwords").join(name);
         std::fs::write(password.with_extension("new"), "secret").unwrap();
         std::fs::rename(password.with_extension("new"), password).unwrap();
-        owners.extend((access == Owner).then_some(name));
-        special.insert(name.into(), Rights { database: "app".into(), access, replication: name == "cdc" });
     }
-    special.retain(|_, rights| rights.are_special());
-    edit(cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(special));
+
+    let all =
+        users.iter().map(|&(name, level)| (name.to_owned(), UserAccess::new("app", level, name == "cdc")));
+    let (released, added) = rights::split(all);
+    edit(cluster, &format!("passwords/{}", additions::FILE), |all| all["users"] = json!(added.users));
+    edit(cluster, &format!("passwords/{}", rights::FILE), |all| *all = json!(released));
+
+    let owners: Vec<_> =
+        users.iter().filter(|(_, level)| *level == Access::Owner).map(|(name, _)| name).collect();
     edit(cluster, "sharding.json", |settings| settings["users"] = json!(owners));
     for shard in 0..cluster.shards.len() {
         let users = owners.iter().map(|name| json!({"name": name, "database": "app"}));

@@ -31,10 +31,31 @@ impl About {
     }
 }
 
+/// A member's answer. It can also be read as an [`About`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Description {
+    #[serde(flatten)]
+    pub about: About,
+    /// See [`Additions::unknown`](crate::additions::Additions::unknown).
+    pub unknown_settings: Vec<String>,
+}
+
+impl Description {
+    pub fn new(about: About, unknown_settings: Vec<String>) -> Self {
+        Self { about, unknown_settings }
+    }
+}
+
 impl MemberClient {
     pub async fn about(&self) -> Result<About, AdminError> {
+        Ok(self.description().await?.about)
+    }
+
+    pub async fn description(&self) -> Result<Description, AdminError> {
         match self.ask(PATH).await {
-            Err(AdminError::Refused { status: 404, .. }) => Ok(About::default()),
+            Err(AdminError::Refused { status: 404, .. }) => Ok(Description::default()),
             answer => answer,
         }
     }

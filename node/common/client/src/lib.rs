@@ -4,6 +4,7 @@
 //! Kubernetes.
 
 pub mod about;
+pub mod additions;
 pub mod admin;
 pub mod backup;
 pub mod cache;

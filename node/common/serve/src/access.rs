@@ -10,7 +10,8 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use quartet_client::about::{self, About};
+use quartet_client::about::{self, About, Description};
+use quartet_client::additions::{self, Additions};
 use quartet_client::security::Applied;
 use quartet_security::{Peer, Port, Security};
 
@@ -22,6 +23,8 @@ pub const OPEN: [&str; 4] = ["/healthz", "/readyz", "/health", "/metrics"];
 
 /// What the operator's port reports about this process. The program sets it before it starts a role.
 pub static ABOUT: OnceLock<About> = OnceLock::new();
+/// The folder of the [`Additions`], if this process reads them. The operator's port reports what it does not know of them.
+pub static ADDITIONS_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
 const PLAIN: &str = "this cluster requires TLS; use https://";
 
@@ -118,10 +121,18 @@ impl OperatorPort {
         let Self { listener, token_file, security } = self;
         let applied = Arc::new(applied);
         let answer = move || std::future::ready(Json(Applied { revision: applied() }));
-        let describe = || std::future::ready(Json(ABOUT.get().cloned().unwrap_or_default()));
         let own = Router::new().route("/v1/security", get(answer)).route(about::PATH, get(describe));
         let own = token::required(own, token_file);
         let all = guard(router.merge(own), &security, Audience::Members);
         Server::start(listener.with_tls(&security, Port::Members), all)
     }
+}
+
+async fn describe() -> Json<Description> {
+    let read = || ADDITIONS_FOLDER.get().map_or(Ok(Additions::default()), |folder| Additions::read(folder));
+    let unknown = match tokio::task::spawn_blocking(read).await {
+        Ok(Ok(read)) => read.unknown,
+        _ => vec![additions::FILE.to_owned()],
+    };
+    Json(Description::new(ABOUT.get().cloned().unwrap_or_default(), unknown))
 }

@@ -5,3 +5,6 @@
 pub const UNDO_USERS_SETTINGS: &str = "SELECT set_config(name, boot_val, false) FROM pg_settings \
     WHERE context = 'user' AND source IN ('database', 'user', 'database user') \
     AND name NOT IN ('TimeZone', 'timezone_abbreviations', 'lc_monetary')";
+
+/// A query for the OIDs of the relations on which an access level must have no privilege.
+pub const DETOURS: &str = include_str!("detours.sql");

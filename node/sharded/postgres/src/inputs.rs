@@ -5,8 +5,9 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use quartet_client::additions::{Additions, Entry};
 use quartet_client::database::{INTERNAL_USER, LEASE_PARAMETER, Settings};
-use quartet_client::rights::{self, Level, UserRights};
+use quartet_client::rights::{self, UserAccess, UserRights};
 use quartet_supervise::files::{self, FileError};
 use quartet_topology::client::Access;
 use quartet_topology::{LEASE_MS, lease};
@@ -19,6 +20,7 @@ pub struct Inputs {
     /// Token of the topology.
     pub token: String,
     pub rights: UserRights,
+    pub additions: Additions,
 }
 
 /// Omits the passwords.
@@ -37,6 +39,11 @@ impl Inputs {
     pub(crate) fn lease_ms(&self) -> u64 {
         let given = self.settings.parameters.get(LEASE_PARAMETER).and_then(|it| it.parse().ok());
         given.unwrap_or(LEASE_MS).clamp(lease::MIN_MS, lease::MAX_MS)
+    }
+
+    /// The users who are no plain owners.
+    pub(crate) fn special_users(&self) -> BTreeMap<String, Entry<UserAccess>> {
+        rights::merge(&self.rights, &self.additions)
     }
 
     pub(crate) fn internal_password(&self) -> &str {
@@ -62,11 +69,20 @@ impl Sources {
             }
             read => read?,
         };
-        // The two files do not change at the same moment.
-        settings.users.retain(|user| rights.get(&user.name).is_none_or(|it| it.access == Level::Owner));
+        let additions =
+            Additions::read(&self.passwords).map_err(|error| FileError::Wrong(error.to_string()))?;
+
+        // The files do not change at the same moment.
+        let special = rights::merge(&rights, &additions);
+        let is_owner =
+            |entry: &Entry<UserAccess>| entry.known().is_some_and(|it| it.access == rights::Access::Owner);
+        settings.users.retain(|user| special.get(&user.name).is_none_or(is_owner));
+
         let mut passwords = BTreeMap::new();
         let users = settings.users.iter().map(|user| user.name.as_str());
-        for user in users.chain(rights.keys().map(String::as_str)).chain([INTERNAL_USER]) {
+        let known =
+            special.iter().filter(|(_, entry)| entry.known().is_some()).map(|(name, _)| name.as_str());
+        for user in users.chain(known).chain([INTERNAL_USER]) {
             // Never read files outside of the directory. The operator rejects such names.
             if user.contains('/') || user.starts_with('.') {
                 continue;
@@ -85,7 +101,7 @@ impl Sources {
             return Err(FileError::Wrong(why));
         }
         let token = files::text(&self.token)?.trim().to_owned();
-        Ok(Inputs { settings, passwords, token, rights })
+        Ok(Inputs { settings, passwords, token, rights, additions })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Creates databases and users from the settings. The primary applies them at its start and after each change.
 
 mod defaults;
+mod extensions;
 
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
     for (name, password) in &inputs.passwords {
         ensure_user(&session, name, password).await.map_err(failed(&format!("user {name}")))?;
     }
+    rights::lock_out_refused(&session, inputs).await.map_err(failed("users with unknown settings"))?;
     rights::apply_replication(&session, inputs).await.map_err(failed("replication users"))?;
     rights::remove_levels_of_owners(&session, inputs).await.map_err(failed("owners"))?;
     rights::apply_predefined_roles(&session, inputs).await.map_err(failed("internal users"))?;
@@ -88,33 +90,13 @@ pub(crate) async fn apply(local: &Local, inputs: &Inputs) -> Result<(), SchemaEr
         rights::grant(local, inputs, &database.name).await.map_err(failed(&what))?;
         for extension in &database.extensions {
             let what = format!("extension {extension} of database {}", database.name);
-            ensure_extension(local, &database.name, extension, owner).await.map_err(failed(&what))?;
+            extensions::ensure(local, &database.name, extension, owner).await.map_err(failed(&what))?;
         }
         let what = format!("initSql of database {}", database.name);
         initialise(local, &session, database, owner).await.map_err(failed(&what))?;
         hand_over(&session, &database.name).await.map_err(failed(&what))?;
     }
     Ok(())
-}
-
-/// Earlier versions created extensions in the routers' schema if it existed, because it has the superuser's name.
-const MOVE_EXTENSIONS: &str = "DO $$ DECLARE name name; BEGIN
-    FOR name IN SELECT extname FROM pg_extension WHERE extrelocatable AND extnamespace = to_regnamespace('quartet') LOOP
-        EXECUTE format('ALTER EXTENSION %I SET SCHEMA public', name);
-    END LOOP; END $$";
-
-/// Most extensions need a superuser. The database's owner gets them, because a restore sets their comments. No statement
-/// changes the owner of an extension.
-async fn ensure_extension(local: &Local, database: &str, name: &str, owner: &str) -> Result<(), SqlError> {
-    let sql = format!(
-        "SET LOCAL search_path = public; CREATE EXTENSION IF NOT EXISTS {} CASCADE; \
-         SET LOCAL search_path = pg_catalog, pg_temp; {MOVE_EXTENSIONS}; \
-         UPDATE pg_extension SET extowner = (SELECT oid FROM pg_roles WHERE rolname = {}) \
-         WHERE extname <> 'plpgsql' AND pg_get_userbyid(extowner) = current_user",
-        escape_identifier(name),
-        escape_literal(owner)
-    );
-    Ok(local.connect(database).await?.batch_execute(&sql).await?)
 }
 
 /// The database's locale as ICU names it. None for the order of bytes. ICU itself accepts any name.

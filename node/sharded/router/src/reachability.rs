@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use postgres_protocol::escape::escape_literal;
+use quartet_client::additions::Entry;
 use quartet_client::database::Reachability;
 use tokio::sync::watch;
 
@@ -52,10 +53,15 @@ impl Router {
 
 /// The name of a user who cannot log in at the primary, or an empty one.
 async fn missing_user(shards: &Shards, shard: u16) -> Result<String, QueryError> {
-    let (settings, special) = (shards.settings.borrow().clone(), shards.users.rights()?);
+    let (settings, special) = (shards.settings.borrow().clone(), shards.users.special()?);
     let mut queries = vec!["SELECT ''".to_owned()];
     for user in settings.users.iter().chain(special.keys()) {
-        let applied = special.get(user).map_or("true".into(), |it| rights::are_applied(user, it));
+        let applied = match special.get(user) {
+            None => "true".into(),
+            Some(Entry::Known(access)) => rights::are_applied(user, access),
+            // The operator reports the unknown settings.
+            Some(Entry::Refused(_)) => continue,
+        };
         let name = escape_literal(user);
         queries.push(format!(
             "SELECT {name} WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = {name} AND rolcanlogin AND {applied})"

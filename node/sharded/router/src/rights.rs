@@ -3,7 +3,7 @@
 use std::io;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_client::rights::{Level, Rights};
+use quartet_client::rights::{Access, UserAccess};
 use quartet_pgwire::{SqlError, SqlState};
 
 use crate::instance::{Credentials, Instance, QueryError};
@@ -16,7 +16,7 @@ pub(crate) async fn connect(
     target: &Target,
     login: &Credentials,
 ) -> Result<Instance, QueryError> {
-    let rights = shards.users.rights()?.remove(&login.user);
+    let rights = shards.users.access(&login.user)?;
     let mut instance = Instance::connect(target, &shards.topology, login).await?;
     if let Some(rights) = rights {
         let sql = format!(
@@ -38,17 +38,21 @@ pub(crate) async fn connect(
 }
 
 /// An SQL expression that is true if the user has exactly the level of these rights.
-pub(crate) fn are_applied(user: &str, rights: &Rights) -> String {
-    if rights.access == Level::Owner {
-        return "true".into();
-    }
+pub(crate) fn are_applied(user: &str, rights: &UserAccess) -> String {
     let oid = |name: &str| format!("to_regrole({})", escape_literal(&escape_identifier(name)));
+    let user = oid(user);
+    let is_no_owner = match rights.access {
+        Access::Owner => return "true".into(),
+        // An import may have made it a member of the owner.
+        Access::Granted => format!("datdba <> {user}"),
+        Access::ReadWrite | Access::ReadOnly => format!("NOT pg_has_role({user}, datdba, 'MEMBER')"),
+    };
+
     format!(
-        "(SELECT pg_has_role({user}, {}, 'MEMBER') AND NOT pg_has_role({user}, datdba, 'MEMBER') \
+        "(SELECT EXISTS (SELECT FROM pg_auth_members WHERE member = {user} AND roleid = {}) AND {is_no_owner} \
          FROM pg_database WHERE datname = {})",
         oid(&rights.access.role(&rights.database)),
         escape_literal(&rights.database),
-        user = oid(user)
     )
 }
 

@@ -1,13 +1,14 @@
 //! Authenticates users with passwords from files and SCRAM-SHA-256 (RFC 5802 and 7677).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
-use quartet_client::rights::{self, UserRights};
+use quartet_client::additions::{Additions, Entry};
+use quartet_client::rights::{self, UserAccess, UserRights};
 use quartet_pgwire::{SqlError, SqlState};
 use quartet_supervise::files::{self, FileError};
 use sha2::{Digest, Sha256};
@@ -42,13 +43,32 @@ impl Users {
         files::text(&self.folder.join(user)).ok().filter(|password| !password.is_empty())
     }
 
-    /// The users who have other rights than an owner.
-    pub(crate) fn rights(&self) -> Result<UserRights, SqlError> {
-        match files::json(&self.folder.join(rights::FILE)) {
+    pub(crate) fn additions(&self) -> Result<Additions, SqlError> {
+        Additions::read(&self.folder)
+            .map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))
+    }
+
+    /// The users who are no plain owners.
+    pub(crate) fn special(&self) -> Result<BTreeMap<String, Entry<UserAccess>>, SqlError> {
+        let released = match files::json(&self.folder.join(rights::FILE)) {
             Err(FileError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-                Ok(UserRights::new())
+                UserRights::new()
             }
-            read => read.map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string())),
+            read => read.map_err(|error| SqlError::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))?,
+        };
+        Ok(rights::merge(&released, &self.additions()?))
+    }
+
+    /// None for a plain owner or an unknown name. Fails for a user whose settings this version does not understand.
+    pub(crate) fn access(&self, user: &str) -> Result<Option<UserAccess>, SqlError> {
+        match self.special()?.remove(user) {
+            None => Ok(None),
+            Some(Entry::Known(access)) => Ok(Some(access)),
+            Some(Entry::Refused(_)) => {
+                let why = format!("user \"{user}\" has settings that this version of Quartet does not know");
+                Err(SqlError::fatal(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, why)
+                    .hint("Update the image of the ShardedDatabase."))
+            }
         }
     }
 

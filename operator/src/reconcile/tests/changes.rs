@@ -163,16 +163,23 @@ async fn a_field_that_old_members_ignore_is_named() {
         json!({"users": [{"name": "a", "database": "a", "access": "owner"}], "moves": {"preview": false}});
     for (spec, level, ignored) in [
         (keys.clone(), 0, Some("spec.cache.durableKeys")),
-        (keys, 1, None),
+        (keys.clone(), 1, None),
+        (json!({"users": [{"access": "readOnly"}]}), 1, None),
+        (json!({"users": [{}, {"access": "granted"}]}), 1, Some("spec.users.access=granted")),
         (json!({"users": [{}, {"replication": true}]}), 0, Some("spec.users.replication")),
         (json!(serde_json::from_value::<ShardedDatabaseSpec>(database).unwrap()), 0, None),
     ] {
-        namespace.about.lock().unwrap().level = level;
+        namespace.about.lock().unwrap().about.level = level;
         let mut plan = Plan::<()>::settled();
         levels::check(&namespace.ctx, &mut plan, &spec, &[&members]).await;
         assert_eq!(plan.reason == Reason::ImageTooOld, ignored.is_some(), "{spec}");
         assert!(ignored.is_none_or(|field| plan.message.contains(field)), "{}", plan.message);
     }
+
+    namespace.about.lock().unwrap().unknown_settings = vec!["users.web.future".into()];
+    let mut plan = Plan::<()>::settled();
+    levels::check(&namespace.ctx, &mut plan, &keys, &[&members]).await;
+    assert!(plan.message.contains("the setting users.web.future"), "{}", plan.message);
 }
 
 #[test]

@@ -230,7 +230,7 @@ async fn the_volumes_prove_a_restore_that_their_claims_have_forgotten() {
         namespace.change(&json!({"status": {"restore": done}}));
         fill(&namespace, "15").await;
         let record = namespace.file(RESTORED_FILE).unwrap();
-        namespace.about.lock().unwrap().restored = Some(record.clone());
+        namespace.about.lock().unwrap().about.restored = Some(record.clone());
         for (backup, fits) in [("other", false), ("latest", true)] {
             namespace.restore(only_claims);
             namespace.change(&json!({"spec": {"restore": {"backup": backup}}}));

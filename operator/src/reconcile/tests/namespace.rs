@@ -15,7 +15,7 @@ use axum::{
 use futures::{FutureExt, future::LocalBoxFuture};
 use kube::Resource;
 use quartet_client::{
-    about::{self, About},
+    about::{self, Description},
     admin::AdminClient,
     moves::{CONTENTS_PATH, Contents},
 };
@@ -46,7 +46,7 @@ pub(super) struct Namespace {
     /// The contents of the volumes, by the name of the pod.
     pub(super) volumes: Arc<Mutex<BTreeMap<String, Contents>>>,
     /// What all members with an address say about themselves.
-    pub(super) about: Arc<Mutex<About>>,
+    pub(super) about: Arc<Mutex<Description>>,
     pub(super) watches: Watches,
     pub(super) reconcile: fn(&Context) -> LocalBoxFuture<'_, Result<Done, Failure>>,
 }
@@ -87,7 +87,7 @@ impl Namespace {
         // All requests to members go to this server.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = reqwest::Proxy::all(format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let about = Arc::<Mutex<About>>::default();
+        let about = Arc::<Mutex<Description>>::default();
         let shared = about.clone();
         let describe = move || std::future::ready(Json(shared.lock().unwrap().clone()));
         let routes = Router::new().route(CONTENTS_PATH, get(contents)).route(about::PATH, get(describe));

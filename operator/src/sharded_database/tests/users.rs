@@ -1,5 +1,6 @@
 //! Restricted users, connection Secrets, and routers that cannot serve.
 
+use quartet_client::additions::{self, Additions};
 use quartet_client::rights::{self, Level, UserRights};
 
 use super::*;
@@ -16,6 +17,22 @@ fn older_members_get_no_restricted_user_and_no_unknown_field() {
     let passwords = secret(&planned(&store, &nothing(2)), "store-passwords");
     let all: UserRights = serde_json::from_str(&text(&passwords, rights::FILE)).unwrap();
     assert_eq!((all.len(), all["analyst"].access), (1, Level::ReadOnly));
+}
+
+#[test]
+fn a_granted_user_is_in_no_file_that_older_members_read() {
+    let users = json!([{"name": "visitor", "database": "app", "access": "granted", "replication": true}, {"name": "app", "database": "app"}]);
+    let store = store(&json!({"users": users}));
+    let files = config_map(&ShardedDatabases::restore(&store, &inputs(0)).unwrap(), None).data.unwrap();
+    assert!(files.values().all(|file| !file.contains("visitor")));
+
+    let passwords = secret(&planned(&store, &nothing(2)), "store-passwords");
+    assert!(!passwords.data.as_ref().unwrap().contains_key(rights::FILE));
+    let added = Additions::parse(&text(&passwords, additions::FILE)).unwrap();
+    assert_eq!(
+        added.users["visitor"].known(),
+        Some(&rights::UserAccess::new("app", rights::Access::Granted, true))
+    );
 }
 
 #[test]

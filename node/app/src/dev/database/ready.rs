@@ -44,7 +44,7 @@ pub(super) async fn wait(
             states.join("; ")
         ),
     }
-    let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  psql {}", login.uri));
+    let lines = spec.logins(&address.to_string()).into_iter().map(|login| format!("\n  {}", login.command));
     let import =
         if spec.import.is_some() { "\n  It is complete only after \"Importing: Done\"." } else { "" };
     Ok(format!(

@@ -9,11 +9,13 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
+use quartet_client::additions::{self, Additions};
 use quartet_client::database::{self, INTERNAL_USER, LEASE_PARAMETER, Mode, VERSIONS};
 use quartet_client::moves::Layout;
 use quartet_client::parameters;
-use quartet_client::rights::{self, Level, Rights, UserRights};
+use quartet_client::rights::{self, UserAccess, UserRights};
 use quartet_client::sharding::{self, Reads, Source, Table};
+use quartet_console::fleet::ACTIVITY_USER;
 use quartet_input::choice::any_case;
 use quartet_input::text::{self, in_url};
 use quartet_postgres::Inputs;
@@ -22,11 +24,12 @@ use quartet_topology::client::Access;
 use serde::Deserialize;
 
 use self::requests::{ImportSpec, MovesSpec};
-use crate::stdin;
 use crate::values::{duration, millis};
+use crate::{stdin, terminal};
 
 const SHARDS_MAX: u16 = 16;
 const REPLICAS_MAX: u16 = 4;
+const RESERVED_USERS: [&str; 5] = ["none", "public", INTERNAL_USER, "quartet-console", ACTIVITY_USER];
 const SAMPLE: &str = r#"
 kind: ShardedDatabase
 metadata: {name: store}
@@ -130,7 +133,7 @@ struct User {
     name: String,
     database: Option<String>,
     #[serde(default, deserialize_with = "any_case")]
-    access: Level,
+    access: rights::Access,
     #[serde(default)]
     replication: bool,
     password_secret_ref: Option<SecretKey>,
@@ -242,8 +245,7 @@ impl Spec {
         ensure!(is_known, "spec.version: must be one of {}", VERSIONS.join(", "));
 
         for (index, User { name, .. }) in self.users.iter().enumerate() {
-            let is_reserved =
-                ["none", "public", INTERNAL_USER].contains(&name.as_str()) || name.starts_with("pg_");
+            let is_reserved = RESERVED_USERS.contains(&name.as_str()) || name.starts_with("pg_");
             ensure!(!is_reserved, "spec.users[{index}].name: {name:?} is reserved; choose another name");
         }
         Ok(())
@@ -322,31 +324,38 @@ impl Spec {
         let passwords = self.users.iter().map(|user| (user.name.clone(), user.password.clone()));
         // Only used within this process.
         let internal = (INTERNAL_USER.to_owned(), access.token.clone());
+        let (rights, additions) = self.rights_and_additions();
         Inputs {
             settings,
             passwords: passwords.chain([internal]).collect(),
             token: access.token.clone(),
-            rights: self.rights(),
+            rights,
+            additions,
         }
     }
 
     fn owners(&self) -> impl Iterator<Item = &User> {
-        self.users.iter().filter(|user| user.access == Level::Owner)
+        self.users.iter().filter(|user| user.access == rights::Access::Owner)
     }
 
-    fn rights(&self) -> UserRights {
-        let all = self.users.iter().map(|user| {
-            let User { access, replication, .. } = *user;
-            (user.name.clone(), Rights { database: user.database().to_owned(), access, replication })
-        });
-        all.filter(|(_, rights)| rights.are_special()).collect()
+    fn rights_and_additions(&self) -> (UserRights, Additions) {
+        let access = |user: &User| UserAccess::new(user.database(), user.access, user.replication);
+        let (rights, mut additions) =
+            rights::split(self.users.iter().map(|user| (user.name.clone(), access(user))));
+
+        additions.import_accept = self.import.iter().flat_map(|import| import.accept.clone()).collect();
+        (rights, additions)
     }
 
     pub(super) fn write_passwords(&self, folder: &Path) -> anyhow::Result<()> {
         let failed = || format!("cannot write passwords into {}", folder.display());
         std::fs::create_dir_all(folder).with_context(failed)?;
-        std::fs::write(folder.join(rights::FILE), serde_json::to_vec(&self.rights())?)
-            .with_context(failed)?;
+
+        let (rights, additions) = self.rights_and_additions();
+        std::fs::write(folder.join(rights::FILE), serde_json::to_vec(&rights)?).with_context(failed)?;
+        let additions = additions.text().unwrap_or_else(|| "{}".into());
+        std::fs::write(folder.join(additions::FILE), additions).with_context(failed)?;
+
         self.users
             .iter()
             .try_for_each(|user| std::fs::write(folder.join(&user.name), &user.password).with_context(failed))
@@ -358,7 +367,16 @@ impl Spec {
             let (name, password, database) = (in_url(&user.name), in_url(&user.password), user.database());
             let has_init_sql =
                 self.databases.iter().any(|known| known.name == database && known.init_sql.is_some());
-            Login { uri: format!("postgresql://{name}:{password}@{address}/{database}"), has_init_sql }
+
+            let uri = format!("postgresql://{name}:{password}@{address}/{database}");
+            let command = match &user.password_secret_ref {
+                None => format!("psql {uri}"),
+                Some(secret) => format!(
+                    "psql postgresql://{name}@{address}/{database}  # the password is in the Secret {}",
+                    terminal::line(&secret.name)
+                ),
+            };
+            Login { uri, command, has_init_sql }
         };
         self.users.iter().map(login).collect()
     }
@@ -372,6 +390,8 @@ impl User {
 
 pub(super) struct Login {
     pub(super) uri: String,
+    /// For the user. It has no password of a Secret.
+    pub(super) command: String,
     pub(super) has_init_sql: bool,
 }
 
@@ -406,6 +426,10 @@ mod tests {
         .unwrap();
         assert_eq!((spec.shards, spec.instances(), spec.apply_delay_ms()), (3, 2, 5000));
         assert_eq!(spec.logins("127.0.0.1:5400")[0].uri, "postgresql://me:secret@127.0.0.1:5400/db");
+        assert_eq!(
+            spec.logins("host")[0].command,
+            "psql postgresql://me@host/db  # the password is in the Secret s"
+        );
     }
 
     #[test]
@@ -455,7 +479,7 @@ mod tests {
             format!("{:#}", Spec::parse(&text).unwrap_err())
         };
         assert!(refused("{reads: {maxLag: 10}}").contains("maxLag"));
-        for name in ["none", "public", "pg_monitor", "quartet"] {
+        for name in ["none", "public", "pg_monitor", "quartet", "quartet-console", ACTIVITY_USER] {
             let why =
                 refused(&format!("{{databases: [{{name: a}}], users: [{{name: {name}, database: a}}]}}"));
             assert!(why.contains("spec.users[0].name"), "{why}");

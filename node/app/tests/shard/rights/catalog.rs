@@ -24,15 +24,17 @@ const WITH_CALLERS_PATH: [(&str, &str); 12] = [
 ];
 
 /// The rights of `PUBLIC`, and why it has them. It may also call our functions that have the rights of their caller.
-const OF_PUBLIC: [(&str, &str); 17] = [
+const OF_PUBLIC: [(&str, &str); 19] = [
     ("EXECUTE await_replica", "only waits"),
     ("EXECUTE check_caller", "reads the catalog, and the call stack in English"),
+    ("EXECUTE close_detours", "revokes only what no level may have"),
+    ("EXECUTE confirm_time", "works only in a query that clients cannot send"),
     ("EXECUTE keep_validated", "checks the owner"),
     ("EXECUTE next_identity", "checks the right to insert"),
-    ("EXECUTE renew_catalog", "refuses readOnly users"),
+    ("EXECUTE renew_catalog", "refuses clients that cannot write"),
     ("EXECUTE rewind_identity", "needs a value that the session has drawn"),
     ("EXECUTE watch", "checks the owner"),
-    ("INSERT decisions.id", "for commits; its default refuses readOnly users"),
+    ("INSERT decisions.id", "for commits; its default refuses clients that cannot write"),
     ("INSERT definitions", "for the lock of DDL; a trigger refuses rows"),
     ("INSERT gate", "for the lock of commits; a trigger refuses rows"),
     ("SELECT decisions", "has no secrets"),
@@ -40,7 +42,10 @@ const OF_PUBLIC: [(&str, &str); 17] = [
     ("SELECT gate", "is empty"),
     ("SELECT serializable", "for the update"),
     ("SELECT state", "for the description of the database"),
-    ("UPDATE serializable.commits", "for commits; a trigger refuses readOnly users, and sets the value"),
+    (
+        "UPDATE serializable.commits",
+        "for commits; a trigger refuses clients that cannot write, and sets the value",
+    ),
     ("USAGE quartet", "clients' statements call our functions"),
 ];
 
@@ -83,6 +88,8 @@ const EARLIER: &str = "DO $$ DECLARE routine regprocedure; BEGIN \
     REVOKE ALL ON quartet.gate, quartet.definitions, quartet.serializable FROM PUBLIC; \
     GRANT SELECT, UPDATE ON quartet.gate, quartet.definitions, quartet.serializable TO PUBLIC; \
     UPDATE quartet.serializable SET commits = 9223372036854775807; \
+    ALTER TABLE quartet.serializable REPLICA IDENTITY DEFAULT; ALTER TABLE quartet.state REPLICA IDENTITY DEFAULT; \
+    CREATE PUBLICATION everything FOR ALL TABLES; \
     COMMENT ON SCHEMA quartet IS '4'";
 
 #[tokio::test(flavor = "multi_thread")]

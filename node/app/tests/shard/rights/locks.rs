@@ -1,8 +1,10 @@
 //! What users can and cannot do to the tables that Quartet locks.
 
+use quartet_test_support::{WAIT_TIMEOUT, until_true};
+use serde_json::json;
 use tokio_postgres::error::SqlState;
 
-use super::{OWNER, READER, WRITER, superuser, texts, two_shards};
+use super::{GRANTED, OWNER, READER, WRITER, add_user, superuser, texts, two_shards, with_granted};
 use crate::shard::cluster::{Cluster, Layout, connect_as};
 use crate::shard::users::session;
 
@@ -37,6 +39,8 @@ fn attempts(table: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_cannot_stop_commits_through_our_tables() {
     let mut cluster = two_shards();
+    with_granted(&cluster);
+    add_user(&cluster, "stranger", &json!({"name": "stranger", "database": "another"}));
     cluster.start_all().await;
     let (owner, instance) = (session(&cluster, OWNER).await, &cluster.shards[0][0]);
     let (reader, writer) = (session(&cluster, READER).await, session(&cluster, WRITER).await);
@@ -67,9 +71,22 @@ async fn a_reader_cannot_stop_commits_through_our_tables() {
             assert_eq!([row.get::<_, String>(0)], before[..], "{table}");
         }
 
-        let work = tokio::time::timeout(quartet_test_support::WAIT_TIMEOUT, owner.batch_execute(WORK));
+        let work = tokio::time::timeout(WAIT_TIMEOUT, owner.batch_execute(WORK));
         work.await.expect(&table).expect(&table);
     }
+
+    let gate = "BEGIN; PREPARE weak AS DELETE FROM quartet.gate";
+    let with_id = format!("{gate}; SELECT pg_current_xact_id()");
+    for (user, hold) in [("stranger", gate), (GRANTED, gate), (READER, &with_id)] {
+        let holder = connect_as(user, "secret", &[instance.port]).await.unwrap();
+        holder.batch_execute(hold).await.unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, owner.batch_execute(WORK)).await.expect(user).expect(user);
+    }
+
+    // Routers only try this key, so nobody waits for it.
+    let holder = connect_as("stranger", "secret", &[instance.port]).await.unwrap();
+    holder.batch_execute("SELECT pg_advisory_lock(1903518066, -3)").await.ok();
+    until_true("its session has ended", async || holder.is_closed()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,15 @@
 //! Code, types and settings that a user controls are never evaluated with rights that this user lacks.
 
 mod catalog;
+mod extensions;
+mod granted;
 mod locks;
 mod logins;
 mod recorder;
+mod row_security;
+mod sessions;
 
+use quartet_client::rights::Access;
 use quartet_client::rights::Level::{self, Owner, ReadOnly, ReadWrite};
 use quartet_test_support::until;
 use serde_json::json;
@@ -12,12 +17,14 @@ use tokio_postgres::Client;
 
 use super::cluster::{Cluster, Layout};
 use super::instance::Instance;
-use super::users::set_levels;
+use super::users::{edit, set_levels, set_users};
 
 const LEVELS: [Level; 3] = [Owner, ReadWrite, ReadOnly];
 const OWNER: &str = "app";
 const WRITER: &str = "second-user";
 const READER: &str = "cdc";
+const GRANTED: &str = "web";
+const CONSOLE: &str = "quartet-console";
 
 /// Two shards, which have the keys below 100 and the others. No process runs yet.
 fn two_shards() -> Cluster {
@@ -26,6 +33,35 @@ fn two_shards() -> Cluster {
     let cluster = Cluster::new(&Layout { shards: vec![1, 1], tables, ..Layout::default() });
     set_levels(&cluster, LEVELS);
     cluster
+}
+
+/// Adds a fourth user.
+fn with_granted(cluster: &Cluster) {
+    let users = [
+        (OWNER, Access::Owner),
+        (WRITER, Access::ReadWrite),
+        (READER, Access::ReadOnly),
+        (GRANTED, Access::Granted),
+    ];
+    set_users(cluster, &users);
+}
+
+/// Adds the users of a console that only reads, as the operator does.
+fn add_console(cluster: &Cluster) {
+    for (name, database) in [(CONSOLE, Some("app")), ("quartet-console-activity", None)] {
+        add_user(cluster, name, &json!({"name": name, "database": database, "readsOnly": true}));
+    }
+}
+
+/// `user`: its entry in the settings of the instances.
+fn add_user(cluster: &Cluster, name: &str, user: &serde_json::Value) {
+    std::fs::write(cluster.folder.path().join("passwords").join(name), "secret").unwrap();
+    edit(cluster, "sharding.json", |settings| settings["users"].as_array_mut().unwrap().push(name.into()));
+    for shard in 0..cluster.shards.len() {
+        edit(cluster, &format!("database-{shard}.json"), |settings| {
+            settings["users"].as_array_mut().unwrap().push(user.clone());
+        });
+    }
 }
 
 async fn superuser(instance: &Instance) -> Client {

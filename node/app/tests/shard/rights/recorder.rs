@@ -4,7 +4,7 @@ use quartet_client::import::Phase;
 use quartet_test_support::{until, until_true};
 use serde_json::json;
 
-use super::{LEVELS, OWNER, READER, WRITER, catalog, superuser, texts};
+use super::{CONSOLE, LEVELS, OWNER, READER, WRITER, add_console, catalog, superuser, texts};
 use crate::bucket::{Server, back_up, checked, set_target};
 use crate::shard::backups::{KIND, begin, version, waiting};
 use crate::shard::cluster::{Cluster, Layout, connect_as};
@@ -22,7 +22,6 @@ const OF_WRITER: &str = "CREATE TABLE public.notes (id int PRIMARY KEY); \
 /// The test's own superuser runs this in `Move::end`, with the owner's search path.
 const OF_FIXTURE: &str =
     "slot_type = 'logical' UNION ALL SELECT pubname FROM pg_publication WHERE pubname ~ 'move'";
-const CONSOLE: &str = "quartet-console";
 
 /// Fails if any code has had more rights than its author. Returns the records.
 fn check_logs(instances: &[Vec<Instance>]) -> String {
@@ -32,20 +31,6 @@ fn check_logs(instances: &[Vec<Instance>]) -> String {
     let gains: Vec<_> = records.iter().filter(|line| !line.contains(", gains {} in ")).take(10).collect();
     assert!(gains.is_empty(), "{gains:#?}");
     records.join("\n")
-}
-
-/// Adds the users of a console that only reads, as the operator does.
-fn add_console(cluster: &Cluster) {
-    for (name, database) in [(CONSOLE, Some("app")), ("quartet-console-activity", None)] {
-        std::fs::write(cluster.folder.path().join("passwords").join(name), "secret").unwrap();
-        edit(cluster, "sharding.json", |settings| {
-            settings["users"].as_array_mut().unwrap().push(name.into());
-        });
-        edit(cluster, "database-0.json", |settings| {
-            let user = json!({"name": name, "database": database, "readsOnly": true});
-            settings["users"].as_array_mut().unwrap().push(user);
-        });
-    }
 }
 
 /// One shard with all objects and users.

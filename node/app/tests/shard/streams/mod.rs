@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quartet_client::rights::Level::{Owner, ReadOnly};
-use quartet_test_support::{Server, until, until_true};
+use quartet_test_support::{Server, free_ports, until, until_true};
 
 use super::cluster::{Cluster, Layout};
 use super::elections::{insert, switch_over};
@@ -92,4 +92,39 @@ async fn a_subscription_gets_all_rows_until_another_primary_makes_it_fail() {
     there("DROP SUBSCRIPTION events");
     create_slot(&cluster, "events").await;
     assert!(replicate(&cluster, "START_REPLICATION SLOT events LOGICAL 0/1").unwrap_err().contains(GAP));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_copy_of_a_table_has_all_rows_or_fails() {
+    let tables =
+        serde_json::from_value(serde_json::json!([{"table": "data", "column": "id", "hash": {}}])).unwrap();
+    let mut cluster = Cluster::new(&Layout { shards: vec![1, 1], tables, ..Layout::default() });
+    let base = free_ports(16).windows(2).find(|pair| pair[1] == pair[0] + 1).unwrap()[0];
+    cluster.routers[0].process.command.arg(format!("--shard-base={base}"));
+    set_levels(&cluster, [Owner, ReadOnly, ReadOnly]);
+    cluster.start_all().await;
+    let owner = cluster.session().await;
+    let tables = "INSERT INTO data SELECT generate_series(1, 9); ALTER TABLE data ENABLE ROW LEVEL SECURITY; \
+        CREATE TABLE unsharded (id int); INSERT INTO unsharded VALUES (7)";
+    owner.batch_execute(tables).await.unwrap();
+    session(&cluster, "cdc").await;
+
+    for (port, unsharded) in [(base, "7\n"), (base + 1, "")] {
+        let login = format!("{} port={port} replication=database", login(&cluster));
+        let copies = ["BEGIN", "COPY public.unsharded (id) TO STDOUT", "COPY public.data (id) TO STDOUT"];
+        let arguments = copies.iter().flat_map(|sql| ["-c", sql]);
+        let output = Command::new("psql").args(["-XAtq", "-d", &login]).args(arguments).output().unwrap();
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(errors.contains("row-level security policy for table \"data\""), "{errors}");
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), unsharded);
+
+        let error = psql(&login, "CREATE PUBLICATION dbz_publication FOR ALL TABLES;").unwrap_err();
+        assert!(error.contains("publication.autocreate.mode"), "{error}");
+    }
+
+    for what in ["ALL TABLES", "TABLE data, TABLES IN SCHEMA public"] {
+        let error = owner.batch_execute(&format!("CREATE PUBLICATION changes FOR {what}")).await.unwrap_err();
+        let error = error.as_db_error().unwrap();
+        assert!(error.code().code() == "42501" && error.message().contains("FOR TABLE"), "{error}");
+    }
 }

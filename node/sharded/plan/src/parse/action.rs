@@ -1,11 +1,11 @@
 //! The kinds of statements, and which of them are rejected.
 
 use pg_query::protobuf::{
-    DiscardMode, ObjectType, SelectStmt, TransactionStmt, TransactionStmtKind, VariableSetKind,
-    VariableSetStmt,
+    AlterPublicationAction, DiscardMode, ObjectType, SelectStmt, TransactionStmt, TransactionStmtKind,
+    VariableSetKind, VariableSetStmt,
 };
 use pg_query::{Node, NodeEnum};
-use quartet_pgwire::SqlError;
+use quartet_pgwire::{SqlError, SqlState};
 
 use crate::parse::expression::is_one_of;
 use crate::parse::node::kind;
@@ -176,11 +176,32 @@ fn check_not_owned(node: &NodeEnum) -> Result<(), SqlError> {
             "The routers limit the connections. ALTER DATABASE … SET works.",
         ),
         NodeEnum::AlterDatabaseSetStmt(alter) => return alter.setstmt.iter().try_for_each(check_default),
+        NodeEnum::CreatePublicationStmt(it) if it.for_all_tables || it.pubobjects.iter().any(is_schema) => {
+            needs_tables()
+        }
+        NodeEnum::AlterPublicationStmt(it)
+            if it.action() != AlterPublicationAction::ApDropObjects
+                && it.pubobjects.iter().any(is_schema) =>
+        {
+            needs_tables()
+        }
         NodeEnum::CreateSubscriptionStmt(_) => {
             unsupported("a subscription", "It would miss rows after a failover.")
         }
         _ => return Ok(()),
     })
+}
+
+fn is_schema(object: &Node) -> bool {
+    matches!(&object.node, Some(NodeEnum::PublicationObjSpec(object)) if object.pubtable.is_none())
+}
+
+/// PostgreSQL would only say that a superuser is needed.
+fn needs_tables() -> SqlError {
+    let why = "permission denied to publish all tables; as an owner, run CREATE PUBLICATION name FOR TABLE table, ...";
+    SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, why).hint(
+        "For Debezium, then set publication.name to that name, and publication.autocreate.mode to disabled.",
+    )
 }
 
 /// No session could begin with another value of these, not even to undo the change.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use pg_query::NodeEnum;
-use pg_query::protobuf::{DoStmt, TransactionStmtKind};
+use pg_query::protobuf::{DoStmt, ObjectType, TransactionStmtKind};
+use pg_query::{Node, NodeEnum};
 use quartet_pgwire::{Bind, SqlError, SqlState};
 
 use crate::parse::action::{Action, Command, action, check_support, creates_table};
@@ -184,19 +184,39 @@ impl Statement {
 
     /// The names that may be those of temporary relations.
     pub fn subjects(&self) -> impl Iterator<Item = &String> {
-        let dropped = if let NodeEnum::DropStmt(drop) = &self.node { &drop.objects[..] } else { &[] };
-        let dropped = dropped.iter().filter_map(|object| {
-            let (name, schema) = items(object).split_last()?;
+        let listed = self.listed_relations().into_iter().filter_map(|parts| {
+            let (name, schema) = parts.split_last()?;
             let Some(NodeEnum::String(name)) = &name.node else { return None };
             names(schema).iter().all(|it| it == "pg_temp").then_some(&name.sval)
         });
         let named = self.scan.relations.iter().filter(|(schema, _)| matches!(&schema[..], "" | "pg_temp"));
-        named.map(|(_, name)| name).chain(dropped)
+        named.map(|(_, name)| name).chain(listed)
     }
 
     /// Counts the other relations, too.
     pub fn subject_count(&self) -> usize {
-        if let NodeEnum::DropStmt(drop) = &self.node { drop.objects.len() } else { self.scan.relations.len() }
+        self.listed_relations().len() + self.scan.relations.len()
+    }
+
+    /// DROP and COMMENT have lists of words for names. For a part of a table, such as a column, this has those of the table.
+    fn listed_relations(&self) -> Vec<&[Node]> {
+        let (kind, objects): (_, Vec<&Node>) = match &self.node {
+            NodeEnum::DropStmt(drop) => (drop.remove_type(), drop.objects.iter().collect()),
+            NodeEnum::CommentStmt(comment) => {
+                (comment.objtype(), comment.object.as_deref().into_iter().collect())
+            }
+            _ => return Vec::new(),
+        };
+        let is_part = matches!(
+            kind,
+            ObjectType::ObjectColumn
+                | ObjectType::ObjectTabconstraint
+                | ObjectType::ObjectTrigger
+                | ObjectType::ObjectRule
+                | ObjectType::ObjectPolicy
+        );
+        let words = objects.into_iter().map(items);
+        words.map(|words| &words[..words.len().saturating_sub(is_part.into())]).collect()
     }
 
     /// Whether it needs space on a shard.

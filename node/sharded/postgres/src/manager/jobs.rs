@@ -71,8 +71,8 @@ impl Manager {
                 rights::keep(local.clone(), applied.clone())
             });
         }
-        keep_running(&mut self.jobs.blockers, "cannot check the locks of readOnly users", || {
-            rights::end_blockers(local.clone(), inputs.clone())
+        keep_running(&mut self.jobs.blockers, "cannot check who holds Quartet's locks", || {
+            rights::end_blockers(local.clone())
         });
         if self.space.pressure() == Pressure::None {
             (self.jobs.measure, self.jobs.reusable) = Default::default();

@@ -1,17 +1,25 @@
--- Ends the readOnly sessions that another session waits for, if they hold or want one of Quartet's locks. Returns their users.
+-- Ends the sessions that hold up others with a lock on one of Quartet's tables, unless their users may write here.
+-- Returns their users.
 --
 -- No privilege can prevent these locks: PostgreSQL takes them while it parses a statement, and checks when it runs it.
--- A reader needs none of them. 1903518066 is the first key of the routers' advisory locks.
+-- Such a user needs them only to commit, for example what a SECURITY DEFINER function has written. That gets more time.
 WITH locks AS MATERIALIZED (
-    SELECT pid, granted, mode FROM pg_locks
+    SELECT pid, mode FROM pg_locks
     WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
-        AND (locktype = 'advisory' AND classid = 1903518066 AND objsubid = 2
-            OR (SELECT relnamespace FROM pg_class WHERE oid = relation) = to_regnamespace('quartet'))
+        AND (SELECT relnamespace FROM pg_class WHERE oid = relation) = to_regnamespace('quartet')
 ), blockers AS MATERIALIZED (
-    SELECT unnest(pg_blocking_pids(pid)) AS pid FROM pg_locks WHERE NOT granted AND pid IN (SELECT pid FROM locks)
-), readers AS MATERIALIZED (
-    SELECT pid, usename FROM blockers JOIN pg_stat_activity USING (pid)
+    SELECT unnest(pg_blocking_pids(pid)) AS pid, waitstart FROM pg_locks WHERE NOT granted AND pid IN (SELECT pid FROM locks)
+), overdue AS MATERIALIZED (
+    SELECT DISTINCT pid, usename, usesysid FROM blockers JOIN pg_stat_activity USING (pid)
     WHERE pid IN (SELECT pid FROM locks WHERE mode NOT IN ('AccessShareLock', 'SIReadLock'))
-        AND EXISTS (SELECT FROM pg_auth_members WHERE member = usesysid AND starts_with(pg_get_userbyid(roleid), 'readOnly:'))
+        AND (backend_xid IS NULL OR pid NOT IN (SELECT pid FROM locks WHERE mode = 'RowExclusiveLock')
+            OR waitstart < now() - interval '3 s')
+        AND usename !~ '^quartet( |$)'
+), readers AS MATERIALIZED (
+    SELECT pid, usename FROM overdue
+    WHERE NOT has_database_privilege(usesysid, current_database(), 'CREATE') AND NOT EXISTS (
+        SELECT FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v') AND relpersistence <> 't'
+            AND relnamespace <> to_regnamespace('quartet')
+            AND (has_any_column_privilege(usesysid, oid, 'INSERT, UPDATE') OR has_table_privilege(usesysid, oid, 'DELETE')))
 )
 SELECT DISTINCT usename::text FROM readers WHERE pg_terminate_backend(pid)

@@ -1,4 +1,5 @@
 -- The statements that give the role $1 the privileges that it lacks in this database. $2: whether it may write.
+-- It loses those on the relations $3.
 WITH wanted (role, kind, objects, privilege) AS (
     SELECT quote_ident($1)::regrole, kind, objects, unnest(reading || CASE WHEN $2 THEN writing END) FROM (VALUES
         ('r', 'TABLES', '{SELECT}'::text[], '{INSERT,UPDATE,DELETE}'::text[]),
@@ -8,7 +9,9 @@ WITH wanted (role, kind, objects, privilege) AS (
 ), schemas AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|quartet$|information_schema$)'
 )
-SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s GRANT %s ON %s TO %s', datdba::regrole, privilege, objects, role)
+SELECT format('REVOKE ALL ON %s FROM %I CASCADE', oid::regclass, $1) FROM pg_class WHERE oid = ANY ($3::oid[])
+    AND EXISTS (SELECT FROM aclexplode(relacl) WHERE grantor = relowner AND grantee = quote_ident($1)::regrole)
+UNION ALL SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s GRANT %s ON %s TO %s', datdba::regrole, privilege, objects, role)
 FROM wanted, pg_database WHERE datname = current_database() AND datdba <> current_user::regrole AND NOT EXISTS (
     SELECT FROM pg_default_acl, aclexplode(defaclacl)
     WHERE (defaclrole, defaclnamespace, defaclobjtype::text, grantee, privilege_type) = (datdba, 0, kind, role, privilege))
@@ -17,7 +20,7 @@ FROM wanted WHERE kind = 'n' AND NOT has_database_privilege(role, current_databa
 UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO %s', oid::regnamespace, role)
 FROM wanted, schemas WHERE kind = 'n' AND NOT has_schema_privilege(role, oid, 'USAGE')
 UNION ALL SELECT format('GRANT %s ON %s TO %s', string_agg(privilege, ', '), oid::regclass, role)
-FROM wanted, pg_class WHERE relnamespace IN (TABLE schemas)
+FROM wanted, pg_class WHERE relnamespace IN (TABLE schemas) AND oid <> ALL ($3)
     AND NOT CASE WHEN kind = 'S' AND relkind = 'S' THEN has_sequence_privilege(role, oid, privilege)
         WHEN kind = 'r' AND relkind IN ('r', 'p', 'v', 'm', 'f') THEN has_table_privilege(role, oid, privilege) END
     -- The superuser's tables and views, such as those of extensions, may be closed even to the owner. In a database

@@ -2,51 +2,88 @@
 //!
 //! Each level has a role per database. A user becomes its member last, when all other rights are gone. Routers accept
 //! the user only after that. `pg_read_all_data` would not do: it includes other databases and the hashes of passwords.
+//!
+//! The roles of `readOnly` and `readWrite` have privileges on all relations, except for those that go around row security.
+//! The role of `granted` has none, and its users keep what SQL has given them.
+
+mod blockers;
 
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use quartet_client::rights::Level;
-use tokio::sync::watch;
+use quartet_archive::superuser::DETOURS;
+use quartet_client::rights::Access;
 
 use crate::inputs::Inputs;
 use crate::sql::{Local, Session, SqlError};
+pub(crate) use blockers::end_blockers;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// About this long, a readOnly user can hold up the commits of others.
-const BLOCKERS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The users `$1` who are not members of exactly their roles `$2`, or who own the database.
 const LOWERED: &str = "SELECT ARRAY(SELECT name FROM unnest($1::text[], $2::text[]) AS users (name, role) \
     JOIN pg_roles ON rolname = name \
     WHERE ARRAY(SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members WHERE member = pg_roles.oid) <> ARRAY[role] \
     OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database()))";
+/// Those of the `granted` users `$1` who had another level than that of the role `$2`. A role that cannot log in has had none.
+const NEWLY_GRANTED: &str = "SELECT ARRAY(SELECT rolname::text FROM pg_roles, LATERAL (SELECT ARRAY(\
+    SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members \
+    WHERE member = pg_roles.oid AND pg_get_userbyid(roleid) ~ '^(readOnly|readWrite|granted):')) AS has (levels) \
+    WHERE rolname = ANY ($1::text[]) AND (rolcanlogin AND levels <> ARRAY[$2::text] \
+    OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database())))";
 /// The users `$1`, and those whose sessions have one of them as their role.
 const AFFECTED: &str = "SELECT $1::text[] || ARRAY(SELECT pg_get_userbyid(member)::text FROM pg_auth_members \
     WHERE pg_get_userbyid(roleid) = ANY ($1))";
 /// A session keeps a role that it has set, also after its user has lost the membership.
 const END_SESSIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = ANY ($1::text[])";
-/// Those of the databases `$1` in which a session has waited for a lock for a while.
-const WITH_WAITS: &str = "SELECT DISTINCT datname::text FROM pg_locks JOIN pg_stat_activity USING (pid) \
-    WHERE waitstart < now() - interval '100 ms' AND datname = ANY ($1::text[])";
+/// The statements that add the users `$2` to the role `$1`.
+const ADD_MEMBERS: &str = "SELECT format('GRANT %I TO %I', $1::text, rolname) FROM pg_roles WHERE rolname = ANY ($2::text[]) \
+    AND NOT EXISTS (SELECT FROM pg_auth_members WHERE member = pg_roles.oid AND pg_get_userbyid(roleid) = $1)";
 
 /// The restricted users of a database that have been created.
-pub(crate) fn restricted<'a>(inputs: &'a Inputs, database: &str) -> Vec<(&'a str, Level)> {
-    let users = inputs.rights.iter().filter(|(name, rights)| {
-        rights.database == database && rights.access != Level::Owner && inputs.passwords.contains_key(*name)
+pub(crate) fn restricted(inputs: &Inputs, database: &str) -> Vec<(String, Access)> {
+    let users = inputs.special_users().into_iter().filter_map(|(name, entry)| {
+        let user = entry.known().filter(|user| user.database == database && user.access != Access::Owner)?;
+        inputs.passwords.contains_key(&name).then_some((name, user.access))
     });
-    users.map(|(name, rights)| (name.as_str(), rights.access)).collect()
+    users.collect()
 }
 
 /// The members of a level's role. Besides restricted users, these are the readers in the settings, such as the console.
-fn members<'a>(inputs: &'a Inputs, database: &str, level: Level) -> Vec<&'a str> {
+fn members(inputs: &Inputs, database: &str, level: Access) -> Vec<String> {
     let users = restricted(inputs, database).into_iter().filter(|(_, own)| *own == level);
     let readers = inputs.settings.users.iter().filter(|user| {
         let is_reader = user.reads_only && user.database.as_deref() == Some(database);
-        level == Level::ReadOnly && is_reader && inputs.passwords.contains_key(&user.name)
+        level == Access::ReadOnly && is_reader && inputs.passwords.contains_key(&user.name)
     });
-    users.map(|(name, _)| name).chain(readers.map(|user| user.name.as_str())).collect()
+    users.map(|(name, _)| name).chain(readers.map(|user| user.name.clone())).collect()
+}
+
+/// Runs the statements that a query has returned.
+async fn run_all(session: &Session, statements: Vec<tokio_postgres::Row>) -> Result<(), SqlError> {
+    for row in statements {
+        session.batch_execute(row.try_get(0)?).await?;
+    }
+    Ok(())
+}
+
+/// A user's role may exist without `LOGIN`, for example after an import.
+async fn allow_login(session: &Session, users: &[String]) -> Result<(), SqlError> {
+    let missing = "SELECT format('ALTER ROLE %I LOGIN', rolname) FROM pg_roles \
+        WHERE rolname = ANY ($1::text[]) AND NOT rolcanlogin";
+    run_all(session, session.query(missing, &[&users]).await?).await
+}
+
+/// Removes the passwords of users whose settings this version does not understand.
+pub(crate) async fn lock_out_refused(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
+    let refused = inputs.additions.users.iter().filter(|(_, entry)| entry.known().is_none());
+    let refused: Vec<_> = refused.map(|(name, _)| name).collect();
+    let remove = "UPDATE pg_authid SET rolpassword = NULL \
+        WHERE rolname = ANY ($1::text[]) AND rolpassword IS NOT NULL AND NOT rolsuper";
+    session.execute(remove, &[&refused]).await?;
+    session.execute(END_SESSIONS, &[&refused]).await?;
+    Ok(())
 }
 
 /// Creates a role that cannot log in, unless it exists.
@@ -59,8 +96,9 @@ pub(crate) async fn ensure_role(session: &Session, name: &str) -> Result<(), Sql
 
 /// Gives the attribute `REPLICATION` to the replication users, and takes it from all other users.
 pub(crate) async fn apply_replication(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
-    let wanted: Vec<_> =
-        inputs.rights.iter().filter(|(_, it)| it.replication).map(|(name, _)| name).collect();
+    let mut wanted = inputs.special_users();
+    wanted.retain(|_, entry| entry.known().is_some_and(|user| user.replication));
+    let wanted: Vec<_> = wanted.into_keys().collect();
     let wrong = "SELECT rolname::text, rolreplication FROM pg_roles \
         WHERE NOT rolsuper AND rolname !~ '^quartet ' AND rolreplication <> (rolname = ANY ($1::text[]))";
     for row in session.query(wrong, &[&wanted]).await? {
@@ -76,11 +114,13 @@ pub(crate) async fn apply_replication(session: &Session, inputs: &Inputs) -> Res
 /// Takes their earlier level from users who become owners. Their sessions end, because routers would otherwise keep
 /// connections that they have checked for that level.
 pub(crate) async fn remove_levels_of_owners(session: &Session, inputs: &Inputs) -> Result<(), SqlError> {
-    let owners: Vec<_> =
-        inputs.settings.users.iter().filter(|user| !user.reads_only).map(|user| &user.name).collect();
+    let owners = inputs.settings.users.iter().filter(|user| !user.reads_only);
+    let owners: Vec<_> = owners.map(|user| user.name.clone()).collect();
+    allow_login(session, &owners).await?;
+
     let levels = "SELECT pg_get_userbyid(member)::text, format('REVOKE %s FROM %s', roleid::regrole, member::regrole) \
         FROM pg_auth_members \
-        WHERE pg_get_userbyid(member) = ANY ($1::text[]) AND pg_get_userbyid(roleid) ~ '^read(Only|Write):'";
+        WHERE pg_get_userbyid(member) = ANY ($1::text[]) AND pg_get_userbyid(roleid) ~ '^(readOnly|readWrite|granted):'";
     for row in session.query(levels, &[&owners]).await? {
         let (name, revoke): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
         session.batch_execute(revoke).await?;
@@ -99,13 +139,10 @@ pub(crate) async fn apply_predefined_roles(session: &Session, inputs: &Inputs) -
         AND pg_get_userbyid(member) ~ '^quartet( guard |-console$)' AND pg_get_userbyid(member) <> ALL ($1::text[]) \
         UNION ALL SELECT format('GRANT pg_read_all_stats TO %I', rolname) FROM pg_roles \
         WHERE rolname = ANY ($1::text[]) AND NOT pg_has_role(oid, 'pg_read_all_stats', 'MEMBER')";
-    for row in session.query(changes, &[&observers]).await? {
-        session.batch_execute(row.try_get(0)?).await?;
-    }
-    Ok(())
+    run_all(session, session.query(changes, &[&observers]).await?).await
 }
 
-/// Gives the database and the objects of its previous owner to `owner`, and takes all rights from users with a new level.
+/// Gives the database and the objects of its previous owner to `owner`, and takes their earlier rights from users with a new level.
 pub(crate) async fn transfer(
     local: &Local,
     inputs: &Inputs,
@@ -113,12 +150,23 @@ pub(crate) async fn transfer(
     owner: &str,
 ) -> Result<(), SqlError> {
     let session = connect(local, database).await?;
+    let with_privileges =
+        restricted(inputs, database).into_iter().filter(|(_, level)| *level != Access::Granted);
     let (names, roles): (Vec<_>, Vec<_>) =
-        restricted(inputs, database).into_iter().map(|(name, level)| (name, level.role(database))).unzip();
+        with_privileges.map(|(name, level)| (name, level.role(database))).unzip();
     let lowered: Vec<String> = session.query_one(LOWERED, &[&names, &roles]).await?.try_get(0)?;
-    let affected: Vec<String> = session.query_one(AFFECTED, &[&lowered]).await?.try_get(0)?;
-    let arguments = "SELECT set_config('quartet.owner', $1, false), set_config('quartet.lowered', $2::text[]::text, false)";
-    session.execute(arguments, &[&owner, &lowered]).await?;
+
+    let granted = members(inputs, database, Access::Granted);
+    let granted_role = Access::Granted.role(database);
+    let newly_granted: Vec<String> =
+        session.query_one(NEWLY_GRANTED, &[&granted, &granted_role]).await?.try_get(0)?;
+
+    let changed = [&lowered[..], &newly_granted[..]].concat();
+    let affected: Vec<String> = session.query_one(AFFECTED, &[&changed]).await?.try_get(0)?;
+    let arguments = "SELECT set_config('quartet.owner', $1, false), set_config('quartet.lowered', $2::text[]::text, false), \
+        set_config('quartet.granted', $3::text[]::text, false)";
+    session.execute(arguments, &[&owner, &lowered, &newly_granted]).await?;
+
     // The first time releases their locks.
     session.execute(END_SESSIONS, &[&affected]).await?;
     session.batch_execute(&format!("DO {}", escape_literal(include_str!("transfer.sql")))).await?;
@@ -128,21 +176,24 @@ pub(crate) async fn transfer(
 
 /// Gives the restricted users of a database their privileges. [`transfer`] must have succeeded.
 pub(crate) async fn grant(local: &Local, inputs: &Inputs, database: &str) -> Result<(), SqlError> {
-    for level in [Level::ReadOnly, Level::ReadWrite] {
+    for level in [Access::ReadOnly, Access::ReadWrite, Access::Granted] {
         let names = members(inputs, database, level);
         if names.is_empty() {
             continue;
         }
-        let (session, role) = (connect(local, database).await?, level.role(database));
+        let session = connect(local, database).await?;
+        let role = level.role(database);
         ensure_role(&session, &role).await?;
-        let mut missing =
-            session.query(include_str!("missing.sql"), &[&role, &(level == Level::ReadWrite)]).await?;
-        let members = "SELECT format('GRANT %I TO %I', $1::text, name) FROM unnest($2::text[]) AS name \
-            WHERE NOT pg_has_role(name, $1, 'MEMBER')";
-        missing.extend(session.query(members, &[&role, &names]).await?);
-        for row in missing {
-            session.batch_execute(row.try_get(0)?).await?;
+
+        if level != Access::Granted {
+            let detours: Vec<u32> =
+                session.query_one(&format!("SELECT ARRAY({DETOURS})"), &[]).await?.try_get(0)?;
+            let writes = level == Access::ReadWrite;
+            run_all(&session, session.query(include_str!("missing.sql"), &[&role, &writes, &detours]).await?)
+                .await?;
         }
+        run_all(&session, session.query(ADD_MEMBERS, &[&role, &names]).await?).await?;
+        allow_login(&session, &names).await?;
     }
     Ok(())
 }
@@ -153,31 +204,6 @@ pub(crate) async fn keep(local: Local, inputs: Inputs) -> Result<(), SqlError> {
         tokio::time::sleep(INTERVAL).await;
         for database in &inputs.settings.databases {
             grant(&local, &inputs, &database.name).await?;
-        }
-    }
-}
-
-/// Ends the sessions of readOnly users that hold up others with a lock on one of Quartet's objects. Runs on a primary.
-pub(crate) async fn end_blockers(local: Local, inputs: watch::Receiver<Inputs>) -> Result<(), SqlError> {
-    let server = local.connect("postgres").await?;
-    loop {
-        tokio::time::sleep(BLOCKERS_INTERVAL).await;
-        let databases: Vec<String> = {
-            let inputs = inputs.borrow();
-            let readers = inputs.rights.values().filter(|rights| rights.access == Level::ReadOnly);
-            readers.map(|rights| rights.database.clone()).collect()
-        };
-        if databases.is_empty() {
-            continue;
-        }
-
-        for row in server.query(WITH_WAITS, &[&databases]).await? {
-            // Only the database itself knows which tables are ours.
-            let database: &str = row.try_get(0)?;
-            for ended in connect(&local, database).await?.query(include_str!("blockers.sql"), &[]).await? {
-                let user: &str = ended.try_get(0)?;
-                tracing::warn!(user, database, "ended a readOnly session that held a lock of Quartet");
-            }
         }
     }
 }

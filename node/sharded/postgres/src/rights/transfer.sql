@@ -1,16 +1,27 @@
 -- Gives the database to its owner, and takes all rights from users whose level is new.
+-- Those who become `granted` lose only what their earlier level has given them.
 DECLARE
     owner regrole := quote_ident(current_setting('quartet.owner'));
     lowered regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.lowered')::text[]));
+    granted regrole[] := ARRAY(SELECT oid FROM pg_roles WHERE rolname = ANY (current_setting('quartet.granted')::text[]));
+    previous oid := (SELECT datdba FROM pg_database WHERE datname = current_database());
+    were_owners regrole[] := ARRAY(SELECT role FROM unnest(granted) AS role WHERE pg_has_role(role, previous, 'MEMBER'));
     others text[];
     former regrole;
     command text;
 BEGIN
+    FOR command IN SELECT format('REVOKE %s FROM %s CASCADE; ALTER ROLE %2$s IN DATABASE %I RESET role', roleid::regrole, member::regrole, current_database())
+        FROM pg_auth_members WHERE roleid = ANY (were_owners) AND roleid = previous OR member = ANY (granted)
+            AND (roleid IN (SELECT datdba FROM pg_database) OR pg_get_userbyid(roleid) ~ '^(readOnly|readWrite|granted):')
+    LOOP
+        EXECUTE command;
+    END LOOP;
+
     -- REASSIGN OWNED also takes the other databases of a role.
     others := ARRAY(SELECT format('ALTER DATABASE %I OWNER TO %s', datname, datdba::regrole) FROM pg_database
                     WHERE datname <> current_database());
     FOR former IN SELECT oid FROM pg_roles WHERE oid <> owner AND NOT rolsuper
-        AND (oid = ANY (lowered) OR rolname ~ '^owner:' OR oid = (SELECT datdba FROM pg_database WHERE datname = current_database()))
+        AND (oid = ANY (lowered || were_owners) OR rolname ~ '^owner:' OR oid = previous)
         -- A user's functions must never run as the superuser.
         AND owner <> current_user::regrole
     LOOP

@@ -18,7 +18,7 @@ pub(crate) struct Options {
     pub(super) null: String,
     pub(super) quote: u8,
     pub(super) escape: u8,
-    pub(super) header: bool,
+    pub(crate) header: bool,
     given: Vec<(String, Value)>,
 }
 

@@ -5,6 +5,9 @@
 -- They set `quartet.scope` while a statement runs on all shards: `definition` for DDL, `copies` for a reference table.
 -- `quartet.repeated` is on where a command only repeats what shard 0 has done, and computes no rows. It is `inserts` for TRUNCATE.
 --
+-- Code can change these settings, so none of them gives a right. But a client cannot send `SET LOCAL quartet.NAME`. A query
+-- that begins with it comes from a router.
+--
 -- Guards raise `assert_failure`, because `EXCEPTION WHEN OTHERS` does not catch it. Routers report it as 0A000.
 --
 -- A function in PL/pgSQL fixes its search path, or names the schema of everything. A session compiles it once, so the types
@@ -24,20 +27,48 @@ BEGIN
   END LOOP;
 END $$;
 
--- Clients' sessions insert decisions. A user who only reads must not decide the transaction of another.
+-- Routers insert decisions in clients' sessions. A user who cannot write must not decide the transaction of another.
+-- Routers of earlier versions cannot be told from their clients.
 CREATE OR REPLACE FUNCTION quartet.may_decide() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF EXISTS (SELECT FROM pg_auth_members
-             WHERE member = quote_ident(session_user)::regrole AND starts_with(pg_get_userbyid(roleid), 'readOnly:')) THEN
-    RAISE insufficient_privilege USING MESSAGE = 'a readOnly user cannot commit writes on several shards';
+  IF starts_with(current_query(), 'SET LOCAL quartet.commit = on;')
+     OR has_database_privilege(session_user, current_database(), 'CREATE') THEN
+    RETURN true;
   END IF;
-  RETURN true;
+  IF EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v') AND relpersistence <> 't'
+      AND relnamespace <> 'quartet'::regnamespace
+      AND (has_any_column_privilege(session_user, oid, 'INSERT, UPDATE') OR has_table_privilege(session_user, oid, 'DELETE')))
+    OR EXISTS (SELECT FROM pg_auth_members
+      WHERE member = quote_ident(session_user)::regrole AND starts_with(pg_get_userbyid(roleid), 'readWrite:'))
+    OR starts_with(session_user, 'quartet ') THEN
+    RETURN true;
+  END IF;
+  RAISE insufficient_privilege USING MESSAGE = 'a user who cannot write cannot decide a commit on several shards';
 END $$;
 
--- The time of a transaction is that of its first shard. The router sets `quartet.now` on the others.
+-- The time of a transaction is that of its first shard. The router sets `quartet.now` on the others, and calls this function
+-- in the same query. The proof is kept in a setting that only a superuser can change, and whose value has no effect here.
+CREATE OR REPLACE FUNCTION quartet.confirm_time() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  sent text := substring(current_query() FROM '^SET LOCAL quartet[.]now = ''([^'']+)'';');
+BEGIN
+  IF sent IS NULL THEN
+    RAISE insufficient_privilege USING MESSAGE = 'only a router can set the time of a transaction';
+  END IF;
+  PERFORM set_config('backtrace_functions', encode(textsend(sent), 'hex'), true);
+END $$;
+
+-- Routers of earlier versions confirm no time. Such a time counts only near the shard's own, so that no user can choose what a
+-- view, a constraint or a policy takes for the present.
 CREATE OR REPLACE FUNCTION quartet.now() RETURNS timestamptz STABLE PARALLEL SAFE
-  RETURN coalesce(nullif(current_setting('quartet.now', true), '')::timestamptz, now());
+RETURN CASE
+  WHEN coalesce(current_setting('quartet.now', true), '') = '' THEN now()
+  WHEN encode(textsend(current_setting('quartet.now', true)), 'hex') = current_setting('backtrace_functions')
+    THEN nullif(current_setting('quartet.now', true), '')::timestamptz
+  ELSE least(greatest(nullif(current_setting('quartet.now', true), '')::timestamptz, now() - interval '10 s'), now() + interval '1 s')
+END;
 CREATE OR REPLACE FUNCTION quartet.transaction_timestamp() RETURNS timestamptz STABLE PARALLEL SAFE RETURN quartet.now();
 CREATE OR REPLACE FUNCTION quartet.statement_timestamp(sent timestamptz) RETURNS timestamptz STABLE PARALLEL SAFE
   RETURN greatest(sent, quartet.now());
@@ -106,6 +137,11 @@ DECLARE
   journal text := coalesce(current_setting('quartet.journal', true), '');
   command text;
 BEGIN
+  IF event = 'ddl_command_end' AND tag !~ '^(REVOKE|COMMENT|[A-Z]+ (INDEX|TRIGGER|SEQUENCE|STATISTICS))' THEN
+    IF NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name = 'pg_temp') THEN
+      PERFORM quartet.close_detours();
+    END IF;
+  END IF;
   IF event = 'ddl_command_end' AND session <> 'whole' THEN
     PERFORM quartet.check_new_objects(settings ->> 'search_path');
   END IF;

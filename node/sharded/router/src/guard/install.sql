@@ -5,6 +5,7 @@ CREATE SCHEMA quartet;
 
 -- One row, read on shard 0. `guarded`: every distributed table has its constraint.
 CREATE TABLE quartet.state (hash text, guarded boolean NOT NULL);
+ALTER TABLE quartet.state REPLICA IDENTITY FULL;
 INSERT INTO quartet.state VALUES (NULL, false);
 
 -- These two are only locked.
@@ -19,6 +20,7 @@ CREATE TABLE quartet.decisions (
 
 -- Every serializable transaction that writes and uses several shards updates the one row.
 CREATE TABLE quartet.serializable (commits bigint NOT NULL);
+ALTER TABLE quartet.serializable REPLICA IDENTITY FULL;
 INSERT INTO quartet.serializable VALUES (0);
 
 GRANT USAGE ON SCHEMA quartet TO PUBLIC;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::frontend;
+use quartet_archive::superuser::DETOURS;
 use quartet_client::database::{NEW_DATABASE, NEW_DATABASE_READY};
 use quartet_pgwire::{Backend, SqlError, SqlState};
 use quartet_plan::catalog::snapshot::{Relation, Snapshot};
@@ -14,7 +15,8 @@ use crate::instance::{Instance, QueryError};
 
 const INSTALL: [&str; 2] = [include_str!("install.sql"), include_str!("xxh3.sql")];
 /// They replace those of an earlier version, and must keep working for its routers.
-const FUNCTIONS: [&str; 7] = [
+const FUNCTIONS: [&str; 8] = [
+    include_str!("levels.sql"),
     include_str!("lending.sql"),
     include_str!("code.sql"),
     include_str!("functions.sql"),
@@ -48,10 +50,8 @@ pub(super) async fn install(instance: &mut Instance) -> Result<(), QueryError> {
             }
             _ => INSTALL.concat(),
         };
-        match instance
-            .query(&format!("{first}{}COMMENT ON SCHEMA quartet IS '{VERSION}'", FUNCTIONS.concat()))
-            .await
-        {
+        let functions = FUNCTIONS.concat().replace("{DETOURS}", DETOURS);
+        match instance.query(&format!("{first}{functions}COMMENT ON SCHEMA quartet IS '{VERSION}'")).await {
             // Another router was faster.
             Err(error) if matches!(error.code(), SqlState::DUPLICATE_SCHEMA | SqlState::UNIQUE_VIOLATION) => {
             }

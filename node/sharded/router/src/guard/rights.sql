@@ -3,7 +3,7 @@
 --
 -- Commits and DDL run in clients' sessions, under any role. So PUBLIC has what they need, and no more: INSERT allows the
 -- lock mode ROW EXCLUSIVE, and the right to update one column allows no LOCK at all. PostgreSQL also gives weak locks to
--- statements that it only parses. If a readOnly user holds up others in that way, the instance manager ends the session.
+-- statements that it only parses. If a user who cannot write holds up others in that way, the instance manager ends the session.
 REVOKE UPDATE ON quartet.gate, quartet.definitions, quartet.serializable FROM PUBLIC;
 GRANT INSERT ON quartet.gate, quartet.definitions TO PUBLIC;
 GRANT UPDATE (commits) ON quartet.serializable TO PUBLIC;
@@ -25,12 +25,20 @@ END $$;
 CREATE OR REPLACE TRIGGER quartet_rights BEFORE INSERT ON quartet.definitions FOR EACH ROW EXECUTE FUNCTION quartet.stay_empty();
 CREATE OR REPLACE TRIGGER quartet_rights BEFORE UPDATE ON quartet.serializable FOR EACH ROW EXECUTE FUNCTION quartet.only_conflict();
 CREATE OR REPLACE TRIGGER quartet_rights BEFORE INSERT ON quartet.gate FOR EACH ROW EXECUTE FUNCTION quartet.stay_empty();
-UPDATE quartet.serializable SET commits = 0 WHERE commits <> 0;
 
 DO $$
 DECLARE
   routine regprocedure;
+  published regclass;
 BEGIN
+  -- A publication of all tables refuses updates of a table without an identity. Earlier versions have given them none.
+  FOR published IN SELECT oid FROM pg_class WHERE oid IN ('quartet.serializable'::regclass, 'quartet.state'::regclass)
+    AND relreplident <> 'f' AND EXISTS (SELECT FROM pg_publication WHERE puballtables)
+  LOOP
+    EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', published);
+  END LOOP;
+  UPDATE quartet.serializable SET commits = 0 WHERE commits <> 0;
+
   -- Any reader of the table could delay this statement, so it runs only once.
   IF NOT EXISTS (SELECT FROM pg_attrdef WHERE adrelid = 'quartet.decisions'::regclass AND pg_get_expr(adbin, 0) ~ 'may_decide') THEN
     ALTER TABLE quartet.decisions ALTER committed SET DEFAULT quartet.may_decide();

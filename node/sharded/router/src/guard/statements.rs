@@ -130,8 +130,12 @@ fn policies(table: &Relation, first: &Relation, is_elsewhere: bool) -> Vec<Strin
     if (table.secured, table.forced) != (secured, forced) && (is_elsewhere || !table.policies.is_empty()) {
         let (enable, force) =
             (if secured { "ENABLE" } else { "DISABLE" }, if forced { "FORCE" } else { "NO FORCE" });
-        statements
-            .push(format!("ALTER TABLE {path} {enable} ROW LEVEL SECURITY, {force} ROW LEVEL SECURITY"));
+        // Without `quartet_open`, row security counts as the owner's, and access levels lose the table's views.
+        let place = if secured { statements.len() } else { 0 };
+        statements.insert(
+            place,
+            format!("ALTER TABLE {path} {enable} ROW LEVEL SECURITY, {force} ROW LEVEL SECURITY"),
+        );
     }
     statements
 }

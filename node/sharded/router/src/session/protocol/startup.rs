@@ -153,10 +153,11 @@ impl Client {
                 "no PostgreSQL user name specified in startup packet",
             );
         };
-        let rights = router.shards.users.rights()?.remove(&user);
         // The directory also contains the passwords of internal users.
-        let listed = rights.is_some() || router.shards.settings.borrow().users.contains(&user);
+        let listed = router.shards.users.special()?.contains_key(&user)
+            || router.shards.settings.borrow().users.contains(&user);
         let password = self.authenticate(router, &user, listed).await?;
+        let rights = router.shards.users.access(&user)?;
         // Sessions share connections only if their options are equal. So this one gets none with earlier rights.
         options.retain(|(name, _)| name != ACCESS);
         options.extend(rights.map(|it| (ACCESS.to_owned(), it.access.role(&it.database))));

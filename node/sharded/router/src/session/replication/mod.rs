@@ -2,16 +2,18 @@
 
 mod command;
 mod slots;
+mod sql;
 
 use std::time::Instant;
 
 use bytes::{BufMut, BytesMut};
-use quartet_pgwire::{Backend, Frontend, Reader, SqlError, SqlState, TransactionStatus};
+use quartet_pgwire::{Backend, Frame, Frontend, Reader, SqlError, SqlState, TransactionStatus, code_of};
 
 use super::client::{Client, FLUSH_BYTES};
 use super::context::Context;
 use crate::instance::{Credentials, Instance, QueryError};
 use crate::rights;
+use sql::LastQuery;
 
 /// The startup parameter `replication`, unless it is turned off.
 pub(super) fn mode(login: &Credentials) -> Option<&str> {
@@ -28,25 +30,25 @@ pub(super) async fn serve(context: &Context, client: &mut Client) -> Result<(), 
         out.put_u32(context.handle.key.1);
     });
     Backend::ReadyForQuery.write_with(&mut client.out, |out| out.put_u8(TransactionStatus::Idle.into()));
+
     let mut request = BytesMut::new();
+    let mut relay = Relay::default();
     loop {
         client.flush().await?;
         tokio::select! {
             frame = client.frames.next() => {
                 let frame = frame.map_err(QueryError::Client)?;
                 let Some(frame) = frame.filter(|frame| frame.tag != Frontend::Terminate) else { return Ok(()) };
-                if frame.tag == Frontend::Query
-                    && let Some((name, command)) = command::parse(&Reader::new(frame.body.clone()).text()?)?
-                {
-                    slots::admit(&context.router.shards, &primary.target, &context.database, &name, command).await?;
+                if frame.tag == Frontend::Query {
+                    relay.admit(context, &mut primary, &Reader::new(frame.body.clone()).text()?).await?;
                 }
                 frame.write(&mut request);
                 primary.write(&request.split()).await?;
             }
             frame = primary.next() => {
-                frame?.write(&mut client.out);
+                relay.pass_on(&frame?, &mut client.out);
                 while client.out.len() < FLUSH_BYTES && let Some(frame) = primary.incoming.buffered()? {
-                    frame.write(&mut client.out);
+                    relay.pass_on(&frame, &mut client.out);
                 }
                 if !primary.is_still_primary().await {
                     client.out.clear();
@@ -57,9 +59,45 @@ pub(super) async fn serve(context: &Context, client: &mut Client) -> Result<(), 
     }
 }
 
+#[derive(Default)]
+struct Relay {
+    /// The number of queries that the primary has not answered completely.
+    unanswered: usize,
+    last: LastQuery,
+}
+
+impl Relay {
+    /// Succeeds if the query may be sent to the primary.
+    async fn admit(
+        &mut self,
+        context: &Context,
+        primary: &mut Instance,
+        text: &str,
+    ) -> Result<(), QueryError> {
+        if let Some((name, command)) = command::parse(text)? {
+            slots::admit(&context.router.shards, &primary.target, &context.database, &name, command).await?;
+        }
+        self.last.prepare(primary, text, self.unanswered == 0).await?;
+        self.unanswered += 1;
+        Ok(())
+    }
+
+    fn pass_on(&mut self, frame: &Frame<Backend>, out: &mut BytesMut) {
+        if frame.tag == Backend::ReadyForQuery {
+            self.unanswered = self.unanswered.saturating_sub(1);
+        }
+        match &self.last.advice {
+            Some(advice) if frame.tag == Backend::ErrorResponse && code_of(&frame.body) == advice.code => {
+                advice.write(out);
+            }
+            _ => frame.write(out),
+        }
+    }
+}
+
 async fn connect(context: &Context) -> Result<Instance, QueryError> {
     let (shards, mut login) = (&context.router.shards, context.credentials.clone());
-    if !shards.users.rights()?.get(&login.user).is_some_and(|rights| rights.replication) {
+    if !shards.users.access(&login.user)?.is_some_and(|rights| rights.replication) {
         return Err(SqlError::new(
             SqlState::INSUFFICIENT_PRIVILEGE,
             "permission denied to start replication",
@@ -77,7 +115,8 @@ async fn connect(context: &Context) -> Result<Instance, QueryError> {
         )
     })?;
     // With the name of a replica, a consumer would confirm synchronous commits. The timeout of replicas is too short.
-    let own = [("application_name", "change stream"), ("wal_sender_timeout", "1min")];
+    let own =
+        [("application_name", "change stream"), ("wal_sender_timeout", "1min"), ("row_security", "off")];
     login.options.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let target =
         shards.topology.wait_for_primary(shard, Instant::now() + shards.topology.primary_timeout).await?;

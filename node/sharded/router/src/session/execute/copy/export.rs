@@ -1,7 +1,11 @@
 //! COPY TO. Rows of several shards are read as for a SELECT, and the router writes them in the requested format.
+//!
+//! But planning a SELECT evaluates the table's indexes, whose functions may need a search path that a dump does not have.
+//! So if the transaction has one snapshot on all shards, each of them runs the client's COPY of a table itself.
 
 use postgres_protocol::escape::escape_identifier;
 use quartet_pgwire::{Backend, Bind, Reader, SqlError, SqlState};
+use quartet_plan::catalog::snapshot::Part;
 use quartet_plan::{Action, Effects, Outline, Route, Statement, read_part};
 
 use super::{Job, list};
@@ -40,8 +44,46 @@ impl Executor<'_> {
             let why = format!("cannot copy from \"{}\", which has partitions or child tables", table.name);
             return Err(SqlError::unsupported(why, "Use COPY (SELECT …) TO.").into());
         }
-        let sql = format!("SELECT {} FROM ONLY {}", list(&job.columns(table)?), job.target.path);
+        let columns = job.columns(table)?;
+        let has_policy_code = job.relation(table)?.uses.iter().any(|used| used.part == Part::Read);
+        if self.transaction.has_snapshot() && self.can_concatenate(job.options) && !has_policy_code {
+            return self.export_from_each(job).await;
+        }
+
+        let sql = format!("SELECT {} FROM ONLY {}", list(&columns), job.target.path);
         self.export(read_part(Some(&sql))?, job.options).await
+    }
+
+    /// Whether the outputs of the shards can follow each other. Binary values may have a shard's own OIDs.
+    pub(super) fn can_concatenate(&self, options: &Options) -> bool {
+        options.format != Format::Binary && options.encoding().is_none() && !self.transaction.may_have_key()
+    }
+
+    async fn export_from_each(&mut self, job: Job<'_>) -> Result<String, QueryError> {
+        let shards: Vec<u16> = (0..job.catalog.schema.shards).collect();
+        let needs = Needs { snapshot: true, time: false };
+        let mut rows = 0;
+        for connection in self.transaction.enter(&shards, Access::Write, needs).await? {
+            let is_first = connection.shard == 0;
+            let mut has_repeated_header = job.options.header && !is_first;
+            let instance = self.transaction.connections.get(connection)?;
+            instance.begin_query(&job.execution.statement.text).await?;
+            while let Some(frame) = instance.next_message().await? {
+                match frame.tag {
+                    Backend::CommandComplete => rows += rows_of(&Reader::new(frame.body).text()?),
+                    Backend::CopyData if has_repeated_header => has_repeated_header = false,
+                    Backend::CopyData => frame.write(&mut self.client.out),
+                    Backend::CopyOutResponse if is_first => frame.write(&mut self.client.out),
+                    _ => {}
+                }
+                if self.client.out.len() > FLUSH_BYTES {
+                    self.client.flush().await?;
+                }
+            }
+        }
+
+        Backend::CopyDone.write(&mut self.client.out);
+        Ok(format!("COPY {rows}"))
     }
 
     pub(super) async fn export_query(

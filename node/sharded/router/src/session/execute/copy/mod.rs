@@ -20,6 +20,7 @@ use super::response::without_position;
 use super::{Execution, Executor};
 use crate::copy::{Format, Options};
 use crate::instance::QueryError;
+use crate::session::connections::Access;
 use crate::session::transaction::Kind;
 
 /// COPY to or from a table.
@@ -42,8 +43,10 @@ impl Executor<'_> {
         let mut catalog = self.catalog_for(statement).await?;
         let first_plan = TableCopy::new(&catalog.schema, statement, copy)?;
         if first_plan.table.is_some_and(|table| copy.is_from || table.placement.sharding.is_some()) {
+            // LOCK needs a privilege on the whole table.
+            let wants_snapshot = first_plan.columns.is_empty() && self.can_concatenate(&options);
             let path = first_plan.path;
-            catalog = Box::pin(self.lock_for_copy(execution, &path, copy.is_from))
+            catalog = Box::pin(self.lock_for_copy(execution, &path, copy.is_from, wants_snapshot))
                 .await
                 .map_err(without_position)?;
         }
@@ -59,6 +62,7 @@ impl Executor<'_> {
         execution: Execution<'_>,
         path: &str,
         is_import: bool,
+        wants_snapshot: bool,
     ) -> Result<Arc<Catalog>, QueryError> {
         if is_import {
             self.begin_import(execution);
@@ -66,8 +70,14 @@ impl Executor<'_> {
         }
 
         let reads_replicas = self.context.router.shards.settings.borrow().reads.from == Source::Replica;
-        let may_use_replicas = reads_replicas && !self.transaction.is_open();
+        let is_alone = !self.transaction.is_open();
+        let may_use_replicas = reads_replicas && is_alone;
         self.transaction.begin(Kind::Statement);
+        if wants_snapshot && is_alone && !may_use_replicas {
+            let shards: Vec<u16> = (0..self.context.router.shards.count()).collect();
+            self.transaction.lock_for_snapshot(&shards, Access::Write, &format!("ONLY {path}")).await?;
+        }
+
         let catalog = self.lock_and_follow(&format!("SELECT FROM ONLY {path}")).await?;
         if may_use_replicas {
             self.transaction.roll_back(self.client).await;
