@@ -2,6 +2,7 @@
 //! faults and state transfers.
 #![expect(clippy::expect_used, reason = "a test ends where its setting does not hold")]
 
+mod appliers;
 #[cfg(feature = "long")]
 mod compared;
 mod corpus;

@@ -18,6 +18,7 @@ use crate::examine::{self, ExamineError, Found, TRANSFER_FOLDER, saved};
 use crate::inputs::Inputs;
 use crate::options::Options;
 use crate::server::config::{Config, cluster_address, transfer_port};
+use crate::server::sizes::{GCACHE, Sizes};
 use crate::server::sql::Sql;
 use crate::server::{self, CONFIG, Children, Ended, InstallError, Recovery, Server, SpawnError, scripts};
 use crate::unreplicated::{events, gap, majority};
@@ -81,8 +82,14 @@ fn write_config(
     let run = &options.run_dir;
     let security = std::fs::create_dir_all(run).and_then(|()| tls::write(run, &options.security));
     let security = security.map_err(|source| VolumeError::Write { path: run.join(tls::MEMBER), source })?;
-    let more = options.server_config.clone() + &logs.map(Stem::config).unwrap_or_default();
-    let config = Config { more: &more, ..config(volume, options, inputs, &name, group_name, security.mode) };
+    let sizes = Sizes::of(options, volume)
+        .map_err(|source| VolumeError::Read { path: volume.data().to_owned(), source })?;
+    let more = sizes.config() + &options.server_config + &logs.map(Stem::config).unwrap_or_default();
+    let config = Config {
+        more: &more,
+        gcache_bytes: sizes.gcache_bytes,
+        ..config(volume, options, inputs, &name, group_name, security.mode)
+    };
     let (path, files) = (options.run_dir.join(CONFIG), config.files());
     std::fs::create_dir_all(&files).map_err(|source| VolumeError::Write { path: files, source })?;
     std::fs::write(&path, config.render()).map_err(|source| VolumeError::Write { path, source })?;
@@ -219,7 +226,7 @@ fn prepare(volume: &Volume, start: &Start, sst: quartet_client::galera::Sst) -> 
             volume.end_joining()?;
             volume.record_bootstrap(*from)?;
             // The cached transactions belong to the old history, and must not be sent under the new one's UUID.
-            volume.remove_data(CACHE)?;
+            volume.remove_data(GCACHE)?;
             volume.write_data(SAVED, &saved::write(*history, true))
         }
         Start::Join(Join { from, .. }) => {
@@ -236,7 +243,6 @@ fn prepare(volume: &Volume, start: &Start, sst: quartet_client::galera::Sst) -> 
 }
 
 const SAVED: &str = "grastate.dat";
-const CACHE: &str = "galera.cache";
 
 fn arguments(start: &Start) -> Vec<String> {
     let from = |position: &Option<Position>| {

@@ -10,6 +10,7 @@ mod process;
 pub(crate) mod provider;
 mod recovery;
 pub mod scripts;
+pub(crate) mod sizes;
 pub mod sql;
 pub mod status;
 pub mod trial;
