@@ -56,7 +56,8 @@ pub(crate) fn condition_with_differences(
         Difference::new(kind, object, &entry.message, entry.blocking)
     };
     let listed: Vec<_> = status.differences.iter().map(difference).collect();
-    let has_compared = !listed.is_empty() || !["Blocked", "Checking"].contains(&status.phase.as_str());
+    let has_compared =
+        !listed.is_empty() || !["Blocked", "Checking", "Preparing"].contains(&status.phase.as_str());
     let accepted: Accepted = import.into_iter().filter(|_| has_compared).flat_map(|it| &it.accept).collect();
 
     let mut condition = condition(status, progress);

@@ -133,6 +133,8 @@ fn server_option(text: &str) -> Result<(String, String), String> {
 }
 
 pub(crate) async fn run(galera: Galera) -> anyhow::Result<()> {
+    quartet_serve::access::ADDITIONS_FOLDER.get_or_init(|| galera.passwords.clone());
+
     let options = galera.server_options.iter().map(|(name, value)| format!("{name} = {value}\n"));
     let server_config = options.chain([galera.server_config]).collect();
     let options = quartet_galera::Options {

@@ -104,11 +104,14 @@ pub async fn run(mut options: Options, stops: watch::Receiver<u32>) -> Result<()
     };
     let (comparing, repairing) =
         (tokio::spawn(comparison.run(findings)), tokio::spawn(members.clone().run(library)));
-    let for_members = members.router().merge(compare::router(&options, Arc::clone(&volume)));
+    let for_members = members
+        .router()
+        .merge(compare::router(&options, Arc::clone(&volume)))
+        .merge(import::rows::router(&members));
     let (measured, samples) = watch::channel(statistics::Samples::default());
     let measuring = tokio::spawn(statistics::collect(members.sql.clone(), measured));
     let (applied, revision) = watch::channel(String::new());
-    let importer = Importer::new(members.clone(), children.clone())?;
+    let importer = Importer::new(members.clone())?;
     let archiver = Archiver::new(members.clone());
     let archiving = archiver.clone().map(|archiver| tokio::spawn(archiver.run()));
     let backups = options.backups.routes(Databases {

@@ -184,6 +184,8 @@ mod tests {
         let named = "Differences from the source: view/stale.";
         let unmatched = "These names in import.accept match no difference: view/*.";
         assert!(message(&cluster).ends_with(&format!("{unmatched} {named}")), "{}", message(&cluster));
+        let file = value(&cluster.secrets["shop-passwords"], quartet_client::additions::FILE).unwrap();
+        assert_eq!(file.0, br#"{"importAccept":["view/stale ","view/*"]}"#);
 
         after(&mut cluster, Some(Phase::Done));
         cluster.change(|spec| spec.import = None);

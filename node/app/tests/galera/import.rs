@@ -1,9 +1,13 @@
 //! Imports from a server that is being written to. The oracle is the source's own `CHECKSUM TABLE`.
 
+mod differences;
+mod generated;
+
 use mysql_async::prelude::Queryable;
-use quartet_client::import::{FILE, Phase, Request, Source};
+use quartet_client::additions;
+use quartet_client::import::{Difference, FILE, Phase, Request, Source};
 use quartet_security::Mode;
-use quartet_test_support::{WAIT_TIMEOUT, random, within};
+use quartet_test_support::{WAIT_TIMEOUT, random, until, within};
 use serde_json::json;
 
 use super::member::{Cluster, Shape, Spec};
@@ -14,26 +18,19 @@ const SETUP: &str = r"CREATE DATABASE private; CREATE TABLE private.t (id SERIAL
     CREATE TABLE items (id INT PRIMARY KEY, text TEXT CHARSET utf8mb4, bytes BLOB, wide DOUBLE, small FLOAT, bits BIT(9),
         at TIMESTAMP(6) DEFAULT NOW(6));
     CREATE TABLE `log é` (id SERIAL PRIMARY KEY, item INT REFERENCES items (id) ON DELETE CASCADE); CREATE TABLE keyless (n INT);
-    CREATE USER old@'10.%', app@localhost, copier IDENTIFIED BY 'p''\\é'; GRANT ALL ON shop.* TO old@'10.%', app@localhost;
+    CREATE USER old@'10.%', app@localhost; GRANT ALL ON shop.* TO old@'10.%', app@localhost;
     CREATE DEFINER = app@localhost TRIGGER logged AFTER INSERT ON items FOR EACH ROW INSERT INTO `log é` (item) VALUES (NEW.id);
     CREATE DEFINER = old@'10.%' VIEW seen AS SELECT id FROM items;
     CREATE EVENT tick ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO DELETE FROM keyless;
-    INSERT INTO items (id, small) SELECT seq, 1.2345678 FROM seq_1_to_3000; GRANT SELECT ON shop.* TO copier";
-/// What the import reports, and what removes it.
-const OBSTACLES: [(&str, &str); 3] = [
-    ("legacy (MyISAM)", "DROP TABLE legacy"),
-    (
-        "SHOW VIEW, TRIGGER, EVENT, REPLICATION SLAVE, BINLOG MONITOR, SELECT on mysql.proc",
-        "GRANT SHOW VIEW, TRIGGER, EVENT ON shop.* TO copier; GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO copier; \
-         GRANT SELECT ON mysql.proc TO copier",
-    ),
-    ("`items`.`small`", "UPDATE items SET small = 0.1"),
-];
+    INSERT INTO items (id, small) SELECT seq, 1.2345678 FROM seq_1_to_3000";
+const GRANTS: &str = "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT ON shop.* TO copier; \
+    GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO copier; GRANT SELECT ON mysql.proc TO copier";
 /// `#` is a random number.
-const WRITES: [&str; 5] = [
+const WRITES: [&str; 6] = [
     "REPLACE INTO items VALUES (#, '😀\\\\\n''', RANDOM_BYTES(99), RAND(), 0.1, #, DEFAULT)",
     "DELETE FROM items WHERE id = #",
     "INSERT INTO keyless VALUES (#)",
+    "INSERT INTO legacy VALUES (#)",
     "BEGIN; UPDATE items SET wide = RAND() WHERE id < #; INSERT INTO private.t VALUES (); COMMIT",
     "INSERT INTO private.t VALUES ()",
 ];
@@ -41,29 +38,49 @@ const DDL: &str = "ALTER TABLE keyless ADD KEY (n); CREATE TABLE later (PRIMARY 
     CREATE PROCEDURE p() DO 1; CREATE USER intruder; GRANT ALL ON *.* TO intruder; GRANT ALL ON shop.* TO intruder; \
     CREATE TABLE private.u (id INT); CREATE DATABASE more; USE private; CREATE PROCEDURE q() DO 1; USE shop";
 const TABLES: &str = "shop.items, shop.`log é`, shop.keyless, shop.later";
+const EMPTY: Spec = Spec { init_sql: "DO 1", ..OLD };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_is_equal_to_its_source() {
-    let mut it = Import::new(1).await;
-    for (_, remedy) in OBSTACLES {
-        it.on_source(remedy).await;
-    }
+    let mut it = Import::new(1, &EMPTY, SETUP).await;
+    it.on_source(GRANTS).await;
     it.cluster.start_all().await;
     it.reaches(Phase::Following, "set import.finish", true).await;
     it.source.process.start();
     Box::pin(it.finish()).await;
-    assert!(!it.cluster.log(0).contains("the replication has stopped"));
+    it.assert_one_copy();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_every_member_are_compared() {
+    let setup = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT seq FROM seq_1_to_200; CREATE TABLE u SELECT * FROM t";
+    let mut it = Import::new(2, &EMPTY, setup).await;
+    it.cluster.start_all().await;
+    it.on_source(GRANTS).await;
+    it.reaches(Phase::Following, "set import.finish", false).await;
+
+    it.on_source("SET time_zone = '+02:00'; ALTER TABLE t ADD created DATETIME DEFAULT CURRENT_TIMESTAMP")
+        .await;
+    let times = "SELECT DISTINCT CONCAT(created) FROM shop.t";
+    let wanted: Vec<String> = it.source.connect().await.query(times).await.unwrap();
+    let mut second = it.cluster.connect_as_manager(1).await;
+    let arrived: Vec<String> = until("the column arrives", async || second.query(times).await.ok()).await;
+    assert_eq!(arrived, wanted);
+
+    // The definition of this table has not changed, so only the last round compares it again.
+    second.query_drop("SET wsrep_on = OFF; DELETE FROM shop.u WHERE id = 7").await.unwrap();
+    it.request(true);
+    it.reaches(Phase::Failed, "differs from the source in table u on member 1", false).await;
 }
 
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_names_obstacles_survives_kills_and_finds_differences() {
-    let mut it = Import::new(3).await;
+    let mut it = Import::new(3, &EMPTY, SETUP).await;
     it.cluster.start_all().await;
-    for (obstacle, remedy) in OBSTACLES {
-        it.reaches(Phase::Blocked, obstacle, false).await;
-        it.on_source(remedy).await;
-    }
+    let missing = "SHOW VIEW, TRIGGER, EVENT, REPLICATION SLAVE, BINLOG MONITOR, SELECT on mysql.proc";
+    it.reaches(Phase::Blocked, missing, false).await;
+    it.on_source(GRANTS).await;
     let restart = async |cluster: &mut Cluster| {
         cluster.kill(0);
         cluster.start(0);
@@ -95,13 +112,12 @@ struct Import {
 }
 
 impl Import {
-    async fn new(members: usize) -> Self {
-        let cluster =
-            Cluster::new(Shape { members, sst: "rsync", tls: Mode::Off }, &Spec { init_sql: "DO 1", ..OLD })
-                .await;
+    async fn new(members: usize, spec: &Spec, setup: &str) -> Self {
+        let cluster = Cluster::new(Shape { members, sst: "rsync", tls: Mode::Off }, spec).await;
         let it = Self { cluster, source: Plain::start(), random: random() };
         it.source.connect().await.query_drop("CREATE DATABASE shop CHARACTER SET latin1").await.unwrap();
-        it.on_source(SETUP).await;
+        it.on_source(r"CREATE USER copier IDENTIFIED BY 'p''\\é'; GRANT SELECT ON shop.* TO copier").await;
+        it.on_source(setup).await;
         it.request(false);
         it
     }
@@ -123,6 +139,10 @@ impl Import {
             assert_eq!(cluster.rows(member, objects).await, ["tick", "p"]);
             assert_eq!(checksums(&mut cluster.connect_as_manager(member).await, TABLES).await, wanted);
         }
+        let legacy = "SELECT CONCAT(id) FROM shop.legacy ORDER BY id";
+        let wanted: Vec<String> = self.source.connect().await.query(legacy).await.unwrap();
+        assert_eq!(cluster.rows(0, legacy).await, wanted);
+
         let mut client = cluster.connect(0, "app", OLD.password).await.unwrap();
         client.query_drop("INSERT INTO items (id) VALUES (-1); CALL p()").await.unwrap();
         assert_eq!(cluster.rows(0, "SELECT MIN(id) FROM shop.seen").await, ["-1"]);
@@ -135,6 +155,21 @@ impl Import {
         let request =
             Request { id: "one".into(), source, database: "shop".into(), finish, ..Request::default() };
         self.cluster.write(FILE, &json!(request).to_string());
+    }
+
+    fn accept(&self, names: &[&str]) {
+        self.cluster.write(additions::FILE, &json!({"importAccept": names}).to_string());
+    }
+
+    async fn differences(&self) -> Vec<Difference> {
+        let report = self.cluster.admin(0).import_report().await.unwrap();
+        report.and_then(|report| report.differences).unwrap_or_default()
+    }
+
+    fn assert_one_copy(&self) {
+        let log = self.cluster.log(0);
+        let retry = log.lines().find(|line| line.contains("the import cannot continue"));
+        assert_eq!(retry, None);
     }
 
     async fn on_source(&self, statements: &str) {

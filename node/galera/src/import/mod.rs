@@ -1,26 +1,36 @@
-//! Fills a database from a running MariaDB: a dump, then the server's own replication, then a comparison.
+//! Fills a database from a running MariaDB.
+//!
+//! 1. It takes a snapshot of the source, and starts to receive the binary log from there ([`replica`]).
+//! 2. It creates all objects ([`schema`]), and names what is not carried over ([`differences`]).
+//! 3. It copies the snapshot's [`rows`].
+//! 4. It applies the log, and compares both sides until `finish` ([`follow`]).
 //!
 //! The first member does this. After any interruption of that member, it starts again with an empty database. The table
 //! `quartet.imports` proves that the data is the import's, and records the end. Until then, the operator lets users
 //! only read. Nothing is created on the source.
 //!
 //! The source's users have written its stored code. So the superuser's session only creates the database and controls
-//! the replication. The dump is loaded, and the copy is read, with [limited accounts](crate::schema::accounts).
+//! the replication. The copy is written and read with [limited accounts](crate::schema::accounts).
 
-mod contents;
-mod dump;
+mod catalog;
+mod definers;
+mod differences;
+mod follow;
 mod replica;
+pub(crate) mod rows;
+mod schema;
 mod source;
+mod text;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use axum::routing::get;
 use axum::{Json, Router};
-use mysql_async::prelude::Queryable;
+use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, Error};
+use quartet_client::additions::Additions;
 use quartet_client::galera::MemberState;
-use quartet_client::import::{FILE, PATH, Phase, Progress, Request};
+use quartet_client::import::{Accepted, Difference, FILE, PATH, Phase, Progress, Report, Request};
 use quartet_supervise::files::{self, FileError};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -28,81 +38,92 @@ use tokio::time::sleep;
 use crate::Options;
 use crate::inputs::optional_json;
 use crate::schema::accounts::Account;
-use crate::schema::definers::{self, Author};
 use crate::schema::statement::identifier;
-use crate::server::sql::{NO_SUCH_TABLE, within};
-use crate::server::{Children, provider};
+use crate::server::provider;
+use crate::server::sql::NO_SUCH_TABLE;
 use crate::unreplicated::Unreplicated;
+use follow::Follower;
+use replica::Replica;
+use schema::Schema;
 
-/// The file with the source's CA, beside the server's socket.
-const CA: &str = "import-ca.crt";
-const TICK: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A check is followed by a pause of at least this many times its duration.
 const PAUSE: u32 = 5;
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each copy is a load on the source.
 const COPIES_MAX: u32 = 5;
+const RELAY_BYTES_MIN: u64 = 64 << 20;
 
-const RECORDS: &str = "CREATE TABLE IF NOT EXISTS quartet.imports (`database` VARBINARY(256) PRIMARY KEY, \
-    id VARBINARY(256) NOT NULL, is_done BOOLEAN NOT NULL) ENGINE=InnoDB";
+const RECORDS: [&str; 2] = [
+    "CREATE TABLE IF NOT EXISTS quartet.imports (`database` VARBINARY(256) PRIMARY KEY, \
+     id VARBINARY(256) NOT NULL, is_done BOOLEAN NOT NULL) ENGINE=InnoDB",
+    // The final list as JSON. The member may restart before the operator has read it.
+    "CREATE TABLE IF NOT EXISTS quartet.import_differences (id TINYINT PRIMARY KEY, list LONGBLOB NOT NULL) ENGINE=InnoDB",
+];
 const IS_USED: &str = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() \
     UNION SELECT 1 FROM mysql.proc WHERE db = DATABASE() UNION SELECT 1 FROM mysql.event WHERE db = DATABASE()";
-const IS_CHANGED: &str = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() \
-    AND (UPDATE_TIME >= @quiet_since OR CREATE_TIME >= @quiet_since) LIMIT 1";
 
-/// Why an attempt has ended.
+/// Why a step or an attempt has ended.
 enum Stop {
+    /// A step has failed. While the import follows, it repeats the step. Before and after that, it starts again.
+    Error(String),
     /// The import starts again.
     Interrupted(String),
+    /// The rows differ. The import starts again, unless the last copy had the same result.
+    Differs(String),
     Failed(String),
 }
 
 impl<E: std::error::Error> From<E> for Stop {
     fn from(error: E) -> Self {
-        Self::Interrupted(error.to_string())
+        Self::Error(error.to_string())
     }
+}
+
+/// A row of `quartet.imports`.
+struct Record {
+    database: String,
+    id: String,
+    is_done: bool,
 }
 
 pub(crate) fn is_requested(options: &Options) -> bool {
     options.passwords.join(FILE).exists()
 }
 
-/// Further arguments of a server. Only the import starts the replication, and its backlog must not fill the volume.
-pub(crate) fn arguments(options: &Options) -> impl Iterator<Item = String> {
-    let fixed = [
-        "--skip-slave-start",
-        "--log-slave-updates",
-        "--relay-log-space-limit=64M",
-        "--max-relay-log-size=16M",
-    ];
-    // The ID must differ from that of the source, and of its other replicas.
-    let all = fixed
-        .map(String::from)
-        .into_iter()
-        .chain([format!("--master-info-file={}", replica::SOURCE_FILE)])
-        .chain([format!("--server-id={}", fastrand::u32(1 << 30..1 << 31))]);
-    is_requested(options).then_some(all).into_iter().flatten()
+/// Further arguments of a server. Only the import starts the replication. Its backlog may take a quarter of the free space.
+pub(crate) fn arguments(options: &Options) -> Vec<String> {
+    if !is_requested(options) {
+        return Vec::new();
+    }
+    let free_bytes = rustix::fs::statvfs(&options.data).map_or(0, |room| room.f_bavail * room.f_frsize);
+    vec![
+        "--skip-slave-start".into(),
+        "--log-slave-updates".into(),
+        "--max-relay-log-size=16M".into(),
+        format!("--relay-log-space-limit={}", RELAY_BYTES_MIN.max(free_bytes / 4)),
+        format!("--master-info-file={}", replica::SOURCE_FILE),
+        // The ID must differ from that of the source, and of its other replicas.
+        format!("--server-id={}", fastrand::u32(1 << 30..1 << 31)),
+    ]
 }
 
 pub(crate) struct Importer {
     members: Unreplicated,
-    children: Children,
     request: watch::Receiver<Option<Request>>,
-    progress: watch::Sender<Option<Progress>>,
+    report: watch::Sender<Option<Report>>,
 }
 
 impl Importer {
-    pub(crate) fn new(members: Unreplicated, children: Children) -> Result<Self, FileError> {
+    pub(crate) fn new(members: Unreplicated) -> Result<Self, FileError> {
         let path = members.options.passwords.join(FILE);
         // The file has `null` while the source's Secret is missing.
         let request = files::follow(move || optional_json::<Option<Request>>(&path).map(Option::flatten))?;
-        Ok(Self { members, children, request, progress: watch::Sender::default() })
+        Ok(Self { members, request, report: watch::Sender::default() })
     }
 
     pub(crate) fn router(&self) -> Router {
-        let progress = self.progress.subscribe();
-        Router::new().route(PATH, get(|| async move { Json(progress.borrow().clone()) }))
+        let report = self.report.subscribe();
+        Router::new().route(PATH, get(|| async move { Json(report.borrow().clone()) }))
     }
 
     pub(crate) async fn run(self) {
@@ -124,8 +145,10 @@ impl Importer {
 
     /// Repeats the import until it is done, has failed, or is canceled.
     async fn import(&self, request: Option<&Request>) {
-        let (mut copies, mut published) = (0, self.members.published.clone());
-        loop {
+        let mut published = self.members.published.clone();
+        let mut copies = 0;
+        let mut last_mismatch = None;
+        let cause = loop {
             // This member reports the schema when databases and users exist.
             drop(
                 published
@@ -140,124 +163,137 @@ impl Importer {
                 ended = Box::pin(self.attempt(request, &mut copies)) => ended,
                 () = full => Err(Stop::Failed("the volume is full; increase spec.storage.size".into())),
             };
+
             let why = match ended {
                 Ok(()) => return,
-                Err(Stop::Interrupted(why)) if copies < COPIES_MAX => {
-                    tracing::warn!(why, "the import cannot continue, retrying");
-                    self.report(if copies == before { Phase::Blocked } else { Phase::Checking }, why);
-                    sleep(if copies == before {
-                        RETRY_AFTER.max(PAUSE * start.elapsed())
-                    } else {
-                        RETRY_AFTER
-                    })
-                    .await;
-                    continue;
-                }
-                Err(Stop::Interrupted(why) | Stop::Failed(why)) => why,
+                Err(Stop::Failed(why)) => break why,
+                Err(Stop::Differs(why)) if last_mismatch.as_ref() == Some(&why) => break why,
+                Err(Stop::Differs(why)) => last_mismatch.insert(why).clone(),
+                Err(Stop::Error(why) | Stop::Interrupted(why)) => why,
             };
-            if let Ok(mut own) = self.members.sql.connect().await {
-                // If this fails, the next attempt does it.
-                let _ = replica::stop(&mut own, &self.members).await;
+            if copies >= COPIES_MAX {
+                break why;
             }
-            let pod = published.borrow().member_name.clone();
-            return self
-                .report(Phase::Failed, format!("Delete the pod {pod} to start again. The cause: {why}"));
+
+            tracing::warn!(why, "the import cannot continue, retrying");
+            if copies == before {
+                self.report(Phase::Blocked, why);
+                sleep(RETRY_AFTER.max(PAUSE * start.elapsed())).await;
+            } else {
+                self.report(Phase::Checking, why);
+                sleep(RETRY_AFTER).await;
+            }
+        };
+
+        // If this fails, the next attempt does it.
+        if let Some((mut own, request)) = self.members.sql.connect().await.ok().zip(request) {
+            let _ = self.clean_up(&mut own, &request.database).await;
         }
+        let pod = published.borrow().member_name.clone();
+        self.report(Phase::Failed, format!("Delete the pod {pod} to start again. The cause: {cause}"));
     }
 
     async fn attempt(&self, request: Option<&Request>, copies: &mut u32) -> Result<(), Stop> {
         let own = &mut self.members.sql.connect().await?;
         own.query_drop(format!("{}, wsrep_sync_wait = 1", source::SESSION)).await?;
-        let records: Vec<(String, String, bool)> = match own.query("SELECT * FROM quartet.imports").await {
-            Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => Vec::new(),
-            read => read?,
-        };
-        if records.iter().any(|(.., is_done)| *is_done) {
-            self.report(Phase::Done, "");
-            return Ok(());
+        let rows = recorded(own, "SELECT * FROM quartet.imports").await?.into_iter();
+        let records: Vec<_> = rows.map(|(database, id, is_done)| Record { database, id, is_done }).collect();
+        if records.iter().any(|record| record.is_done) {
+            return self.report_done(own).await;
         }
-        if !records.is_empty() {
-            replica::stop(own, &self.members).await?;
+        for record in &records {
+            self.clean_up(own, &record.database).await?;
         }
         let Some(request @ Request { database, id, .. }) = request else {
-            self.progress.send_replace(None);
+            self.report.send_replace(None);
             return Ok(());
         };
-        let name = identifier(database);
-        own.query_drop(format!("CREATE DATABASE IF NOT EXISTS {name}; USE {name}")).await?;
-        let is_ours = records.iter().any(|record| (&record.0, &record.1) == (database, id));
-        if !is_ours && self.reader(database).await?.query_first::<u8, _>(IS_USED).await?.is_some() {
-            return Err(Stop::Interrupted(format!(
-                "The database {database} is not empty. Import into new volumes."
-            )));
-        }
-        if request.source.password.contains(['\n', '\0']) {
-            return Err(Stop::Interrupted(
-                "The source's password must have no line break and no zero byte.".into(),
-            ));
-        }
-        let (mut source, uses_tls) = source::connect(&request.source, database)
-            .await
-            .map_err(|error| Stop::Interrupted(format!("Cannot connect to the source: {error}")))?;
-        let total_bytes = self.check(&mut source, is_ours).await?;
-        let collation: Option<String> = source.query_first("SELECT @@collation_database").await?;
-        source.disconnect().await?;
 
-        *copies += 1;
-        self.progress.send_replace(Some(Progress {
-            phase: Phase::Copying,
-            total_bytes,
-            ..Progress::default()
-        }));
-        own.query_drop(RECORDS).await?;
-        own.exec_drop("REPLACE INTO quartet.imports VALUES (?, ?, FALSE)", (database, id)).await?;
-        let collation = identifier(&collation.unwrap_or_default());
-        // `CREATE OR REPLACE` alone can fail on foreign keys.
-        own.query_drop(format!("DROP DATABASE {name}")).await?;
-        own.query_drop(format!("CREATE OR REPLACE DATABASE {name} COLLATE {collation}; USE {name}")).await?;
-        let run = &self.members.options.run_dir;
-        tokio::fs::write(run.join(CA), request.source.ca.clone().unwrap_or_default()).await?;
-        let count = |bytes: u64| {
-            self.update(|it| {
-                it.copied_bytes += bytes;
-                it.total_bytes = it.total_bytes.max(it.copied_bytes);
-            });
-        };
-        let from = dump::load(&self.children, &self.members, request, dump::TABLES, count).await?;
-        let from = from.ok_or_else(|| Stop::Failed("the dump has no position in the binary log".into()))?;
-        self.update(|it| it.total_bytes = it.copied_bytes);
-        self.complete_code(own, database).await?;
-        replica::start(own, &self.members, request, uses_tls, &from).await?;
+        let is_ours = records.iter().any(|record| (&record.database, &record.id) == (database, id));
+        self.check_target(own, request, is_ours).await?;
+        let mut follower = Box::pin(self.copy(own, request, is_ours, copies)).await?;
         self.report(Phase::Following, "");
-        self.follow(own, request).await?;
+        let counters = Box::pin(follower.follow()).await?;
 
         self.report(Phase::Finishing, "");
         replica::stop(own, &self.members).await?;
-        contents::drop_routines(own).await?;
-        dump::load(&self.children, &self.members, request, dump::EVENTS, drop).await?;
-        self.complete_code(own, database).await?;
+        let list = serde_json::to_string(&self.accepted()?.listed(&follower.complete(&counters).await?))?;
+        // The next server has another ID, and enables only the events that are recorded. The writer also records them.
+        if let Err(error) = self.members.assign_events(false).await {
+            tracing::warn!(%error, "cannot record the imported events");
+        }
+        own.exec_drop("REPLACE INTO quartet.import_differences VALUES (1, ?)", (list,)).await?;
         own.exec_drop("UPDATE quartet.imports SET is_done = TRUE WHERE `database` = ?", (database,)).await?;
-        self.report(Phase::Done, "");
-        Ok(())
+        self.report_done(own).await
     }
 
-    /// A session that reads the copy.
-    async fn reader(&self, database: &str) -> Result<Conn, Stop> {
-        let mut reader = Account::Reader.connect(&self.members.sql).await?;
-        reader.query_drop(format!("{}, wsrep_sync_wait = 1", source::SESSION)).await?;
-        reader.query_drop(format!("USE {}", identifier(database))).await?;
-        Ok(reader)
+    /// `is_ours`: the database has an earlier copy of this import.
+    async fn check_target(&self, own: &mut Conn, request: &Request, is_ours: bool) -> Result<(), Stop> {
+        let database = &request.database;
+        own.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", identifier(database))).await?;
+        let mut reader = rows::reader(&self.members.sql, database).await?;
+
+        let why = if !is_ours && reader.query_first::<u8, _>(IS_USED).await?.is_some() {
+            format!("The database {database} is not empty. Import into new volumes.")
+        } else if request.source.password.contains(['\n', '\0']) {
+            "The source's password must have no line break and no zero byte.".into()
+        } else {
+            return Ok(());
+        };
+        Err(Stop::Interrupted(why))
     }
 
-    /// Afterwards, each definer exists, and has no privileges outside of the database.
-    async fn complete_code(&self, own: &mut Conn, database: &str) -> Result<(), Stop> {
-        let names = contents::definers(&mut self.reader(database).await?).await?;
-        contents::create_definers(own, database, &names).await?;
-        Ok(definers::limit(&self.members.sql, database, Author::Source).await?)
+    /// Replaces the database by a snapshot of the source.
+    async fn copy<'a>(
+        &'a self,
+        own: &mut Conn,
+        request: &'a Request,
+        is_repeated: bool,
+        copies: &mut u32,
+    ) -> Result<Follower<'a>, Stop> {
+        let Request { database, id, .. } = request;
+        let (mut source, uses_tls) = source::connect(&request.source, database)
+            .await
+            .map_err(|error| Stop::Interrupted(format!("Cannot connect to the source: {error}")))?;
+        let total_bytes = self.check_source(&mut source, is_repeated).await?;
+        let reader = &mut rows::reader(&self.members.sql, database).await?;
+        let of_servers = differences::of_servers(&mut source, reader, &request.source.user).await?;
+
+        for table in RECORDS {
+            own.query_drop(table).await?;
+        }
+        own.exec_drop("REPLACE INTO quartet.imports VALUES (?, ?, FALSE)", (database, id)).await?;
+        let collation: Option<String> = source.query_first("SELECT @@collation_database").await?;
+        let (position, catalog) = source::snapshot(&mut source).await?;
+        let mut replica = Replica::start(&self.members, request, uses_tls, &position).await?;
+
+        *copies += 1;
+        self.update(|progress| {
+            *progress = Progress { phase: Phase::Preparing, total_bytes, ..Progress::default() }
+        });
+        let (name, collation) = (identifier(database), identifier(&collation.unwrap_or_default()));
+        // `CREATE OR REPLACE` alone can fail on foreign keys.
+        own.query_drop(format!("DROP DATABASE {name}")).await?;
+        own.query_drop(format!("CREATE OR REPLACE DATABASE {name} COLLATE {collation}")).await?;
+        let mut schema = Schema::rehearse(&self.members, database, &catalog).await?;
+        self.publish(&[of_servers, differences::of_objects(&schema)].concat())?;
+
+        self.report(Phase::Copying, "");
+        let count = |bytes: u64| {
+            self.update(|progress| {
+                progress.copied_bytes += bytes;
+                progress.total_bytes = progress.total_bytes.max(progress.copied_bytes);
+            });
+        };
+        schema.fill(&mut source, count).await?;
+        self.update(|progress| progress.total_bytes = progress.copied_bytes);
+
+        replica.filter(database, &schema.untracked).await?;
+        Ok(Follower::new(self, request, schema, replica))
     }
 
-    /// Returns the estimated size of the dump. `is_repeated`: an earlier copy still takes room.
-    async fn check(&self, source: &mut Conn, is_repeated: bool) -> Result<u64, Stop> {
+    /// Returns the estimated size of the rows. `is_repeated`: an earlier copy still takes room.
+    async fn check_source(&self, source: &mut Conn, is_repeated: bool) -> Result<u64, Stop> {
         let (mut obstacles, (rows, indexes)) =
             (source::obstacles(source).await?, source::size(source).await?);
         if !is_repeated && self.members.volume.room()?.0 < (rows + indexes) / 4 * 5 {
@@ -270,80 +306,33 @@ impl Importer {
         if obstacles.is_empty() { Ok(rows) } else { Err(Stop::Interrupted(obstacles.join(" "))) }
     }
 
-    /// Returns when `finish` is set, and both sides were equal while nobody wrote.
-    async fn follow(&self, own: &mut Conn, request: &Request) -> Result<(), Stop> {
-        let (mut source, mut reached) = (None, Instant::now());
-        let copy = &mut self.reader(&request.database).await?;
-        let owner = Account::Owner(&request.database).definer();
-        loop {
-            sleep(TICK).await;
-            copy.query_drop("SET @quiet_since = NOW() - INTERVAL 1 SECOND").await?;
-            let mut open = self.catch_up(own, request, source.take(), &mut reached).await?;
-            let must_finish = self.request.borrow().as_ref().is_some_and(|request| request.finish);
-            if !must_finish {
-                self.report(Phase::Following, "Stop the source's writers, then set import.finish.");
-            } else if copy.query_first::<u8, _>(IS_CHANGED).await?.is_some() {
-                self.report(Phase::Following, "Waiting until nobody writes to the source's database.");
-            } else {
-                self.report(Phase::Comparing, "");
-                let (theirs, ours) = tokio::join!(contents::read(&mut open), contents::read(copy));
-                if matches!(theirs, Err(Error::Io(_))) {
-                    continue;
-                }
-                open = self.catch_up(own, request, Some(open), &mut reached).await?;
-                if copy.query_first::<u8, _>(IS_CHANGED).await?.is_none() {
-                    let (theirs, ours) = (theirs?, ours?);
-                    let differs = |name: &&String| match (theirs.get(*name), ours.get(*name)) {
-                        // This code has got another definer here.
-                        (Some(_), Some(definer)) if *definer == owner => false,
-                        (theirs, ours) => theirs != ours,
-                    };
-                    let names: BTreeSet<_> =
-                        theirs.keys().chain(ours.keys()).filter(differs).take(10).cloned().collect();
-                    let names = Vec::from_iter(names).join(", ");
-                    return if names.is_empty() {
-                        Ok(())
-                    } else {
-                        Err(Stop::Failed(format!("the copy differs from the source in {names}")))
-                    };
-                }
-            }
-            source = Some(open);
-        }
+    async fn clean_up(&self, own: &mut Conn, database: &str) -> Result<(), Stop> {
+        replica::stop(own, &self.members).await?;
+        Ok(Account::Loader(database).remove(&self.members.sql).await?)
     }
 
-    /// Waits until all that the source has now has arrived. Returns a connection to the source.
-    async fn catch_up(
-        &self,
-        own: &mut Conn,
-        request: &Request,
-        mut source: Option<Conn>,
-        reached: &mut Instant,
-    ) -> Result<Conn, Stop> {
-        let report_lag =
-            |since: Instant| self.update(|it| it.lag_ms = u64::try_from(since.elapsed().as_millis()).ok());
-        let (open, end, asked) = loop {
-            let (asked, known) = (Instant::now(), source.take());
-            let asking = async {
-                let mut open = match known {
-                    Some(open) => open,
-                    None => source::connect(&request.source, &request.database).await?.0,
-                };
-                within(SOURCE_TIMEOUT, replica::end_of(&mut open)).await.map(|end| (open, end, asked))
-            };
-            match asking.await {
-                Ok(answer) => break answer,
-                Err(error) => self.report(Phase::Following, format!("Waiting for the source: {error}")),
-            }
-            report_lag(*reached);
-            sleep(4 * TICK).await;
-        };
-        while !replica::has_reached(own, &end).await? {
-            report_lag(*reached);
-        }
-        *reached = asked;
-        report_lag(asked);
-        Ok(open)
+    fn must_finish(&self) -> bool {
+        self.request.borrow().as_ref().is_some_and(|request| request.finish)
+    }
+
+    fn accepted(&self) -> Result<Accepted, Stop> {
+        Ok(Additions::read(&self.members.options.passwords)?.import_accept.iter().collect())
+    }
+
+    /// Returns whether one of the differences holds `finish`.
+    fn publish(&self, differences: &[Difference]) -> Result<bool, Stop> {
+        let accepted = self.accepted()?;
+        let listed = accepted.listed(differences);
+        self.report.send_modify(|report| report.get_or_insert_default().differences = Some(listed));
+        Ok(!accepted.pending(differences).is_empty())
+    }
+
+    async fn report_done(&self, own: &mut Conn) -> Result<(), Stop> {
+        let lists: Vec<String> = recorded(own, "SELECT list FROM quartet.import_differences").await?;
+        let differences = lists.first().map(|list| serde_json::from_str(list)).transpose()?;
+        self.report.send_modify(|report| report.get_or_insert_default().differences = differences);
+        self.report(Phase::Done, "");
+        Ok(())
     }
 
     fn report(&self, phase: Phase, message: impl Into<String>) {
@@ -356,6 +345,14 @@ impl Importer {
     }
 
     fn update(&self, change: impl FnOnce(&mut Progress)) {
-        self.progress.send_modify(|progress| change(progress.get_or_insert_default()));
+        self.report.send_modify(|report| change(&mut report.get_or_insert_default().progress));
+    }
+}
+
+/// The rows of a table that exists only after an import has begun.
+async fn recorded<Row: FromRow + Send + 'static>(own: &mut Conn, query: &str) -> Result<Vec<Row>, Error> {
+    match own.query(query).await {
+        Err(Error::Server(error)) if error.code == NO_SUCH_TABLE => Ok(Vec::new()),
+        read => read,
     }
 }

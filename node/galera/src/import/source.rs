@@ -1,34 +1,51 @@
-//! Connects to the source, and finds what would prevent a complete copy. It only reads.
+//! Connects to the source, finds what would prevent an import, and takes snapshots. It only reads, and locks no rows.
 
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, DriverError, Error, OptsBuilder, SslOpts};
+use mysql_async::{Conn, DriverError, Error, OptsBuilder, Row, SslOpts};
 use quartet_client::import::Source;
 
-use crate::schema::statement::{NO_VIEW, identifier};
+use super::Stop;
+use super::catalog::{self, Catalog};
+use super::rows::{self, Checksums};
 use crate::server::sql::{SqlError, within};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const KEEPALIVE: Duration = Duration::from_secs(20);
-/// Both sides of the comparison use these settings.
-pub(super) const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = '', autocommit = ON, \
-    max_statement_time = 0, sql_select_limit = 18446744073709551615, wait_timeout = 31536000";
+/// MariaDB's highest `max_allowed_packet`.
+pub(super) const PACKET_BYTES_MAX: usize = 1 << 30;
+/// Both sides use these settings. Values and definitions arrive in their own character sets.
+pub(super) const SESSION: &str = "SET NAMES utf8mb4, character_set_results = binary, time_zone = '+00:00', sql_mode = 0, \
+    sql_quote_show_create = ON, autocommit = ON, completion_type = NO_CHAIN, max_statement_time = 0, sql_big_selects = ON, \
+    sql_select_limit = 18446744073709551615, wait_timeout = 31536000, net_write_timeout = 3600, \
+    idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0";
+const SNAPSHOT: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION WITH CONSISTENT SNAPSHOT; \
+    SAVEPOINT no_tables";
+const SNAPSHOT_POSITION: &str = "SHOW STATUS LIKE 'binlog_snapshot_%'";
 
-/// Without these, the source would hide some objects from the dump.
+/// Without these, the source would hide some objects from the import.
 const PRIVILEGES: [&str; 5] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "REPLICATION SLAVE"];
 const GRANTED: &str = "SELECT PRIVILEGE_TYPE FROM (SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES \
     UNION SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.SCHEMA_PRIVILEGES WHERE DATABASE() LIKE TABLE_SCHEMA) p \
     WHERE BINARY GRANTEE = ?";
 const SETTINGS: &str = "SELECT @@log_bin AND @@GLOBAL.binlog_format = 'ROW'";
-const UNSUPPORTED: &str = "SELECT CONCAT(TABLE_NAME, ' (', IF(TABLE_TYPE = 'BASE TABLE', IFNULL(ENGINE, 'unknown'), LOWER(TABLE_TYPE)), ')') \
-    FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE <> 'VIEW' \
-    AND NOT (TABLE_TYPE = 'BASE TABLE' AND ENGINE <=> 'InnoDB') ORDER BY 1 LIMIT 10";
-const FLOATS: &str = "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS \
-    WHERE TABLE_SCHEMA = DATABASE() AND DATA_TYPE = 'float' AND IS_GENERATED = 'NEVER' \
-    AND TABLE_NAME NOT IN (SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA = DATABASE())";
 const SIZE: &str = "SELECT IFNULL(SUM(DATA_LENGTH), 0), IFNULL(SUM(INDEX_LENGTH), 0) FROM information_schema.TABLES \
     WHERE TABLE_SCHEMA = DATABASE()";
+
+/// A place in the source's binary log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) file: String,
+    pub(super) offset: u64,
+}
+
+impl Position {
+    pub(super) fn is_before(&self, other: &Self) -> bool {
+        // The files are numbered, with six digits or more.
+        (self.file.len(), &self.file, self.offset) < (other.file.len(), &other.file, other.offset)
+    }
+}
 
 /// Also returns whether the connection uses TLS. Without a CA, it does if the source offers it.
 pub(super) async fn connect(source: &Source, database: &str) -> Result<(Conn, bool), SqlError> {
@@ -37,6 +54,7 @@ pub(super) async fn connect(source: &Source, database: &str) -> Result<(Conn, bo
         .tcp_port(source.port)
         .tcp_keepalive(Some(KEEPALIVE))
         .prefer_socket(false)
+        .max_allowed_packet(Some(PACKET_BYTES_MAX))
         .user(Some(&source.user))
         .pass(Some(&source.password))
         .db_name(Some(database))
@@ -90,26 +108,46 @@ pub(super) async fn obstacles(source: &mut Conn) -> Result<Vec<String>, Error> {
     if !missing.is_empty() {
         found.push(format!("Grant these privileges to the source's user: {}.", missing.join(", ")));
     }
-    let tables: Vec<String> = source.query(UNSUPPORTED).await?;
-    if !tables.is_empty() {
-        found.push(format!(
-            "Only plain InnoDB tables can be imported. Convert or remove: {}.",
-            tables.join(", ")
-        ));
-    }
-    // This reads whole tables, so it comes last.
-    let floats: Vec<(String, String)> =
-        if found.is_empty() { source.query(FLOATS).await? } else { Vec::new() };
-    for (table, column) in floats {
-        let (table, column) = (identifier(&table), identifier(&column));
-        let rounded = format!(
-            "SELECT 1 FROM {table} {NO_VIEW} WHERE CAST({column} AS DOUBLE) <> CAST(CONCAT({column}) AS FLOAT) LIMIT 1"
-        );
-        if found.len() < 10 && source.query_first::<u8, _>(rounded).await?.is_some() {
-            found.push(format!(
-                "mariadb-dump would round {table}.{column} to six digits: change it from FLOAT to DOUBLE."
-            ));
-        }
-    }
     Ok(found)
+}
+
+pub(super) async fn end_of_log(source: &mut Conn) -> Result<Position, Error> {
+    let row: Option<Row> = source.query_first("SHOW MASTER STATUS").await?;
+    let read = |row: Row| {
+        Some(Position { file: row.get_opt("File")?.ok()?, offset: row.get_opt("Position")?.ok()? })
+    };
+    row.and_then(read).ok_or_else(|| Error::Other("the source has no binary log".into()))
+}
+
+/// Starts a transaction. Returns the position of its snapshot, and the catalog at that position.
+pub(super) async fn snapshot(source: &mut Conn) -> Result<(Position, Catalog), Stop> {
+    let before = catalog::read(source).await?;
+    source.query_drop(SNAPSHOT).await?;
+
+    let status: Vec<(String, String)> = source.query(SNAPSHOT_POSITION).await?;
+    let value =
+        |end: &str| status.iter().find(|(name, _)| name.ends_with(end)).map(|(_, value)| value.clone());
+    let position = value("_file").zip(value("_position").and_then(|offset| offset.parse().ok()));
+    let (file, offset) = position.ok_or_else(|| Stop::Error("The source has no binary log".into()))?;
+
+    if catalog::read(source).await? != before {
+        return Err(Stop::Error("The source's schema is changing".into()));
+    }
+    release_tables(source).await?;
+    Ok((Position { file, offset }, before))
+}
+
+/// A transaction locks the definitions of the tables that it has read. DDL would wait for it, and writers for that DDL.
+pub(super) async fn release_tables(source: &mut Conn) -> Result<(), Error> {
+    source.query_drop("ROLLBACK TO SAVEPOINT no_tables").await
+}
+
+/// Reads the tables in the snapshot.
+pub(super) async fn checksums(source: &mut Conn, tables: &[String]) -> Result<Checksums, Error> {
+    let mut checksums = Checksums::new();
+    for table in tables {
+        checksums.insert(table.clone(), rows::checksum(source, table).await?);
+        release_tables(source).await?;
+    }
+    Ok(checksums)
 }

@@ -1,7 +1,7 @@
 //! Takes privileges from stored code that it does not need.
 //!
 //! A database's owner can replace every table and function that its views, triggers, routines and events use. So the
-//! owner has the privileges of each definer in that database. Code that the superuser or a dump has created is therefore
+//! owner has the privileges of each definer in that database. Code that the superuser has created is therefore
 //! created again by [`Account::Owner`], with the same text and settings. If the superuser's code names objects of other
 //! databases, an [`Account::Definer`] with privileges on those creates it.
 
@@ -24,21 +24,6 @@ const CODE: &str = "SELECT 'VIEW', BINARY TABLE_NAME, BINARY DEFINER, NULL FROM 
     UNION ALL SELECT BINARY type, BINARY name, BINARY definer, NULL FROM mysql.proc \
     WHERE db = DATABASE() AND security_type = 'DEFINER' AND type <> 'PACKAGE' \
     UNION ALL SELECT 'EVENT', BINARY name, BINARY definer, NULL FROM mysql.event WHERE db = DATABASE()";
-/// The accounts with a privilege outside of the current database, and the roles that include other roles.
-const OUTSIDERS: &str = "SELECT BINARY User, BINARY Host FROM mysql.global_priv WHERE JSON_VALUE(Priv, '$.access') <> 0 \
-    UNION SELECT User, Host FROM mysql.db WHERE BINARY REPLACE(Db, '\\\\', '') <> DATABASE() \
-    UNION SELECT User, Host FROM mysql.tables_priv WHERE BINARY Db <> DATABASE() \
-    UNION SELECT User, Host FROM mysql.procs_priv WHERE BINARY Db <> DATABASE() \
-    UNION SELECT User, Host FROM mysql.roles_mapping WHERE Host = ''";
-
-/// Who has chosen the definers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Author {
-    /// `initSql` or an administrator. Code that needs the superuser keeps it, and other definers stay.
-    Superuser,
-    /// The source of an import. Its names must give no privileges outside of the database.
-    Source,
-}
 
 #[derive(Debug)]
 struct Code {
@@ -58,35 +43,26 @@ struct Definition {
     collation: String,
 }
 
-/// An error with one object does not stop the others.
-pub(crate) async fn limit(sql: &Sql, database: &str, author: Author) -> Result<(), SqlError> {
+/// Code that needs the superuser keeps it, and other definers stay. An error with one object does not stop the others.
+pub(crate) async fn limit(sql: &Sql, database: &str) -> Result<(), SqlError> {
     let mut reader = Account::Reader.connect(sql).await?;
     let listing = async {
         reader.query_drop("SET NAMES utf8mb4, sql_select_limit = 18446744073709551615").await?;
         reader.query_drop(format!("USE {}", identifier(database))).await?;
         let code = |(kind, name, definer, next_trigger)| Code { kind, name, definer, next_trigger };
         let all: Vec<Code> = reader.query_map(CODE, code).await?;
-        let outsiders: Vec<(String, String)> = reader.query(OUTSIDERS).await?;
         let databases: Vec<String> = reader.query("SHOW DATABASES").await?;
-        Ok((all, outsiders, databases))
+        Ok((all, databases))
     };
-    let (mut all, outsiders, databases) = within(LIMIT, listing).await?;
-    all.retain(|code| match author {
-        Author::Superuser => is_superuser(&code.definer),
-        Author::Source => {
-            code.definer != Account::Owner(database).definer() && code.runs_as_one_of(&outsiders)
-        }
-    });
+    let (mut all, databases) = within(LIMIT, listing).await?;
+    all.retain(|code| is_superuser(&code.definer));
 
     let mut result = Ok(());
     for code in all {
         let limiting = async {
             let definition = within(LIMIT, code.definition(&mut reader)).await?;
             let Some(statement) = code.statement(&definition.text) else { return Ok(()) };
-            let needs = match author {
-                Author::Superuser => reach::of_code(&statement, database, &databases),
-                Author::Source => Needs::Privileges(Vec::new()),
-            };
+            let needs = reach::of_code(&statement, database, &databases);
             let definer = match &needs {
                 Needs::Superuser => return Ok(()),
                 Needs::Privileges(further) if further.is_empty() => Account::Owner(database),
@@ -110,12 +86,6 @@ fn is_superuser(definer: &str) -> bool {
 }
 
 impl Code {
-    /// A definer without an account of its own runs as `USER@%`.
-    fn runs_as_one_of(&self, accounts: &[(String, String)]) -> bool {
-        let (user, host) = self.definer.rsplit_once('@').unwrap_or((&self.definer, ""));
-        accounts.iter().any(|(other, other_host)| other == user && (other_host == host || other_host == "%"))
-    }
-
     async fn definition(&self, reader: &mut Conn) -> Result<Definition, Error> {
         reader.query_drop("SET character_set_results = binary").await?;
         let show = format!("SHOW CREATE {} {}", self.kind, identifier(&self.name));

@@ -26,7 +26,6 @@ use crate::error::chain;
 use crate::inputs::{Inputs, Password};
 use crate::server::sql::{Sql, SqlError, UNLOGGED, disconnect, within};
 use accounts::Account;
-use definers::Author;
 use initial::{Outcome, initialise};
 use statement::{identifier, redact, redact_error};
 
@@ -157,7 +156,7 @@ pub async fn fill(sql: &Sql, run: Uuid, inputs: &Inputs) -> Result<SchemaReport,
             session.add_fault(format!("spec.databases[{index}].initSql"), &statement, error);
         }
         // Code that the server refuses to create again, such as a view without its table, must not block the rest.
-        if let Err(error) = definers::limit(sql, name, Author::Superuser).await {
+        if let Err(error) = definers::limit(sql, name).await {
             tracing::warn!(database = name, error = chain(&error), "stored code still runs as the superuser");
         }
     }

@@ -74,7 +74,7 @@ pub(super) async fn read(sql: &Sql) -> Result<Vec<ScheduledEvent>, SqlError> {
 
 impl Unreplicated {
     /// `is_start`: the server has just started, and its scheduler is still off.
-    pub(super) async fn assign_events(&self, is_start: bool) -> Result<(), Failure> {
+    pub(crate) async fn assign_events(&self, is_start: bool) -> Result<(), Failure> {
         let mut connection = self.sql.connect().await?;
         let mut repairs = self.survey(&mut connection).await?.repairs();
         if !repairs.is_empty() {

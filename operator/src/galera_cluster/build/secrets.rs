@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use quartet_client::{
+    additions::{self, Additions},
     galera::{Privileges, passwords},
     import::FILE,
 };
@@ -38,9 +39,12 @@ pub fn passwords(valid: &Valid, seen: &LiveCluster, fresh: &str, now: Timestamp)
     if !privileges.users.is_empty() {
         data.insert(Privileges::FILE.to_owned(), secrets::text(&json!(privileges).to_string()));
     }
-    if valid.spec.import.is_some() {
+    let mut additions = Additions::default();
+    if let Some(import) = &valid.spec.import {
+        additions.import_accept.clone_from(&import.accept);
         data.insert(FILE.to_owned(), secrets::text(&json!(import::request(valid, seen)).to_string()));
     }
+    data.extend(additions.text().map(|text| (additions::FILE.to_owned(), secrets::text(&text))));
     let revision = revision(live, &data, now);
     data.insert(passwords::REVISION.to_owned(), secrets::text(&revision.to_string()));
     secrets::secret(&valid.parent, name, data, live)

@@ -11,8 +11,9 @@ use crate::unreplicated::{READ_TIMEOUT, Unreplicated};
 
 const REPEATS_VALUES: &str = "Members would return the same values of this sequence. \
     Use CREATE SEQUENCE with INCREMENT BY 0, whose values are unique but have gaps, or use AUTO_INCREMENT";
-const IMPORTED_VIEW: &str = "A view that may call stored functions is imported only with a new copy";
-/// `import/replica.rs` keeps this file in the data directory while the server follows the source.
+const IMPORTED_VIEW: &str =
+    "A view that may call stored functions is created by the import, not by its replication";
+/// `import/replica.rs` keeps this file in the data directory while the server applies the source's log.
 const IMPORT_MARKER: &str = "quartet-import";
 const FUNCTIONS: &str = "SELECT 1 FROM mysql.proc WHERE db <> 'sys' AND type <> 'PROCEDURE' LIMIT 1";
 

@@ -18,16 +18,16 @@ pub(crate) struct Token<'a> {
     pub(crate) word: String,
     text: &'a [u8],
     /// The offset after it.
-    pub(super) end: usize,
+    pub(crate) end: usize,
 }
 
 impl Token<'_> {
-    pub(super) fn start(&self) -> usize {
+    pub(crate) fn start(&self) -> usize {
         self.end - self.text.len()
     }
 
     /// Without quotes. None if it is not UTF-8.
-    pub(super) fn name(&self) -> Option<String> {
+    pub(crate) fn name(&self) -> Option<String> {
         let text = str::from_utf8(self.text).ok()?;
         if self.word != NAME {
             return Some(text.to_owned());
