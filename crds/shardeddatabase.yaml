@@ -295,7 +295,7 @@ spec:
                     description: Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
                     type: boolean
                   maxSourceWal:
-                    description: 'ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: `4Gi`.'
+                    description: 'ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: an eighth of `storage.size`, at least `4Gi`.'
                     maxLength: 24
                     nullable: true
                     pattern: ^([0-9]{1,12}(\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([kKMgGtT]?[bB]?|[kKmMgGtT][iI][bB]?|m[bB])$

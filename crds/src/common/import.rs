@@ -22,7 +22,7 @@ pub struct Import {
     /// Set it to true after the source's writers have stopped. Both sides are then compared, and clients can write.
     #[serde(default)]
     pub finish: bool,
-    /// ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: `4Gi`.
+    /// ShardedDatabase: the import fails if the source has to keep more WAL for it. Default: an eighth of `storage.size`, at least `4Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_source_wal: Option<Bytes>,
     /// Names from `status.import.differences`, without wildcards. `finish` waits until all blocking ones are here.
