@@ -12,9 +12,9 @@ use crate::kubectl::Kubectl;
 #[command(name = "kubectl-quartet", bin_name = "kubectl quartet", version)]
 pub(crate) struct Args {
     #[command(flatten)]
-    pub(crate) kubectl: Kubectl,
-    #[command(flatten)]
     pub(crate) dialog: Dialog,
+    #[command(flatten)]
+    pub(crate) kubectl: Kubectl,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -105,5 +105,20 @@ mod tests {
             assert_eq!(options.name.resource.join("/"), "galera/shop");
             assert_eq!(options.arguments, ["-n", "b"]);
         }
+    }
+
+    #[test]
+    fn the_flags_for_the_connection_reach_kubectl() {
+        let line = "x --user admin connect galera/shop --user app --as jane --as-group a --as-group=b \
+            --insecure-skip-tls-verify -s https://127.0.0.1:1";
+        let args = Args::parse_from(line.split(' '));
+
+        let command = args.kubectl.command();
+        let passed: Vec<_> = command.as_std().get_args().map(|word| word.to_str().unwrap()).collect();
+        assert_eq!(
+            passed.join(" "),
+            "--user=admin --as=jane --as-group=a --as-group=b --server=https://127.0.0.1:1 --insecure-skip-tls-verify=true"
+        );
+        assert!(matches!(args.command, Command::Connect(options) if options.user.as_deref() == Some("app")));
     }
 }

@@ -21,6 +21,52 @@ pub(crate) struct Kubectl {
     /// Default: as for kubectl.
     #[arg(long, env = "QUARTET_KUBECONFIG", global = true)]
     kubeconfig: Option<String>,
+    /// A user of the kubeconfig. Stands before the command, because `connect` has a `--user` of its own.
+    #[arg(id = "kube_user", long = "user", value_name = "USER", env = "QUARTET_KUBE_USER")]
+    user: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Defines options that are only passed on: field, name, environment variable, further attributes.
+macro_rules! connection {
+    ($($field:ident: $type:ty = $name:literal, $env:literal $(, $key:ident = $value:expr)*;)*) => {
+        #[derive(Clone, clap::Args)]
+        #[command(next_help_heading = "As for kubectl")]
+        struct Connection {$(
+            #[arg(long = $name, env = $env, hide_env_values = true, global = true $(, $key = $value)*)]
+            $field: $type,
+        )*}
+
+        impl Connection {
+            fn arguments(&self) -> Vec<String> {
+                let mut arguments = Vec::new();
+                $(arguments.extend(self.$field.iter().map(|value| format!("--{}={value}", $name)));)*
+                arguments
+            }
+        }
+    };
+}
+
+connection! {
+    as_user: Option<String> = "as", "QUARTET_KUBE_AS";
+    as_group: Vec<String> = "as-group", "QUARTET_KUBE_AS_GROUP";
+    as_uid: Option<String> = "as-uid", "QUARTET_KUBE_AS_UID";
+    cluster: Option<String> = "cluster", "QUARTET_KUBE_CLUSTER";
+    server: Option<String> = "server", "QUARTET_KUBE_SERVER", short = 's';
+    token: Option<String> = "token", "QUARTET_KUBE_TOKEN";
+    username: Option<String> = "username", "QUARTET_KUBE_USERNAME";
+    password: Option<String> = "password", "QUARTET_KUBE_PASSWORD";
+    certificate_authority: Option<String> = "certificate-authority", "QUARTET_KUBE_CERTIFICATE_AUTHORITY";
+    client_certificate: Option<String> = "client-certificate", "QUARTET_KUBE_CLIENT_CERTIFICATE";
+    client_key: Option<String> = "client-key", "QUARTET_KUBE_CLIENT_KEY";
+    tls_server_name: Option<String> = "tls-server-name", "QUARTET_KUBE_TLS_SERVER_NAME";
+    request_timeout: Option<String> = "request-timeout", "QUARTET_KUBE_REQUEST_TIMEOUT";
+    cache_dir: Option<String> = "cache-dir", "QUARTET_KUBE_CACHE_DIR";
+    insecure_skip_tls_verify: Option<bool> = "insecure-skip-tls-verify", "QUARTET_KUBE_INSECURE_SKIP_TLS_VERIFY",
+        num_args = 0..=1, require_equals = true, default_missing_value = "true";
+    disable_compression: Option<bool> = "disable-compression", "QUARTET_KUBE_DISABLE_COMPRESSION",
+        num_args = 0..=1, require_equals = true, default_missing_value = "true";
 }
 
 impl Kubectl {
@@ -43,11 +89,16 @@ impl Kubectl {
     }
 
     pub(crate) fn command(&self) -> Command {
-        let options =
-            [("namespace", &self.namespace), ("context", &self.context), ("kubeconfig", &self.kubeconfig)];
+        let options = [
+            ("namespace", &self.namespace),
+            ("context", &self.context),
+            ("kubeconfig", &self.kubeconfig),
+            ("user", &self.user),
+        ];
         let mut command = Command::new("kubectl");
         command
             .args(options.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))));
+        command.args(self.connection.arguments());
         command.stdin(Stdio::null()).kill_on_drop(true);
         command
     }
