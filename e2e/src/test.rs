@@ -31,6 +31,7 @@ pub async fn run(paths: &Paths, progress: &Progress, mut options: Test) -> Resul
     if options.all || (has_long && options.turn.is_none()) {
         options.up.profile.get_or_insert_with(|| rust::QUICK.to_owned());
     }
+    options.up.may_recreate = options.yes;
     let needed = chosen.needs();
     consent::ask(paths, &options, &needed).await?;
 

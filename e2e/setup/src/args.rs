@@ -45,6 +45,9 @@ pub struct Up {
     /// Cargo profile of the images. Default: dev, or quick for long scenarios. With dev, scenarios check no speed.
     #[arg(long, env = "QUARTET_PROFILE", conflicts_with = "release", value_parser = [DEV, QUICK, RELEASE])]
     pub profile: Option<String>,
+    /// A cluster that cannot be used is deleted without a question. `test --yes` sets it.
+    #[arg(skip)]
+    pub may_recreate: bool,
 }
 
 impl Up {
@@ -78,7 +81,7 @@ pub struct Test {
     /// List the chosen checks and scenarios with their expected duration, and run nothing.
     #[arg(long, env = "QUARTET_LIST", value_parser = FalseyValueParser::new())]
     pub list: bool,
-    /// Change this machine without asking. Without a terminal, it never asks.
+    /// Change this machine without asking, and replace a kind cluster that cannot be used.
     #[arg(long, short, env = "QUARTET_YES", value_parser = FalseyValueParser::new())]
     pub yes: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Lists what `cargo e2e test` will change on this machine, and asks first if it runs on a terminal.
+//! Asks before `cargo e2e test` changes this machine, and before a cluster is deleted.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write, stdin, stdout};
@@ -34,14 +34,27 @@ pub async fn ask(paths: &Paths, options: &Test, tests: &ForTests) -> Result<()> 
     let is_accepted = std::fs::read_to_string(accepted(paths)).is_ok_and(|before| {
         packages.iter().all(|package| before.split_whitespace().any(|it| it == *package))
     });
-    if options.yes || is_accepted || !stdin().is_terminal() || !stdout().is_terminal() {
+    if options.yes || is_accepted || !is_interactive() {
         return Ok(());
     }
-    print!("Continue? [y/N] ");
+    ensure!(confirms("Continue?").await?, "canceled; nothing was changed");
+    stamp::write(&accepted(paths), &names)
+}
+
+/// Without a terminal, the answer is no.
+pub(crate) async fn confirms(question: &str) -> Result<bool> {
+    if !is_interactive() {
+        return Ok(false);
+    }
+
+    print!("{question} [y/N] ");
     stdout().flush()?;
     let answer = read_line().await?.trim().to_lowercase();
-    ensure!(answer == "y" || answer == "yes", "canceled; nothing was changed");
-    stamp::write(&accepted(paths), &names)
+    Ok(answer == "y" || answer == "yes")
+}
+
+fn is_interactive() -> bool {
+    stdin().is_terminal() && stdout().is_terminal()
 }
 
 pub fn forget(paths: &Paths) {

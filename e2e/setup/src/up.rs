@@ -131,7 +131,7 @@ async fn cluster_with_databases(paths: &Paths, progress: &Progress, options: &Up
     let image = options.node_image.as_deref();
     let hosts = progress.step("kind cluster", async {
         kind::prepare(paths, progress, image).await?;
-        let done = kind::ensure(paths, progress, image).await?;
+        let done = kind::ensure(paths, progress, options).await?;
         kind::start_only_on_request().await?;
         Ok(((), done))
     });

@@ -9,7 +9,9 @@ use tokio::sync::OnceCell;
 
 use super::hosts::Host;
 use super::{CONTEXT, NAME, client, hosts, images, node_image, ready};
+use crate::args::Up;
 use crate::command::Command;
+use crate::consent;
 use crate::machine::{engine, stamp, tools};
 use crate::paths::Paths;
 use crate::progress::Progress;
@@ -18,12 +20,16 @@ const CREATE_DEADLINE: Duration = Duration::from_mins(10);
 const RESTART_DEADLINE: Duration = Duration::from_secs(150);
 const READY_DEADLINE: Duration = Duration::from_mins(4);
 const POLICY: &str = "e2e/kind/audit-policy.yaml";
+/// The stamp of a cluster that has never been complete.
+const CREATING: &str = "creating";
+/// Linux's default of 128 is too few for several hosts with their pods.
+const INOTIFY_INSTANCES_MIN: u32 = 256;
 /// Its presence shows that a registry is reachable. kind itself selects the image of its version.
 const PROBED_IMAGE: &str = "docker.io/kindest/node:v1.35.0";
 
-/// Starts or creates the cluster and waits until all hosts are Ready. Call [`prepare`] first. `image` is the node image
-/// that the user requested. Returns a description.
-pub async fn ensure(paths: &Paths, progress: &Progress, image: Option<&str>) -> Result<String> {
+/// Starts or creates the cluster and waits until all hosts are Ready. Call [`prepare`] first. Returns a description.
+pub async fn ensure(paths: &Paths, progress: &Progress, options: &Up) -> Result<String> {
+    let image = options.node_image.as_deref();
     let found = hosts::list().await?;
     let state = match unusable(paths, &found, image)? {
         None => {
@@ -39,6 +45,13 @@ pub async fn ensure(paths: &Paths, progress: &Progress, image: Option<&str>) -> 
         Some(why) => why,
     };
     if !found.is_empty() {
+        let has_no_data = stamp::matches(&stamp_path(paths), CREATING);
+        let question =
+            format!("The cluster {NAME} {state}. Delete it with all its data, and create a new one?");
+        ensure!(
+            has_no_data || options.may_recreate || consent::confirms(&question).await?,
+            "the cluster {NAME} {state}, and was kept. `cargo e2e down` deletes it with all its data"
+        );
         progress.note(&format!("recreating the cluster: the old one {state}"));
     }
     create(paths, progress, image).await
@@ -134,6 +147,11 @@ async fn export(paths: &Paths) -> Result<()> {
 
 async fn create(paths: &Paths, progress: &Progress, image: Option<&str>) -> Result<String> {
     delete(paths).await?;
+    stamp::write(&stamp_path(paths), CREATING)?;
+    if let Some(advice) = inotify_advice() {
+        progress.note(&advice);
+    }
+
     let image = match image {
         Some(image) => Some(image.to_owned()),
         None => choose_image(paths, progress).await?,
@@ -155,6 +173,17 @@ async fn create(paths: &Paths, progress: &Progress, image: Option<&str>) -> Resu
     // Last, so that an incomplete cluster is never reused.
     stamp::write(&stamp_path(paths), &digest)?;
     Ok(format!("cluster {NAME} created, {hosts} hosts, {}", image.as_deref().unwrap_or("kind's node image")))
+}
+
+fn inotify_advice() -> Option<String> {
+    let limit = std::fs::read_to_string("/proc/sys/fs/inotify/max_user_instances").ok()?;
+    let limit: u32 = limit.trim().parse().ok()?;
+    (limit < INOTIFY_INSTANCES_MIN).then(|| {
+        format!(
+            "fs.inotify.max_user_instances is {limit}, so hosts or pods may fail with \"too many open files\". \
+             Run: sudo sysctl fs.inotify.max_user_instances=512 fs.inotify.max_user_watches=524288"
+        )
+    })
 }
 
 /// Returns None for kind's default image.
