@@ -12,6 +12,7 @@ use super::groups::{self, Group};
 use super::{Checks, DEADLINE, one};
 use crate::command::Command;
 use crate::machine::{packages, rust, tools};
+use crate::paths::Paths;
 use crate::report::Outcome;
 
 /// The tools that tests with servers call.
@@ -51,19 +52,26 @@ pub(super) async fn run(checks: Checks<'_>) -> Vec<Outcome> {
 
 /// Builds only what these groups need, and installs their servers. There are no doc tests.
 async fn build(checks: Checks<'_>, chosen: &[(&str, &Group)], is_long: bool) -> Result<Vec<TestProgram>> {
-    let paths = checks.paths;
-    let targets = chosen.iter().flat_map(|(_, group)| group.targets());
-    let mut selection: BTreeSet<_> = targets.map(|target| format!("--test={target}")).collect();
-    if !selection.is_empty() {
-        install_servers(checks).await?;
-    }
+    let mut programs = Vec::new();
+    // In two runs, because cargo ignores `--test` beside `--tests`.
     if chosen.iter().any(|(_, group)| group.is_unit()) {
-        selection.insert("--tests".to_owned());
+        programs.extend(compile(checks.paths, &["--tests".to_owned()].into(), is_long).await?);
     }
 
+    let targets = chosen.iter().flat_map(|(_, group)| group.targets());
+    let selection: BTreeSet<_> = targets.map(|target| format!("--test={target}")).collect();
+    if !selection.is_empty() {
+        install_servers(checks).await?;
+        let built = compile(checks.paths, &selection, is_long).await?;
+        programs.extend(built.into_iter().filter(|program| !program.is_unit));
+    }
+    Ok(programs)
+}
+
+async fn compile(paths: &Paths, selection: &BTreeSet<String>, is_long: bool) -> Result<Vec<TestProgram>> {
     let arguments = ["test", "--workspace", "--no-run"];
     let cargo =
-        || rust::cargo(paths).args(arguments).args(&selection).args(is_long.then_some("--features=long"));
+        || rust::cargo(paths).args(arguments).args(selection).args(is_long.then_some("--features=long"));
     cargo().with_progress(&paths.logs().join("check-programs.log")).await?;
     Ok(test_programs(&cargo().arg("--message-format=json").text().await?))
 }
