@@ -178,7 +178,7 @@ mod tests {
 
         cluster.own.import_differences = None;
         cluster.change(|spec| {
-            spec.import.as_mut().unwrap().accept = vec!["view/stale ".into(), "view/*".into()]
+            spec.import.as_mut().unwrap().accept = vec!["view/stale ".into(), "view/*".into()];
         });
         after(&mut cluster, Some(Phase::Following));
         let named = "Differences from the source: view/stale.";

@@ -58,7 +58,8 @@ fn alerts_of_a_galeracluster() {
     cluster.own.user_secrets.insert("old".into(), Secret { data: uri, ..Secret::default() });
     let uri_secret_ref = UriRef { name: "old".into(), key: "uri".into() };
     cluster.change(|spec| {
-        spec.import = Some(Import { uri_secret_ref, finish: false, max_source_wal: None, accept: Vec::new() })
+        spec.import =
+            Some(Import { uri_secret_ref, finish: false, max_source_wal: None, accept: Vec::new() });
     });
     cluster.rounds(5);
     let importing = (cluster.resource.clone(), cluster.seen());

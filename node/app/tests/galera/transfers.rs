@@ -65,6 +65,63 @@ async fn the_only_donor_serves_again_after_its_joiner_was_killed() {
     transfers::audit(&galera, writer).await;
 }
 
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_is_ended_only_when_it_stops_advancing() {
+    /// At the link's speed, this takes longer than every limit of a joiner.
+    const SLOW_BYTES: u64 = 12 << 20;
+
+    let (mut galera, writer) = Galera::found().await;
+    let backup = galera.begin_copy().await;
+    // This one waits for its turn.
+    galera.start(2);
+    until_true("both joiners are in the group", async || {
+        galera.cluster.log(2).contains("State transfer required")
+    })
+    .await;
+    let runs =
+        async || [galera.cluster.report(1).await.unwrap().run, galera.cluster.report(2).await.unwrap().run];
+    let before = runs().await;
+
+    // The donor's manager gives no answers, while its server sends.
+    signal(galera.process(0), Signal::STOP);
+    let passed = galera.link.slow_bytes();
+    let has_passed = async || (galera.link.slow_bytes() >= passed + SLOW_BYTES).then_some(());
+    within(RECOVERY_TIMEOUT, has_passed).await.expect("the transfer was ended");
+    signal(galera.process(0), Signal::CONT);
+    assert_eq!(runs().await, before, "a joiner was restarted");
+
+    signal(backup, Signal::STOP);
+    galera.link.set(Speed::Full);
+    let says_so =
+        async || galera.cluster.report(0).await?.message.filter(|text| text.contains("no progress"));
+    until("the donor reports it", says_so).await;
+    galera.recover().await;
+    transfers::audit(&galera, writer).await;
+}
+
+#[cfg(feature = "long")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_continues_after_one_of_its_programs_hangs() {
+    let (mut galera, writer) = Galera::found().await;
+
+    // A joiner's script, after the donor has sent everything.
+    galera.start(1);
+    let preparing = until("the joiner prepares its copy", async || galera.find(1, "--prepare")).await;
+    signal(preparing, Signal::STOP);
+    galera.cluster.reaches(0, MemberState::Synced).await;
+    galera.start(2);
+    galera.recover().await;
+
+    // The recovery of a position.
+    galera.kill(2);
+    galera.start(2);
+    let recovering = until("the member reads its position", async || galera.find(2, "--wsrep-recover")).await;
+    signal(recovering, Signal::STOP);
+    galera.recover().await;
+    transfers::audit(&galera, writer).await;
+}
+
 struct Galera {
     cluster: Cluster,
     link: Link,

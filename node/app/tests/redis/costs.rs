@@ -183,7 +183,7 @@ async fn a_command_on_a_large_collection_moves_as_few_bytes_as_on_a_small_one() 
     let mut costs = Vec::new();
     for elements in [100, many] {
         let key = |kind: &str| format!("durable:{MARK}:{kind}:{elements:06}");
-        for some in Vec::from_iter(0..elements).chunks(500) {
+        for some in (0..elements).collect::<Vec<_>>().chunks(500) {
             let all = |element: &dyn Fn(usize) -> String| {
                 some.iter().map(|at| element(*at)).collect::<Vec<_>>().join(" ")
             };

@@ -12,6 +12,14 @@ use quartet_test_support::{Cluster, MEMBERS, Signal, sized};
 const KEYS: u8 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Where the keys of the history are.
+#[derive(Clone, Copy, PartialEq)]
+enum Keys {
+    Strings,
+    /// Fields of two large hashes, one of them durable.
+    Fields,
+}
+
 struct Client {
     number: u32,
     stream: BufReader<TcpStream>,
@@ -33,13 +41,20 @@ impl Client {
     }
 
     /// Sends a random pipeline, transaction or MGET. None if a command has failed.
-    fn send_random(&mut self, prefix: &str, began: Instant) -> Option<Vec<PipelineOperation>> {
-        let (form, mut commands, mut lines) = (self.rng.u8(..8), Vec::new(), Vec::new());
+    fn send_random(&mut self, keys: Keys, prefix: &str, began: Instant) -> Option<Vec<PipelineOperation>> {
+        let form = self.rng.u8(u8::from(keys == Keys::Fields)..8);
+        let (mut commands, mut lines) = (Vec::new(), Vec::new());
         let first = self.rng.u8(..KEYS);
         for at in 0..if form == 0 { KEYS } else { self.rng.u8(2..6) } {
             let key = if form == 0 { (first + at) % KEYS } else { self.rng.u8(..KEYS) };
             let (name, other, value) = (format!("{prefix}{key}"), self.rng.u8(..KEYS), self.rng.u64(2..));
+            let field = format!("hash{}:h {name}", key % 2);
             let (command, line) = match (form, self.rng.u8(..10)) {
+                (_, 0..4) if keys == Keys::Fields => (KeyCommand::Get(key), format!("HGET {field}")),
+                (_, 9) if keys == Keys::Fields => (KeyCommand::Set(key, None), format!("HDEL {field}")),
+                _ if keys == Keys::Fields => {
+                    (KeyCommand::Set(key, Some(value)), format!("HSET {field} {value}"))
+                }
                 (0, _) => (KeyCommand::Get(key), name),
                 (1, _) | (_, 0..2) => (KeyCommand::Get(key), format!("GET {name}")),
                 (_, 2) => (KeyCommand::Set(key, None), format!("DEL {name}")),
@@ -72,12 +87,34 @@ impl Client {
 
 #[tokio::test]
 async fn pipelines_transactions_and_renames_have_one_order_while_members_pause() {
-    let cluster = Cluster::start(&["sync", "--durable-keys", "*0:?"]).await;
+    check_order("8", Keys::Strings).await;
+}
+
+#[tokio::test]
+async fn runs_of_pipelines_have_one_order_while_members_pause() {
+    check_order("1", Keys::Strings).await;
+}
+
+#[tokio::test]
+async fn commands_for_large_hashes_have_one_order_while_members_pause() {
+    check_order("2", Keys::Fields).await;
+}
+
+async fn check_order(partitions: &str, keys: Keys) {
+    let cluster = Cluster::start(&["sync", "--partitions", partitions, "--durable-keys", "*0:?,*1:0"]).await;
     let mut clients: Vec<_> = (0..4).map(|number| Client::new(&cluster, number)).collect();
+    if keys == Keys::Fields {
+        let filler = "x".repeat(4000);
+        for (hash, field) in (0..2).flat_map(|hash| (0..5).map(move |field| (hash, field))) {
+            assert_eq!(clients[0].send(&format!("HSET hash{hash}:h filler{field} {filler}")), [":1"]);
+        }
+    }
+
     let (rounds, mut checked, began) = (sized(80, 3000), 0, Instant::now());
     for round in 0..rounds {
         let prefix = &format!("{round}:");
-        let run = |client: &mut Client| (0..4).map(|_| client.send_random(prefix, began)).collect::<Vec<_>>();
+        let run =
+            |client: &mut Client| (0..4).map(|_| client.send_random(keys, prefix, began)).collect::<Vec<_>>();
         let sent: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = clients.iter_mut().map(|client| scope.spawn(move || run(client))).collect();
             if round % 8 == 0 {

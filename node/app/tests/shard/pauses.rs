@@ -64,9 +64,13 @@ async fn unlogged_tables_survive_a_pause_and_a_restart_of_the_only_router() {
 
     // As when their host stalls for longer than a lease.
     let stalled = [&cluster.routers[0].process, &cluster.shards[0][primary].process];
-    stalled.iter().for_each(|process| process.signal(Signal::STOP));
+    for process in &stalled {
+        process.signal(Signal::STOP);
+    }
     tokio::time::sleep(Duration::from_secs(5)).await;
-    stalled.iter().for_each(|process| process.signal(Signal::CONT));
+    for process in &stalled {
+        process.signal(Signal::CONT);
+    }
     assert_eq!(memory(&cluster).await, before);
 
     cluster.routers[0].process.signal(Signal::STOP);

@@ -17,7 +17,7 @@ const OTHERS: &str = "SELECT BINARY ROUTINE_TYPE, BINARY ROUTINE_NAME FROM infor
     UNION ALL SELECT 'EVENT', BINARY EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA = DATABASE() \
     UNION ALL SELECT 'DATABASE', BINARY DATABASE()";
 
-/// In the order in which they can be created.
+/// The kinds of objects, in the order in which they can be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Database,

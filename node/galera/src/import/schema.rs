@@ -53,7 +53,7 @@ pub(super) struct Schema<'a> {
     pub(super) copy: Catalog,
     pub(super) untracked: BTreeSet<String>,
     pub(super) left_out: BTreeMap<Object, Refusal>,
-    /// By user and host.
+    /// The definers, by user and host.
     pub(super) definers: BTreeMap<(String, String), Definer>,
 }
 

@@ -207,6 +207,7 @@ pub(super) fn galera_cluster() -> Cases {
                 "server.gcacheSize must leave at least 256Mi",
             ),
             (json!({"server": {"gcacheSize": "1Mi"}}), "server.gcacheSize must be at least 16Mi"),
+            (json!({"server": {"gcacheSize": "automatic"}}), "or auto"),
             (json!({"server": {"bufferPoolSize": "1Mi"}}), "server.bufferPoolSize must be at least 32Mi"),
             (json!({"proxy": {"queueTimeout": "soon"}}), NO_DURATION),
             (json!({"proxy": {"balance": "random"}}), "one of roundrobin, leastconn"),
@@ -226,6 +227,7 @@ pub(super) fn galera_cluster() -> Cases {
         accepted: vec![
             json!({"version": "10.11", "storage": {"size": "512Mi"}}),
             json!({"storage": {"size": "1Gi"}, "server": {"gcacheSize": "768Mi", "bufferPoolSize": "32Mi"}}),
+            json!({"server": {"gcacheSize": "auto", "bufferPoolSize": "Auto"}}),
             json!({"proxy": {"replicas": 8, "queueTimeout": "10s", "stats": {"port": 80}}}),
             user("beauty"),
         ],

@@ -390,7 +390,7 @@ impl User {
 
 pub(super) struct Login {
     pub(super) uri: String,
-    /// For the user. It has no password of a Secret.
+    /// The command that is shown to the user. It has no password of a Secret.
     pub(super) command: String,
     pub(super) has_init_sql: bool,
 }

@@ -7,6 +7,7 @@ pub(super) mod operator;
 mod oracle;
 mod rights;
 mod settings;
+mod speed;
 mod stalls;
 mod surprises;
 #[cfg(feature = "long")]

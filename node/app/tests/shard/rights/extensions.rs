@@ -20,11 +20,12 @@ async fn the_script_of_an_extension_finds_no_object_of_a_user() {
     owner.batch_execute(TRAP).await.unwrap();
 
     edit(&cluster, "database-0.json", |settings| {
-        settings["databases"][0]["extensions"] = json!(["earthdistance"])
+        settings["databases"][0]["extensions"] = json!(["earthdistance"]);
     });
-    let owned = "SELECT FROM pg_extension WHERE extname = 'earthdistance' AND extowner = 'app'::regrole";
+    let is_installed =
+        "SELECT FROM pg_extension WHERE extname = 'earthdistance' AND extowner = 'app'::regrole";
     let server = superuser(&cluster.shards[0][0]).await;
-    until("the extension exists", async || server.query_one(owned, &[]).await.ok()).await;
+    until("the extension exists", async || server.query_one(is_installed, &[]).await.ok()).await;
     assert_eq!(texts(&server, CALLED).await, ["aside.cube_is_point"]);
 
     let work = "SET search_path = public, aside; SELECT earth_distance(ll_to_earth(1, 1), ll_to_earth(2, 2)); \

@@ -95,7 +95,7 @@ fn needs_of(triggers: &str) -> String {
 }
 
 impl Dump {
-    /// For the file `move.dump` of an import.
+    /// Describes how an import restores its file `move.dump`.
     pub(super) fn of_source<'a>(roles: impl Iterator<Item = &'a str>, needs: Vec<Need>) -> Self {
         let mut roles: Vec<_> = roles.map(str::to_owned).collect();
         roles.sort_by_key(|role| std::cmp::Reverse(role.len()));

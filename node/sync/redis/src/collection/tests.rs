@@ -42,7 +42,7 @@ proptest! {
         let mut model = BTreeMap::new();
         for (first, count, score, step) in rounds {
             let earlier = (set.clone(), set.encode());
-            for numbers in Vec::from_iter(first..first + count).chunks(step) {
+            for numbers in (first..first + count).collect::<Vec<_>>().chunks(step) {
                 let mut edit = Edit::default();
                 for name in numbers.iter().copied().map(name) {
                     if let Some(score) = score {

@@ -7,7 +7,7 @@ use super::{DATA, Import, rows};
 use crate::shard::cluster::connect_as;
 use crate::shard::users::session;
 
-/// For each user.
+/// Each user runs these statements.
 const STATEMENTS: [&str; 14] = [
     "SELECT count(*) FROM shop.films WHERE fulltext @@ plainto_tsquery('crocodile')",
     "SELECT '03/04/2025'::date, '2025-01-01Z'::timestamptz",

@@ -45,9 +45,9 @@ const MONEY: &str = "SET lc_monetary = 'C'";
 pub(super) struct Comparisons {
     is_utf8: bool,
     tables: Vec<Table>,
-    /// By the tables' owners.
+    /// One connection for each owner of tables.
     readers: BTreeMap<String, Instance>,
-    /// By the tables' OIDs.
+    /// The reads of each table, by its OID.
     reads: HashMap<u32, Reads>,
 }
 

@@ -32,7 +32,7 @@ struct LeftOut {
 /// When the next review is needed.
 pub(super) struct Reviews {
     catalogs: Catalogs,
-    /// From before the last review.
+    /// The fingerprint that was taken before the last review.
     fingerprint: String,
     not_before: Instant,
 }
