@@ -22,6 +22,11 @@ use crate::{CorruptSnapshot, Pieces, StateMachine};
 /// Maximum size of the entries kept before a snapshot for slightly slower followers. They are in memory.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
+/// What an entry of the log takes in memory besides its command.
+const ENTRY_MEMORY_BYTES: u64 = 256;
+/// A group with a small state takes a snapshot after this many entries, however small they are.
+pub(super) const SNAPSHOT_AFTER_ENTRIES: u64 = 8192;
+
 /// A skipped snapshot is tried again after this many ticks, or when the state has become smaller.
 const SKIPPED_TICKS: u32 = 200;
 
@@ -81,6 +86,7 @@ impl<S: StateMachine> Group<S> {
         let due = wanted
             || self.log_bytes > after_bytes.max(self.saved.snapshot_bytes * self.settings.log_percent / 100)
             || self.saved.state_bytes > 2 * state_bytes + after_bytes / 16
+            || self.has_too_many_entries()
             || self.blobs_need_snapshot();
         let newer = self.snapshot_submitted < self.applied;
         if !due || !newer || self.snapshot_pending.is_some() || self.skipped.is_some() {
@@ -96,6 +102,13 @@ impl<S: StateMachine> Group<S> {
         let (old_packs, (new_packs, packs)) = (files_of(&self.machine), self.new_packs());
         self.snapshot_pending = Some(OwnSnapshot { meta: meta.clone(), saved, old_packs, new_packs });
         out.records.push(Record::OwnSnapshot { group: self.id, meta, data, packs });
+    }
+
+    /// The log is also in memory, where small entries, such as renewals of leases, take ten times their size on disk.
+    fn has_too_many_entries(&self) -> bool {
+        let entries = self.applied.0.saturating_sub(self.snapshot_submitted.0);
+        entries > SNAPSHOT_AFTER_ENTRIES
+            && entries * ENTRY_MEMORY_BYTES > self.memory_size().bytes().max(self.saved.snapshot_bytes)
     }
 
     /// Whether a snapshot costs so little that it is worth taking to free a single segment of the log.

@@ -3,6 +3,7 @@
 use quartet_raft::{Body, Message, Position, SnapshotMeta};
 
 use super::*;
+use crate::engine::state::SNAPSHOT_AFTER_ENTRIES;
 
 /// Members that take snapshots often and send them in many chunks.
 pub(super) fn taking_snapshots() -> Net {
@@ -44,6 +45,18 @@ fn a_member_behind_the_log_receives_a_snapshot_in_chunks() {
     net.crash(away);
     net.restart(away);
     net.agree();
+}
+
+#[test]
+fn small_entries_do_not_pile_up_in_memory() {
+    let mut net = Net::founded(&[0]);
+    for _ in 0..2 * SNAPSHOT_AFTER_ENTRIES {
+        net.execute(member(0), "x").unwrap();
+    }
+
+    let raft = &net.nodes[&member(0)].engine.groups[&G0].raft;
+    let kept = raft.last().index.0 - raft.first_index().0;
+    assert!(kept <= SNAPSHOT_AFTER_ENTRIES + net.settings.keep_entries, "{kept} entries");
 }
 
 #[test]
