@@ -24,7 +24,7 @@
 //! | [`service`], [`admin`] | HTTP for probes, proxies and peers; for the operator |
 //! | [`proxy`] | HAProxy's manager |
 //!
-//! Imports point one way: `manager` → `import` → `backup` → `compare`, `unreplicated` → `member` → `server`.
+//! Imports point one way: `manager` → `import` → `backup` → `compare`, `unreplicated` → `schema`, `examine`, `member` → `server`.
 
 pub mod admin;
 mod backup;

@@ -29,7 +29,7 @@ use crate::unreplicated::ddl::settings::Sessions;
 use crate::unreplicated::ddl::{self, Question, proposal};
 use crate::unreplicated::majority::UNCONFIRMED;
 
-/// Shorter than the startup probe of a member's pod.
+/// The trial must end before the startup probe of a member's pod fails.
 const TIMEOUT: Duration = Duration::from_mins(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SMALL: &str = "--innodb-buffer-pool-size=16M --innodb-log-file-size=8M --innodb-log-buffer-size=2M \

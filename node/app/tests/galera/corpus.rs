@@ -33,7 +33,7 @@ const REFUSALS: [u16; 3] = [1180, 1235, 4165];
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Each follows [`TABLES`]. The cluster must refuse exactly the statements that end with `/* refused */`.
-const KNOWN: [&str; 20] = [
+const KNOWN: [&str; 22] = [
     "CREATE VIEW v AS SELECT 1; CREATE VIEW IF NOT EXISTS v AS SELECT 2; \
      EXECUTE IMMEDIATE 'CREATE /*!50001 VIEW IF NOT EXISTS */ v AS SELECT 3'",
     "CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY); CREATE TABLE a LIKE scratch; INSERT INTO a VALUES (1)",
@@ -78,10 +78,21 @@ const KNOWN: [&str; 20] = [
      SET old_mode = DEFAULT; CREATE TABLE b (c TEXT CHARSET utf8)",
     "SET NAMES koi8r; CREATE PROCEDURE `é`() DO 1 /* refused */; CREATE VIEW v (`é`) AS SELECT 1 /* refused */; \
      CREATE PROCEDURE p() DO 'é'; SET NAMES utf8mb4; CREATE PROCEDURE `é`() DO 1",
-    "SET wsrep_osu_method = RSU; ALTER TABLE t ADD c INT; \
+    "SET wsrep_osu_method = RSU /* refused */; SET STATEMENT wsrep_osu_method = 1 FOR DROP TABLE t /* refused */; \
+     SET wsrep_osu_method = TOI; DO CAST('wsrep_OSU_method' AS INT); ALTER TABLE t ADD c INT; \
      CREATE SQL SECURITY INVOKER VIEW v AS SELECT 1; ALTER VIEW v AS SELECT 2",
     "CREATE TABLE a (n INT) WITH SYSTEM VERSIONING PARTITION BY SYSTEM_TIME LIMIT 1 PARTITIONS 3; \
      ALTER TABLE a DROP PARTITION p0 /* refused */; ALTER TABLE a ADD PARTITION PARTITIONS 1",
+    "ALTER TABLE t ADD SYSTEM VERSIONING PARTITION BY SYSTEM_TIME LIMIT 1 PARTITIONS 5; UPDATE t SET at = NULL; \
+     UPDATE t SET at = '2002-02-02'; DELETE FROM t WHERE id = 1; DELETE HISTORY FROM t /* refused */; \
+     EXECUTE IMMEDIATE 'DELETE HISTORY FROM t BEFORE SYSTEM_TIME NOW(6)' /* refused */; \
+     ALTER TABLE t PARTITION BY SYSTEM_TIME INTERVAL 1 YEAR PARTITIONS 3; DELETE HISTORY FROM t",
+    "CREATE PROCEDURE p() ALTER TABLE t ADD a CHAR(20) DEFAULT (CONCAT(id / 3)); CREATE PROCEDURE idle() DO 1; \
+     CREATE PROCEDURE q() EXECUTE IMMEDIATE CONCAT('SET STATEMENT div_precision_increment = ', 0, ' FOR CALL p'); \
+     CALL q /* refused */; SET STATEMENT div_precision_increment = 0 FOR CALL idle; ALTER TABLE t FORCE; \
+     PREPARE s FROM 'SET STATEMENT div_precision_increment = 0 FOR CALL p'; EXECUTE s /* refused */; \
+     SET STATEMENT old_mode = '' FOR EXECUTE IMMEDIATE 'CREATE TABLE a (c TEXT CHARSET utf8)' /* refused */; \
+     SET STATEMENT div_precision_increment = 0 FOR CALL p /* refused */; SET STATEMENT max_statement_time = 99 FOR CALL p",
 ];
 const TABLES: &str = "CREATE TABLE t (id INT PRIMARY KEY, at DATETIME); CREATE TABLE keyless (n INT); \
     INSERT INTO t VALUES (1, '2001-01-01'), (2, '2020-07-01'); INSERT INTO keyless VALUES (2), (1)";

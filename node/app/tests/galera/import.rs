@@ -73,6 +73,32 @@ async fn the_rows_of_every_member_are_compared() {
     it.reaches(Phase::Failed, "differs from the source in table u on member 1", false).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_xa_transaction_ends_the_import_only_if_it_writes_to_its_database() {
+    let prepare = |table| format!("XA START 'x'; INSERT INTO {table} VALUES (); XA END 'x'; XA PREPARE 'x'");
+    let mut it = Import::new(1, &EMPTY, SETUP).await;
+    it.on_source(GRANTS).await;
+    it.cluster.start_all().await;
+    it.reaches(Phase::Following, "set import.finish", false).await;
+    let run = it.cluster.report(0).await.unwrap().run;
+
+    it.on_source(&format!("{}; XA COMMIT 'x'; INSERT INTO keyless VALUES (7)", prepare("private.t"))).await;
+    let rows = "SELECT IFNULL(n, 'XA') FROM shop.keyless";
+    until("the next row arrives", async || it.cluster.rows(0, rows).await.pop()).await;
+    it.assert_one_copy();
+
+    it.on_source(&format!("{}; XA COMMIT 'x'", prepare("keyless"))).await;
+    it.reaches(Phase::Failed, "use ordinary transactions", false).await;
+    assert_eq!(it.cluster.rows(0, rows).await, ["7"]);
+    assert_eq!(it.cluster.report(0).await.unwrap().run, run, "the server has restarted");
+
+    it.accept(&["transactions/xa"]);
+    it.cluster.kill(0);
+    it.cluster.start(0);
+    it.cluster.recover().await;
+    Box::pin(it.finish()).await;
+}
+
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_names_obstacles_survives_kills_and_finds_differences() {

@@ -24,6 +24,8 @@ use quartet_test_support::{Process, Signal, WAIT_TIMEOUT, node, server_folder, s
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::transfers::family;
+
 const TOKEN: &str = "token-of-the-test";
 /// A start can include a state transfer and the loading of time zones.
 const START_TIMEOUT: Duration = Duration::from_mins(5);
@@ -169,7 +171,7 @@ impl Cluster {
         process.kill();
     }
 
-    /// As for a new pod. The settings keep the old address.
+    /// Restarts a member as in a new pod. The settings keep the old address.
     pub(super) fn restart_at_new_address(&mut self, member: usize) {
         self.kill(member);
         self.addresses[member] = new_address();
@@ -191,6 +193,14 @@ impl Cluster {
     pub(super) fn manager(&self, member: usize) -> Option<u32> {
         let id = self.processes[member].id()?;
         fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok()?.trim().parse().ok()
+    }
+
+    /// A process of the member with this argument.
+    pub(super) fn find(&self, member: usize, argument: &str) -> Option<u32> {
+        family(self.manager(member)?).into_iter().find(|process| {
+            let line = fs::read_to_string(format!("/proc/{process}/cmdline")).unwrap_or_default();
+            line.split('\0').any(|word| word.starts_with(argument))
+        })
     }
 
     pub(super) fn admin(&self, member: usize) -> MemberClient {

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use quartet_backup::Target;
 use quartet_client::galera::{MemberState, Settings};
 use quartet_security::Mode;
-use quartet_test_support::{Signal, random, signal, until, until_true};
+use quartet_test_support::{Signal, metrics, random, signal, until, until_true};
 use serde_json::json;
 
 use super::member::{Cluster, Shape};
@@ -99,6 +99,25 @@ async fn a_bucket_that_replaces_nothing_gets_a_backup_and_the_archive() {
         cluster.admin(0).backups().await.ok()?.archive.until.filter(|until| *until > written)
     };
     until("the rows are archived", is_archived).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_manual_lists_the_metrics_of_members() {
+    let mut cluster = Cluster::new(Shape { members: 2, sst: "rsync", tls: Mode::Off }, &OLD).await;
+    cluster.start_all().await;
+
+    // Only a later member compares rows. That and the statistics happen in the background.
+    let is_complete = |text: &String| {
+        text.contains("galera_tables_unverified")
+            && text.contains("mariadb_database_size")
+            && text.contains("mariadb_statements")
+    };
+    let served = until("all metrics are collected", async || {
+        Some(cluster.get(1, "/metrics").await).filter(is_complete)
+    })
+    .await;
+
+    assert_eq!(metrics::differences(&["Members"], &served), [""; 0]);
 }
 
 /// Waits until each member has saved the current addresses of the others.

@@ -14,7 +14,7 @@ use quartet_test_support::{Link, Signal, Speed, signal, until, until_true, withi
 use uuid::Uuid;
 
 use super::member::{Cluster, Shape, Spec};
-use crate::transfers::{self, MEMBERS, Subject, Writer, family};
+use crate::transfers::{self, MEMBERS, Subject, Writer};
 
 const SPEC: Spec = Spec {
     init_sql: "CREATE TABLE numbers (id BIGINT PRIMARY KEY); CREATE TABLE bulk (id INT PRIMARY KEY, content BLOB)",
@@ -107,7 +107,7 @@ async fn a_member_continues_after_one_of_its_programs_hangs() {
 
     // A joiner's script, after the donor has sent everything.
     galera.start(1);
-    let preparing = until("the joiner prepares its copy", async || galera.find(1, "--prepare")).await;
+    let preparing = until("the joiner prepares its copy", async || galera.cluster.find(1, "--prepare")).await;
     signal(preparing, Signal::STOP);
     galera.cluster.reaches(0, MemberState::Synced).await;
     galera.start(2);
@@ -116,7 +116,8 @@ async fn a_member_continues_after_one_of_its_programs_hangs() {
     // The recovery of a position.
     galera.kill(2);
     galera.start(2);
-    let recovering = until("the member reads its position", async || galera.find(2, "--wsrep-recover")).await;
+    let recovering =
+        until("the member reads its position", async || galera.cluster.find(2, "--wsrep-recover")).await;
     signal(recovering, Signal::STOP);
     galera.recover().await;
     transfers::audit(&galera, writer).await;
@@ -159,17 +160,9 @@ impl Galera {
     async fn begin_copy(&mut self) -> u32 {
         self.link.set(transfers::SLOW);
         self.start(1);
-        until_true("the member sends", async || self.find(0, "--stream").is_some()).await;
+        until_true("the member sends", async || self.cluster.find(0, "--stream").is_some()).await;
         self.link.carries_a_transfer().await;
-        self.find(0, "--stream").expect("the transfer has ended")
-    }
-
-    /// A process of the member with this argument.
-    fn find(&self, member: usize, argument: &str) -> Option<u32> {
-        family(self.cluster.manager(member)?).into_iter().find(|process| {
-            let line = fs::read_to_string(format!("/proc/{process}/cmdline")).unwrap_or_default();
-            line.split('\0').any(|word| word.starts_with(argument))
-        })
+        self.cluster.find(0, "--stream").expect("the transfer has ended")
     }
 
     /// Waits until these members are Synced, and gives permissions to bootstrap as the operator does.
@@ -243,8 +236,10 @@ impl Subject for Galera {
     }
 
     async fn sender(&self, _: usize) -> usize {
-        until("a member sends", async || (0..MEMBERS).find(|member| self.find(*member, "--stream").is_some()))
-            .await
+        until("a member sends", async || {
+            (0..MEMBERS).find(|member| self.cluster.find(*member, "--stream").is_some())
+        })
+        .await
     }
 
     fn process(&self, member: usize) -> u32 {

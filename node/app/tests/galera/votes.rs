@@ -7,7 +7,7 @@ use quartet_client::galera::MemberState;
 use quartet_galera::server::Children;
 use quartet_galera::trial;
 use quartet_security::Mode;
-use quartet_test_support::{server_folder, sized, until, until_true};
+use quartet_test_support::{Signal, server_folder, signal, sized, until, until_true};
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -100,8 +100,7 @@ async fn failed_ddl_costs_an_absent_member_no_copy() {
     assert!(refusal.contains("Put the values into the statement's text"), "{refusal}");
 
     cluster.kill(2);
-    let has_left = async || cluster.report(0).await?.server.filter(|server| server.cluster_size == 2);
-    until("the member has left", has_left).await;
+    reaches_size(&cluster, 2).await;
     for (member, mistake) in (0..2).cycle().zip(MISTAKES) {
         run(&cluster, member, mistake).await.expect_err(mistake);
     }
@@ -113,6 +112,86 @@ async fn failed_ddl_costs_an_absent_member_no_copy() {
     assert_eq!(cluster.rows(2, "SHOW TABLES FROM shop").await, ["keyless", "orders"]);
     assert_eq!(cluster.rows(2, "SELECT id FROM shop.orders").await, ["1"]);
     assert_eq!(cluster.expulsions(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_an_effect() {
+    const PARTLY: &str = "CREATE OR REPLACE TABLE replaced (n INT, n INT)";
+    let mut cluster = start(3).await;
+    cluster.config = "wsrep_slave_threads = 4";
+
+    let cases = [(MISTAKES[0], false, true), (PARTLY, true, false), (PARTLY, true, true)];
+
+    for (mistake, has_effect, group_changes) in cases.into_iter().take(sized(2, 3)) {
+        cluster.kill(2);
+        reaches_size(&cluster, 2).await;
+        run(&cluster, 0, "CREATE OR REPLACE TABLE replaced (n INT)").await.unwrap();
+
+        // The joiner is in the group, and requests its IST when its script is ready.
+        cluster.start(2);
+        let script = until("the joiner's script runs", async || cluster.find(2, "--role")).await;
+        signal(script, Signal::STOP);
+        let logged = cluster.log(2).len();
+        run(&cluster, 0, mistake).await.expect_err(mistake);
+
+        // An IST reaches to the last change of the group, so it then has the statement too.
+        if group_changes {
+            reaches_size(&cluster, 3).await;
+            cluster.kill(1);
+            reaches_size(&cluster, 2).await;
+            cluster.start(1);
+            reaches_size(&cluster, 3).await;
+        }
+        signal(script, Signal::CONT);
+        cluster.settle().await;
+
+        run(&cluster, 1, "ALTER TABLE orders FORCE").await.unwrap();
+        let tables = "SHOW TABLES FROM shop";
+        assert_eq!(cluster.rows(2, tables).await, cluster.rows(0, tables).await, "{mistake}");
+        let log = cluster.log(2).split_off(logged);
+        println!("{mistake}: an applier has failed: {}", log.contains("Failed to process action"));
+        assert_eq!(log.contains(FULL_COPY), has_effect, "{mistake}");
+        assert!(!log.contains("remedy=Restart"), "the member has waited for its time limit");
+    }
+}
+
+async fn reaches_size(cluster: &Cluster, size: u32) {
+    let has_size = async || cluster.report(0).await?.server.filter(|server| server.cluster_size == size);
+    until("the group has changed", has_size).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_stay_equal_if_ddl_interrupts_the_replacement_of_a_table() {
+    const REPLACE: &str =
+        "SET wsrep_retry_autocommit = 0; CREATE OR REPLACE TABLE raced SELECT SLEEP(600) AS n";
+    const SLEEPS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE = 'User sleep'";
+    const COLUMNS: &str = "SELECT CONCAT(TABLE_NAME, '.', COLUMN_NAME) FROM information_schema.COLUMNS \
+        WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME LIKE 'raced%'";
+    let cluster = start(3).await;
+
+    for (ddl, columns, costs_copy) in [
+        ("CREATE OR REPLACE TABLE raced (new INT)", &["raced.new"][..], false),
+        ("CREATE TABLE IF NOT EXISTS raced (old INT)", &[], false),
+        ("RENAME TABLE IF EXISTS raced TO raced_away", &["raced_away.old"], true),
+    ] {
+        run(&cluster, 0, "CREATE OR REPLACE TABLE raced (old INT); INSERT INTO raced VALUES (1)")
+            .await
+            .unwrap();
+        let interrupting = async {
+            until("the old table is dropped", async || cluster.rows(0, SLEEPS).await.pop()).await;
+            run(&cluster, 1, ddl).await.unwrap();
+        };
+        let (replaced, ()) = tokio::join!(run(&cluster, 0, REPLACE), interrupting);
+        replaced.expect_err(ddl);
+
+        if costs_copy {
+            until_true("the member stops", async || cluster.log(0).contains(FULL_COPY)).await;
+            cluster.recover().await;
+        }
+        for member in 0..3 {
+            assert_eq!(cluster.rows(member, COLUMNS).await, columns, "{ddl}, member {member}");
+        }
+    }
 }
 
 /// An earlier release has allowed `AUTO`.

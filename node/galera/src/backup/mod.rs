@@ -129,7 +129,7 @@ impl Source for Databases {
 }
 
 impl Databases {
-    /// Also announces that the backup runs.
+    /// Says how urgently the output must be read, and announces that the backup runs.
     fn urgency(&self) -> Urgency {
         (self.announce)();
 

@@ -1,12 +1,13 @@
 //! Examines the data on the volume before a server is started with it: how far it has come, and whether it is usable.
 
-pub mod recovered;
 pub mod saved;
 
 use std::io;
 use std::path::Path;
 
 use quartet_client::galera::{Position, Sst};
+
+pub use crate::server::recovered;
 
 use crate::server::installed::VersionError;
 use crate::server::{Recovery, RecoveryError};

@@ -27,6 +27,8 @@ const CA: &str = "import-ca.crt";
 const NOT_COPIED: [u16; 3] = [1049, 1305, 1539];
 /// The source cannot send its log from the position.
 const LOG_UNREADABLE: u16 = 1236;
+const USES_XA: &str = "an XA transaction on the source has written to the database, and Galera can neither run nor import one. \
+    Let the application use ordinary transactions first";
 
 pub(super) struct Replica<'a> {
     own: Conn,
@@ -86,7 +88,7 @@ impl<'a> Replica<'a> {
         Ok(Self { own, members, until: None })
     }
 
-    /// Only the other tables of this database are changed. This also leaves out the source's accounts.
+    /// Lets the replica change only the tracked tables of this database. This also leaves out the source's accounts.
     pub(super) async fn filter(&mut self, database: &str, untracked: &BTreeSet<String>) -> Result<(), Stop> {
         let all = format!("{}.%", database.replace('_', "\\_"));
         let ignored: Vec<_> = untracked.iter().map(|table| format!("{database}.{table}")).collect();
@@ -133,6 +135,11 @@ impl<'a> Replica<'a> {
         let is_reached = !applied.is_before(position);
 
         if applier.is_stopped && !(is_reached && self.until.is_some()) {
+            // `server/audit.c` has stopped it. Another copy would meet the application's next XA transaction.
+            if applier.failed_statement.starts_with("XA END ") {
+                return Err(Stop::Failed(USES_XA.into()));
+            }
+
             // `schema.rs` repairs the code.
             let is_on_code = Statement::new(applier.failed_statement.as_bytes(), "").is_on_code();
             if !(is_on_code || NOT_COPIED.contains(&applier.code)) {
@@ -191,7 +198,7 @@ impl Thread {
     }
 }
 
-/// Also removes the source's password from the volume.
+/// Ends the replication, and removes the source's password from the volume.
 pub(super) async fn stop(own: &mut Conn, members: &Unreplicated) -> Result<(), Stop> {
     let filters = "SET GLOBAL replicate_wild_do_table = '', GLOBAL replicate_ignore_table = ''";
     own.query_drop(format!("STOP SLAVE; RESET SLAVE ALL; {filters}")).await?;

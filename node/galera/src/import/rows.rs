@@ -37,7 +37,7 @@ pub(super) struct Tables {
 pub(super) struct Checksum {
     /// Of the columns' names and types, and of all rows.
     pub(super) rows: String,
-    /// Of the defaults that may not be printed exactly. None if there are no rows.
+    /// The checksum of the defaults that may not be printed exactly. None if there are no rows.
     pub(super) defaults: Option<String>,
 }
 

@@ -48,7 +48,7 @@ impl Position {
     }
 }
 
-/// Also returns whether the connection uses TLS. Without a CA, it does if the source offers it.
+/// Returns the connection, and whether it uses TLS. Without a CA, it does if the source offers it.
 pub(super) async fn connect(source: &Source, database: &str) -> Result<(Conn, bool), SqlError> {
     let addresses =
         within(CONNECT_TIMEOUT, async { dns::lookup(&source.host).await.map_err(Error::from) }).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::unreplicated::ddl::tokens::{Quoting, Token, tokens};
+use crate::schema::tokens::{Quoting, Token, tokens};
 
 /// `CREATE ALGORITHM = MERGE DEFINER`
 const DEFINER_TOKENS_MAX: usize = 5;

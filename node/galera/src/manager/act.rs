@@ -125,6 +125,8 @@ impl Manager {
                 if let Some(client) = &client {
                     more.extend(votes::before_join(client, &volume, join).await);
                 }
+            } else if let Err(error) = votes::forget_join(&volume) {
+                tracing::warn!(%error, "cannot remove the record of the last join");
             }
             Event::ServerStarted(step::start(&volume, &children, &options, &inputs, start, more).await)
         });

@@ -12,6 +12,7 @@ use crate::server::config::SOCKET;
 use crate::server::sql::Sql;
 use crate::server::upgrade::upgrade;
 use crate::streams;
+use crate::unreplicated::votes;
 
 /// A server that does not stop in time is killed. That does not damage its data.
 const STOP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -69,7 +70,15 @@ impl Manager {
             let (volume, children) = (Arc::clone(&self.volume), self.children.clone());
             let socket = self.options.run_dir.join(SOCKET);
             let (options, run) = (Arc::clone(&self.options), self.run);
+            let client = self.client.clone();
             self.spawn_step(async move {
+                if let Some(client) = client
+                    && let Err(error) = votes::after_join(&client, &volume).await
+                {
+                    tracing::warn!(error = chain(&*error), "restarting the server");
+                    return Event::StartFailed(run);
+                }
+
                 let upgraded = upgrade(&children, volume.data(), &socket, version, founding).await;
 
                 let sql = Sql::new(&socket);

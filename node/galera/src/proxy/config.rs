@@ -17,7 +17,7 @@ pub(super) const WRITER_FRONTEND: &str = "single-writer";
 pub(super) const WAITING: &str = "waiting";
 /// How often a waiting connection checks for a member that accepts it.
 const WAITS_MS: u64 = 300;
-/// Longer than the switch to another single writer takes.
+/// How long a connection waits for the single writer. A switch to another member takes less.
 const SWITCH_SECONDS: u64 = 9;
 
 const MYSQL_PORT: u16 = 3306;

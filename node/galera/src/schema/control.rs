@@ -55,7 +55,7 @@ pub(super) enum Control {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Code {
     pub(super) database: String,
-    /// As in `SHOW CREATE`.
+    /// The kind of object, as `SHOW CREATE` names it.
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) definer: String,

@@ -11,9 +11,8 @@ use super::control::{Catalog, Code};
 use super::demotion::{self, Rights};
 use super::reach::{self, Reach};
 use super::statement::{identifier, pattern};
-use super::{Failure, Interrupted, LIMIT};
+use super::{Failure, Interrupted, LIMIT, events};
 use crate::server::sql::{Sql, SqlError, disconnect, within};
-use crate::unreplicated::events;
 
 const ADVICE: &str = "Change it, or create it with a DEFINER of your own if you trust the users";
 /// The column in which a disabled view keeps its statement.

@@ -129,6 +129,8 @@ pub(super) async fn initialise(
     if matches!(outcome, Err(Interrupted::Sql(_))) {
         // After a timeout the statement still runs in the server. It must end before it is executed again.
         sql.kill_connection(id).await?;
+    } else {
+        disconnect(initial.connection).await;
     }
     outcome
 }
@@ -179,7 +181,7 @@ impl Progress {
 }
 
 impl InitialSql<'_> {
-    async fn run(mut self, text: &str, before: Option<Progress>) -> Result<Outcome, Interrupted> {
+    async fn run(&mut self, text: &str, before: Option<Progress>) -> Result<Outcome, Interrupted> {
         let text_sha256 = sha256(text);
         let statements = with_keys(text);
         self.claim(before.as_ref(), &text_sha256).await?;

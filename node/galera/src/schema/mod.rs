@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 mod control;
 pub(crate) mod definers;
 mod demotion;
+pub(crate) mod events;
 mod initial;
 pub(crate) mod privileged;
 pub(crate) mod privileges;
@@ -15,6 +16,7 @@ pub(crate) mod repeatable;
 pub(crate) mod restored;
 pub mod split;
 pub(crate) mod statement;
+pub(crate) mod tokens;
 
 use std::time::Duration;
 

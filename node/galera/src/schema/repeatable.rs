@@ -1,6 +1,6 @@
 //! Whether DDL gives the same rows when it runs again. The binary log has its text, not the rows. Pure.
 
-use crate::unreplicated::ddl::tokens::{Quoting, tokens};
+use super::tokens::{Quoting, tokens};
 
 /// All that may follow `DEFAULT`, besides numbers and strings. The log has the time of the statement.
 const CONSTANT: &str = "( ) , ; + - NULL TRUE FALSE B X N _BINARY _UTF8MB4 JSON_ARRAY JSON_OBJECT NOW CURRENT_TIMESTAMP \

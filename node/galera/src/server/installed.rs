@@ -7,8 +7,8 @@ use std::process::{ExitStatus, Stdio};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
+use super::recovered;
 use super::{Children, PROGRAM};
-use crate::examine::recovered;
 
 /// A release of MariaDB. `Display` is its series, like `10.11`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -26,9 +26,10 @@ int strcmp(const char *, const char *);
 #pragma GCC visibility push(hidden)
 
 // Questions to the manager. unreplicated/ddl/mod.rs describes them.
-typedef enum { PROPOSE, APPLY, FAILED, CONFIRM, BEGIN, SET, LOCAL, DROPPED } Question;
+typedef enum { PROPOSE, APPLY, FAILED, CONFIRM, BEGIN, SET, LOCAL, DROPPED, ENCLOSES, HISTORY } Question;
 // The session that a question is about. `has_settings`: the manager has been told about a `SET` of it.
-typedef struct __attribute__((packed)) { uint64_t id; bool has_settings, names_definers; } Client;
+// `is_enclosed`: its statement may run inside of a `SET STATEMENT`.
+typedef struct __attribute__((packed)) { uint64_t id; bool has_settings, is_enclosed, names_definers; } Client;
 
 // provider.c
 
@@ -40,7 +41,7 @@ void begin_local_change(void), end_local_change(void);
 
 // audit.c
 
-bool has_settings(Session *);
+bool has_settings(Session *), is_enclosed(Session *);
 void end_transaction(void);
 
 #pragma GCC visibility pop

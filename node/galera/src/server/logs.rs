@@ -48,6 +48,9 @@ const ID: &str = " with ID ";
 const AHEAD: &str = "Reversing history";
 /// The joiner has not received all write sets of its IST. It keeps running, but will not join.
 const IST_FAILED: &str = "Receiving IST failed, node restart required";
+/// An applier has ended in the middle of a write set, and all others wait for it forever. Galera 26.4 does this if a
+/// joiner gets failed DDL twice: from the group, and as an empty entry of its IST.
+const APPLIER_FAILED: &str = "Failed to process action ";
 /// A joiner has finished its transfer outside of the Primary component. It applies writes, but never becomes Synced.
 /// All members log this. The joiner itself is in the state [`UNJOINED`], and has not asked for another transfer.
 const JOIN_REJECTED: &str = "Rejecting JOIN message from ";
@@ -84,6 +87,8 @@ pub(super) struct Log {
     pub(super) is_accepted: bool,
     /// Its state in the group is [`UNJOINED`].
     is_unjoined: bool,
+    /// It has logged [`APPLIER_FAILED`]. The group may still call it Synced afterwards.
+    has_lost_applier: bool,
     pub(super) votes: Votes,
     catch_up: CatchUp,
     /// Its node UUID in the group.
@@ -128,6 +133,7 @@ impl Log {
     pub(super) fn catch_up(&self) -> CatchUp {
         match self.catch_up {
             CatchUp::AwaitsIst(since) if since.elapsed() >= IST_START_TIMEOUT => CatchUp::IstFailed,
+            CatchUp::Free if self.has_lost_applier => CatchUp::IstFailed,
             known => known,
         }
     }
@@ -154,6 +160,7 @@ impl Tail {
                 log.is_accepted = !OUTSIDE.contains(&state);
                 log.is_unjoined = state == UNJOINED;
             }
+            log.has_lost_applier |= text.starts_with(APPLIER_FAILED);
             log.votes.read(text);
             if SST_SCRIPT.iter().any(|start| text.starts_with(start)) {
                 log.donates = true;
@@ -330,6 +337,15 @@ mod tests {
                 tail.push(format!("0 [Note] WSREP: {text}"), true);
             }
             assert_eq!(tail.read(Log::catch_up), wanted, "{before:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_has_lost_an_applier_must_restart_although_it_becomes_synced() {
+        let tail = Tail::default();
+        for text in ["Failed to process action WRITESET, g: 42, l: 3", "Shifting JOINED -> SYNCED (TO: 45)"] {
+            tail.push(format!("0 [ERROR] WSREP: {text}"), true);
+            assert_eq!(tail.read(Log::catch_up), CatchUp::IstFailed, "{text}");
         }
     }
 

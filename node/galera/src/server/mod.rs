@@ -8,6 +8,7 @@ mod logs;
 pub mod notified;
 mod process;
 pub(crate) mod provider;
+pub mod recovered;
 mod recovery;
 pub mod scripts;
 pub(crate) mod sizes;

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use super::logs::{CatchUp, Log, Output, Tail, pipe};
+use super::recovered;
 use super::votes::Votes;
 use super::{CONFIG, Children, PROGRAM, scripts};
-use crate::examine::recovered;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start {PROGRAM}")]

@@ -319,7 +319,8 @@ static SecurityContext *context_of(Session *session) {
 }
 
 Client client_of(Session *session) {
-    return (Client){thd_get_thread_id(session), has_settings(session), context_of(session)->global_privileges & (SUPER | SET_USER)};
+    bool names_definers = context_of(session)->global_privileges & (SUPER | SET_USER);
+    return (Client){thd_get_thread_id(session), has_settings(session), is_enclosed(session), names_definers};
 }
 
 // The server increments the counter next. Another history gets another domain, so that its GTIDs are not mistaken.

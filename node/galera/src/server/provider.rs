@@ -21,7 +21,7 @@ const PLAIN: &str = "\nwsrep_provider = /usr/lib/galera/libgalera_smm.so\n";
 const PLUGIN: &str = "quartet.so";
 /// Where packages of MariaDB install its plugins.
 const PLUGIN_DIRS: [&str; 2] = ["/usr/lib/mysql/plugin", "/usr/lib/mariadb/plugin"];
-/// Any user could otherwise choose `RSU`, with which DDL changes only one member.
+/// Any user could otherwise choose `RSU`, with which DDL changes only one member. `audit.c` makes the attempt an error.
 const ONLY_TOI: &str = "--maximum-wsrep-osu-method=TOI";
 const PROBE_PASSED: i32 = 42;
 /// A file on the volume. It names the last pair of a server and a library that has passed the trial.
@@ -57,7 +57,7 @@ pub(crate) fn is_missing(options: &Options) -> bool {
     options.server_config.contains(PLAIN)
 }
 
-/// For the server that joins the cluster.
+/// Further arguments of a server that runs as a member of the cluster.
 pub(crate) fn arguments(options: &Options) -> Vec<String> {
     let mut arguments = vec![ONLY_TOI.to_owned()];
     if !is_missing(options) {

@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
 use super::process::how;
+use super::recovered::{self, NoHistory};
 use super::{Children, PROGRAM};
-use crate::examine::recovered::{self, NoHistory};
 
 #[derive(Clone, Debug)]
 pub struct Recovery {

@@ -44,13 +44,15 @@ pub struct Sql {
 /// meaning of `BEGIN`, or let GRANT create users without a password.
 const SESSION: &str = "SET SESSION wsrep_sync_wait = 0, sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,\
                        NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION'";
-/// For a session that sends the hash of a password. MariaDB accepts that only in the text of a statement.
+/// Turns off the logs of a session that sends the hash of a password. MariaDB accepts a hash only in a statement's text.
 pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_off = ON, slow_query_log = OFF";
 /// Timeout of steps that are better left out than done late.
 pub const QUICK: Duration = Duration::from_millis(800);
 /// Timeout of logins, and of statements that the server answers from memory. Only an overloaded server is that late, and
 /// a new connection would add to its load. The callers of polls and pings notice late answers themselves.
 pub(crate) const LATE: Duration = Duration::from_mins(1);
+/// Timeout of writes, which DDL can hold up. After a timeout, the statement would still wait in the server.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_mins(30);
 /// Timeout of statements that need a round trip to the other members.
 const ROUND: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

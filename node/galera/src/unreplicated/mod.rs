@@ -25,15 +25,13 @@ use crate::error::chain;
 use crate::member::Published;
 use crate::peers::requests::{Failure, PeerClient};
 use crate::schema::privileges::Revocations;
-use crate::server::sql::Sql;
+use crate::server::sql::{Sql, WRITE_TIMEOUT};
 use crate::volume::Volume;
 use ddl::outcome::{self, Outcomes};
 use ddl::{history, rows};
 
 const TICK: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// DDL holds up all commits. After a timeout, the statement would still wait in the server.
-const WRITE_TIMEOUT: Duration = Duration::from_mins(30);
 const SEQUENCES_INTERVAL: Duration = Duration::from_secs(5);
 /// With many tables, the search for sequences is slow. It is followed by a pause of this many times its duration.
 const SEQUENCES_PAUSE: u32 = 20;
@@ -135,10 +133,18 @@ impl Unreplicated {
 
     async fn keep_sessions(&self) {
         let (mut revocations, mut warning) = (Revocations::from_now(), Warning::default());
+        let mut checked = None;
         loop {
-            self.next_tick().await;
+            // Each revocation is a transaction.
+            let position = self.next_tick().await.peer.position;
+            if position.is_some() && position == checked {
+                continue;
+            }
+
             let done = revocations.disconnect_users(&self.sql).await;
-            warning.is_ok("check the privileges of sessions", done.map_err(Failure::from));
+            if warning.is_ok("check the privileges of sessions", done.map_err(Failure::from)) {
+                checked = position;
+            }
         }
     }
 

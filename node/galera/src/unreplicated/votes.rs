@@ -3,11 +3,15 @@
 //! If a statement fails on most members, Galera leaves it out of later incremental transfers (IST). Yet it can have had
 //! an effect, as `DROP USER existing, missing` has. A member that was away then needs a full copy too. The
 //! library reports such statements (`ddl/outcome.rs`). With plain Galera, each failure in the log counts as one.
+//!
+//! A joiner asks the others for the last such statement twice: before it starts its server, and before it accepts clients.
+//! Its IST also covers the time in between.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quartet_client::galera::Position;
+use serde::{Deserialize, Serialize};
 
 use super::majority::UNCONFIRMED;
 use super::{READ_TIMEOUT, Unreplicated};
@@ -19,8 +23,19 @@ use crate::volume::{Volume, VolumeError};
 
 pub(super) const PATH: &str = "/votes";
 const FILE: &str = "skipped.json";
+const JOIN_FILE: &str = "unchecked-join.json";
 /// A member that does not answer must not delay a start. The others know the same votes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Stays on the volume until the second check, because the data's own position may pass a skipped statement.
+#[derive(Serialize, Deserialize)]
+struct UncheckedJoin {
+    /// No statement was skipped up to this position.
+    from: Position,
+    is_full_copy: bool,
+}
+
+type Answers = Vec<Result<Option<Option<Position>>, Failure>>;
 
 pub(crate) fn note_skipped(volume: &Volume, position: Position) -> Result<(), VolumeError> {
     volume.write(FILE, &position)
@@ -39,19 +54,65 @@ pub(crate) async fn before_join(client: &PeerClient, volume: &Volume, join: &mut
         );
         join.from = None;
     }
-    let answers = client.get_from_all::<Option<Position>>(PATH, JOIN_TIMEOUT).await;
-    let is_missed = |skipped: &&Position| {
-        join.from.is_some_and(|own| own.cluster == skipped.cluster && own.seqno < skipped.seqno)
-    };
-    if let Some(skipped) = answers.iter().flatten().flatten().flatten().find(is_missed) {
-        tracing::warn!(%skipped, "this member has missed a statement that it cannot repeat; requesting a full copy");
+
+    let answers: Answers = client.get_from_all(PATH, JOIN_TIMEOUT).await;
+    let interrupted = volume.read::<UncheckedJoin>(JOIN_FILE).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the record of the last join; requesting a full copy");
         join.from = None;
+        None
+    });
+    let is_same_history = |from: &Position| join.from.is_none_or(|own| own.cluster == from.cluster);
+    let checked = interrupted.map(|earlier| earlier.from).filter(is_same_history).or(join.from);
+    let recorded = if let Some(from) = checked {
+        if is_missed(&answers, from) {
+            join.from = None;
+        }
+        volume.write(JOIN_FILE, &UncheckedJoin { from, is_full_copy: join.from.is_none() })
+    } else {
+        forget_join(volume)
+    };
+    // A member with a full volume must still start.
+    if let Err(error) = recorded {
+        tracing::warn!(%error, "cannot record the join");
     }
+
     // Members of an earlier release ignore all errors. They would outvote this one after each statement that fails.
     answers
         .iter()
         .any(|answer| matches!(answer, Ok(None)))
         .then(|| "--wsrep-ignore-apply-errors=7".to_owned())
+}
+
+/// Fails if the server must start again, because its IST may have skipped a statement.
+pub(crate) async fn after_join(client: &PeerClient, volume: &Volume) -> Result<(), Failure> {
+    let Some(join) = volume.read::<UncheckedJoin>(JOIN_FILE)? else { return Ok(()) };
+    if join.is_full_copy {
+        return Ok(forget_join(volume)?);
+    }
+
+    let answers: Answers = client.get_from_all(PATH, READ_TIMEOUT).await;
+    if is_missed(&answers, join.from) {
+        return Err("a statement has failed while this member was joining".into());
+    }
+    // This may be the only member that is left, so it serves without an answer. Its next start repeats the check.
+    if answers.iter().any(Result::is_ok) {
+        forget_join(volume)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn forget_join(volume: &Volume) -> Result<(), VolumeError> {
+    volume.remove(JOIN_FILE)
+}
+
+/// Whether another member knows of a statement after `from` that an IST skips.
+fn is_missed(answers: &Answers, from: Position) -> bool {
+    let mut known = answers.iter().flatten().flatten().flatten();
+    let missed = known.find(|skipped| skipped.cluster == from.cluster && skipped.seqno > from.seqno);
+    if let Some(skipped) = missed {
+        tracing::warn!(%skipped, "this member has missed a statement that it cannot repeat; requesting a full copy");
+    }
+    missed.is_some()
 }
 
 impl Unreplicated {

@@ -32,7 +32,7 @@ pub(super) async fn of_servers(
     Ok(found)
 }
 
-/// A member that replicates such a transaction crashes, or loses it. The source counts them only for the whole server.
+/// An XA transaction that writes to the database ends the import. The source counts them only for the whole server.
 pub(super) fn xa() -> Difference {
     let message = "The source has run XA transactions since its start. Galera can neither run nor import them. If none \
         writes to this database from now on, add transactions/xa to import.accept.";

@@ -121,7 +121,7 @@ impl Notes {
         }
     }
 
-    /// For a table or the database. Each column and each key has a line.
+    /// Compares the definitions of a table or of the database. Each column and each key has a line.
     fn compare_lines(&mut self, source: &Definition, copy: &Definition) {
         let lines = |definition: &Definition| -> BTreeSet<String> {
             let text = definition.statement().map(|statement| statement.with_innodb()).unwrap_or_default();

@@ -3,9 +3,9 @@
 use mysql_async::prelude::Queryable;
 
 use super::statement::Statement;
-use super::tokens::tokens;
 use super::write_set::Query;
 use crate::schema::repeatable::is_among;
+use crate::schema::tokens::tokens;
 use crate::server::sql::{SqlError, disconnect, within};
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated};
 

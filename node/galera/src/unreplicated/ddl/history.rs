@@ -2,18 +2,26 @@
 //!
 //! The members have the same history, but not always in the same partitions. With `LIMIT`, each one switches to the next
 //! partition by its own estimate of rows. With `AUTO`, each one adds partitions at its own times.
+//!
+//! With `LIMIT`, MariaDB looks for a replicated row only in the current partition. So no other member can apply `DELETE HISTORY`.
 
 use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 
+use super::Client;
 use super::rows::{NO_TABLE, Table};
+use super::statement::Statement;
+use crate::error::chain;
 use crate::peers::requests::Failure;
 use crate::schema::accounts::Account;
+use crate::schema::tokens::Quoting;
 use crate::server::sql::{disconnect, within};
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 
 pub(crate) const PATH: &str = "/partitions";
-const SESSION: &str = "SET NAMES utf8mb4, wsrep_sync_wait = 15, lock_wait_timeout = 5";
+pub(super) const PARTITIONS: &str = "With LIMIT or AUTO, members can keep this table's history in different partitions. \
+    First run ALTER TABLE ... PARTITION BY SYSTEM_TIME INTERVAL ... PARTITIONS n, without AUTO";
+const SESSION: &str = "SET NAMES utf8mb4, lock_wait_timeout = 5";
 const CLAUSE: &str = "\n PARTITION BY SYSTEM_TIME ";
 
 impl Unreplicated {
@@ -43,11 +51,37 @@ impl Unreplicated {
         Ok(true)
     }
 
+    /// Ends a `DELETE HISTORY` that must not run, and returns the message for its client.
+    pub(super) async fn refuse_deletion(&self, client: Client, text: &[u8], table: &Table) -> Option<String> {
+        if !Statement::parse(text, Quoting { backslash_escapes: true, double_quotes_name: true })
+            .deletes_history()
+        {
+            return None;
+        }
+
+        // The session has locked the table, so this must not wait for other members' DDL.
+        let refusal = match self.read_partitions(table, SESSION).await {
+            Ok(partitions) if partitions.starts_with("LIMIT") => PARTITIONS.to_owned(),
+            Ok(_) => return None,
+            Err(error) => format!("Repeat this statement. It could not be checked: {}", chain(&*error)),
+        };
+        // A restore could not apply it either.
+        if self.options.restore_point_interval.is_none() && self.require_copies_if_alone().await {
+            return None;
+        }
+        self.end_statement(client).await;
+        Some(refusal)
+    }
+
     /// The definition after `PARTITION BY SYSTEM_TIME`. Empty for other tables.
     pub(crate) async fn history_partitions(&self, table: &Table) -> Result<String, Failure> {
+        self.read_partitions(table, &format!("{SESSION}, wsrep_sync_wait = 15")).await
+    }
+
+    async fn read_partitions(&self, table: &Table, session: &str) -> Result<String, Failure> {
         let mut reader = Account::Reader.connect(&self.sql).await?;
         let reading = async {
-            reader.query_drop(SESSION).await?;
+            reader.query_drop(session).await?;
             reader.query_first::<Row, _>(format!("SHOW CREATE TABLE {}", table.quoted())).await
         };
         let row = match within(WRITE_TIMEOUT, reading).await {

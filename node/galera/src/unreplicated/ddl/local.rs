@@ -2,19 +2,27 @@
 
 use std::time::{Duration, Instant};
 
+use mysql_async::Error;
 use tokio::time::sleep;
 
-use super::rows::Table;
+use super::outcome::StatementId;
+use super::rows::{Table, Writes};
 use super::statement::Statement;
-use super::tokens::Quoting;
+use super::write_set::Query;
 use super::{Client, RETRY_AFTER};
+use crate::error::chain;
 use crate::peers::requests::Failure;
+use crate::schema::tokens::{Quoting, Token, tokens};
+use crate::server::sql::SqlError;
 use crate::unreplicated::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT, Warning};
 
 const ROUTINE: &str = "MariaDB would alter this routine on only one member, and keep its definer. \
     Use CREATE OR REPLACE, with the text from SHOW CREATE";
 const TABLESPACE: &str = "MariaDB would change this tablespace on only one member. Load a dump instead";
-/// Longer than a backup or a change of the group prevents DDL.
+/// Marks the manager's own `DROP`.
+const UNLESS_REPLACED: &str = "/* unless it was replaced */";
+const REPLACED: &str = "Another client has replaced the table";
+/// How long a drop is retried. A backup or a change of the group prevents DDL for a shorter time.
 const DROP_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Unreplicated {
@@ -36,6 +44,11 @@ impl Unreplicated {
             return None;
         }
 
+        self.end_statement(client).await;
+        Some(if is_routine { ROUTINE } else { TABLESPACE })
+    }
+
+    pub(super) async fn end_statement(&self, client: Client) {
         let kill = format!("KILL QUERY {}", client.id);
         let mut warning = Warning::default();
         while !warning
@@ -43,7 +56,6 @@ impl Unreplicated {
         {
             sleep(RETRY_AFTER).await;
         }
-        Some(if is_routine { ROUTINE } else { TABLESPACE })
     }
 
     /// `CREATE OR REPLACE TABLE … SELECT` has failed after it has dropped the old table. As on one server, that table is
@@ -51,7 +63,7 @@ impl Unreplicated {
     pub(super) async fn drop_everywhere(&self, table: &Table) -> bool {
         let start = Instant::now();
         let mut warning = Warning::default();
-        while !warning.is_ok("drop a table on the other members", self.drop_if_missing(table).await) {
+        while !warning.is_ok("drop a table on the other members", self.drop_unless_replaced(table).await) {
             if start.elapsed() > DROP_TIMEOUT {
                 return false;
             }
@@ -60,15 +72,41 @@ impl Unreplicated {
         true
     }
 
-    async fn drop_if_missing(&self, table: &Table) -> Result<(), Failure> {
-        // Another client may have replaced it since.
-        if self.exists(table).await? {
-            return Ok(());
-        }
+    async fn drop_unless_replaced(&self, table: &Table) -> Result<(), Failure> {
+        // This waits for other sessions' locks on the table. During the `DROP`, all writes would wait too.
+        self.is_empty(table, Writes::Committed).await?;
+
         let drop = format!(
-            "SET NAMES utf8mb4, foreign_key_checks = OFF, max_statement_time = 0; DROP TABLE IF EXISTS {}",
+            "SET NAMES utf8mb4, foreign_key_checks = OFF, max_statement_time = 0; DROP TABLE {UNLESS_REPLACED} IF EXISTS {}",
             table.quoted()
         );
-        Ok(self.sql.execute(WRITE_TIMEOUT, &drop).await?)
+        match self.sql.execute(WRITE_TIMEOUT, &drop).await {
+            Err(SqlError::Server(Error::Server(error))) if error.message == REPLACED => Ok(()),
+            dropped => Ok(dropped?),
+        }
+    }
+
+    /// Refuses that `DROP` when it is next, if another client has replaced the table on all members. After `CREATE TABLE IF
+    /// NOT EXISTS`, only this member has a new table, and the others still have the old one.
+    pub(super) async fn check_drop(
+        &self,
+        id: StatementId,
+        client: Client,
+        query: &Query,
+    ) -> Result<(), String> {
+        if !client.names_definers
+            || !query.text.starts_with(format!("DROP TABLE {UNLESS_REPLACED}").as_bytes())
+        {
+            return Ok(());
+        }
+        let names: Vec<String> = tokens(&query.text, query.quoting).iter().filter_map(Token::name).collect();
+        let [.., database, _, name] = &names[..] else { return Ok(()) };
+        let table = Table { database: database.clone(), name: name.clone() };
+
+        match self.exists_equally(&table, Writes::Before(id)).await {
+            Ok(true) => Err(REPLACED.into()),
+            Ok(false) => Ok(()),
+            Err(error) => Err(format!("The table could not be checked: {}", chain(&*error))),
+        }
     }
 }

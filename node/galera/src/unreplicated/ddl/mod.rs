@@ -13,6 +13,8 @@
 //! | `Set` | a session's member, after `SET` | remembers the values for the session's DDL: [`settings`] |
 //! | `Local` | the origin, before an `ALTER` that is not sent | refuses it: [`local`] |
 //! | `Dropped` | the origin, after a failure has cost a table | drops it on the others: [`local`] |
+//! | `Encloses` | a session's member, before `SET STATEMENT` | says whether it can run DDL inside: [`settings`] |
+//! | `History` | the origin, before `DELETE HISTORY` | refuses it if the others cannot apply it: [`history`] |
 //!
 //! Each question has its own connection. It consists of a byte for its kind, a byte for the number of its parts, Galera's
 //! position, and the parts. Each part and the answer follow their length. Numbers have 8 bytes, the lowest first.
@@ -26,7 +28,6 @@ pub(super) mod rows;
 pub(crate) mod settings;
 mod statement;
 mod time_zone;
-pub(crate) mod tokens;
 mod write_set;
 
 use std::path::Path;
@@ -58,6 +59,8 @@ pub(crate) enum Question {
     Set { client: Client, text: Vec<u8> },
     Local { client: Client, text: Vec<u8>, is_routine: bool },
     Dropped(Table),
+    Encloses { text: Vec<u8> },
+    History { client: Client, text: Vec<u8>, table: Table },
 }
 
 /// The session that a question is about.
@@ -66,18 +69,21 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     /// It has asked [`Question::Set`] since its last reset.
     has_settings: bool,
+    /// Its current command has got "yes" to [`Question::Encloses`].
+    is_enclosed: bool,
     /// It may create code for any account, so it is as powerful as the superuser.
     names_definers: bool,
 }
 
 impl Client {
     fn parse(part: &[u8]) -> io::Result<Self> {
-        let Some((id, &[has_settings, names_definers])) = part.split_first_chunk() else {
+        let Some((id, &[has_settings, is_enclosed, names_definers])) = part.split_first_chunk() else {
             return Err(io::ErrorKind::InvalidData.into());
         };
         Ok(Self {
             id: u64::from_le_bytes(*id),
             has_settings: has_settings != 0,
+            is_enclosed: is_enclosed != 0,
             names_definers: names_definers != 0,
         })
     }
@@ -119,13 +125,21 @@ impl Question {
                 text: text.clone(),
                 is_routine: kind.first() == Some(&1),
             }),
-            (7, [database, name]) => {
-                let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(io::Error::other);
-                Ok(Self::Dropped(Table { database: text(database)?, name: text(name)? }))
-            }
+            (7, [database, name]) => Ok(Self::Dropped(parse_table(database, name)?)),
+            (8, [text]) => Ok(Self::Encloses { text: text.clone() }),
+            (9, [client, text, database, name]) => Ok(Self::History {
+                client: Client::parse(client)?,
+                text: text.clone(),
+                table: parse_table(database, name)?,
+            }),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
+}
+
+fn parse_table(database: &[u8], name: &[u8]) -> io::Result<Table> {
+    let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(io::Error::other);
+    Ok(Table { database: text(database)?, name: text(name)? })
 }
 
 pub(crate) async fn write_answer(stream: &mut UnixStream, answer: &[u8]) -> io::Result<()> {
@@ -133,7 +147,7 @@ pub(crate) async fn write_answer(stream: &mut UnixStream, answer: &[u8]) -> io::
     stream.write_all(answer).await
 }
 
-/// The answer to [`Question::Begin`] and [`Question::Local`]: nothing, or the error message for the client.
+/// The answer to a question that can refuse its statement: nothing, or the error message for the client.
 pub(crate) fn encode_refusal(refusal: Option<&str>) -> Vec<u8> {
     refusal.map(|message| format!("{message}\0").into_bytes()).unwrap_or_default()
 }
@@ -197,6 +211,10 @@ impl Unreplicated {
                 Some(encode_refusal(self.refuse_local(client, &text, is_routine).await))
             }
             Question::Dropped(table) => self.drop_everywhere(&table).await.then(Vec::new),
+            Question::Encloses { text } => Some(if settings::encloses(&text) { vec![1] } else { Vec::new() }),
+            Question::History { client, text, table } => {
+                Some(encode_refusal(self.refuse_deletion(client, &text, &table).await.as_deref()))
+            }
             Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
             Question::Failed { id, history, events, error } => {
                 self.note_failure(id, history, &events, error).await.then(Vec::new)

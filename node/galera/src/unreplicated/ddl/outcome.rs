@@ -25,7 +25,7 @@ use crate::unreplicated::{READ_TIMEOUT, Unreplicated, votes};
 pub(crate) const PATH: &str = "/outcome";
 /// A long statement holds up all writes by this much more.
 const HEAD_START: Duration = Duration::from_secs(5);
-/// For members that lag behind.
+/// How many errors the origin keeps for members that lag behind.
 const ERRORS_MAX: usize = 1024;
 /// Errors with which any statement ends before it changes something: access is denied, or the session has locked tables
 /// or is read-only.

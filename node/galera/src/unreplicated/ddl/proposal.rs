@@ -3,6 +3,7 @@
 use quartet_client::galera::Position;
 use tokio::time::sleep;
 
+use super::history::PARTITIONS;
 use super::outcome::StatementId;
 use super::rows::{Table, Writes};
 use super::settings::Settings;
@@ -30,15 +31,13 @@ const VOLATILE: &str = "Each member would fill the new column with other values.
     fill it with UPDATE, and then use ALTER COLUMN ... SET DEFAULT";
 const ORDERED: &str = "The table has no primary key, and the members may store its rows in different orders. \
     Pause its writers, run ALTER TABLE ... ORDER BY with all columns, and repeat this statement while all members are Synced";
-const PARTITIONS: &str = "With LIMIT or AUTO, members can keep this table's history in different partitions. \
-    Use DELETE HISTORY, or first run ALTER TABLE ... PARTITION BY SYSTEM_TIME INTERVAL ... PARTITIONS n, without AUTO";
 const HELD: &str = "An initSql is running as the superuser. Repeat this statement";
 
 /// A statement that this member is about to send.
 pub(crate) struct Proposal {
     pub(crate) client: Client,
     events: Vec<u8>,
-    /// As the client wrote it. The server writes some statements anew for the events.
+    /// The statement as the client wrote it. The server writes some statements anew for the events.
     text: Vec<u8>,
     /// The fraction of `NOW(6)`.
     microseconds: u32,
@@ -48,7 +47,7 @@ pub(crate) struct Proposal {
 /// The events for the other members, or the error message for the client.
 type Reviewed = Result<Vec<u8>, String>;
 
-/// The last byte says which of them it is.
+/// The answer to a proposal. Its last byte says whether it has the events or an error message.
 pub(crate) fn encode(reviewed: Reviewed) -> Vec<u8> {
     let is_accepted = reviewed.is_ok();
     let mut answer = reviewed.unwrap_or_else(String::into_bytes);
@@ -74,7 +73,7 @@ impl Proposal {
         }
     }
 
-    /// For a session whose time zone is an offset, and a statement that needs no checks.
+    /// Prepares a statement without any checks. The session's time zone must be an offset.
     pub(crate) fn unchecked(&self, settings: &Settings) -> Reviewed {
         let zone = self.zone.fixed_offset().ok_or(UNKNOWN_ZONE)?;
         Ok(self.complete(&zone, settings).ok_or(UNREADABLE)?)
@@ -154,6 +153,7 @@ impl Unreplicated {
         if self.is_held(client, &statement, &query).await? {
             return Err(HELD.into());
         }
+        self.check_drop(id, client, &query).await?;
         if let Err(refusal) = self.check_rows(&statement, &query, Writes::Before(id)).await
             && !self.require_copies_if_alone().await
         {

@@ -6,7 +6,7 @@
 use futures::future::try_join_all;
 use mysql_async::consts::ColumnFlags;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error, Row};
+use mysql_async::{Column, Conn, Error, Row};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::time::{sleep, timeout};
@@ -41,8 +41,10 @@ impl Table {
 pub(crate) struct Rows {
     count: u64,
     has_key: bool,
-    /// Depends on their order.
+    /// A hash that depends on their order.
     digest: String,
+    /// A hash of the columns and the rows, in any order.
+    contents: u64,
 }
 
 /// Which writes a read must see.
@@ -62,8 +64,20 @@ pub(crate) struct Request {
 }
 
 impl Unreplicated {
-    pub(super) async fn exists(&self, table: &Table) -> Result<bool, Failure> {
-        Ok(self.read_rows(table, 0, Writes::Committed).await?.is_some())
+    /// Whether all members of the group have the table, with the same columns and rows.
+    pub(super) async fn exists_equally(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
+        let Some(own) = self.read_rows(table, i64::MAX, writes).await? else { return Ok(false) };
+        let group = self.published.borrow().status.clone().ok_or("the server does not respond")?;
+        let others: Vec<_> = group.members().filter(|address| *address != self.options.address).collect();
+
+        let request = Request { table: table.clone(), writes };
+        for address in others {
+            let other: Option<Rows> = self.client.post(address, PATH, &request, WRITE_TIMEOUT).await?;
+            if other.ok_or("a member runs an earlier release")?.contents != own.contents {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(super) async fn is_empty(&self, table: &Table, writes: Writes) -> Result<bool, Failure> {
@@ -104,9 +118,10 @@ impl Unreplicated {
             rows.count += 1;
             rows.has_key =
                 row.columns_ref().iter().any(|column| column.flags().contains(ColumnFlags::PRI_KEY_FLAG));
-            for value in row.unwrap() {
-                digest.update(value.as_sql(false));
-            }
+            let values: Vec<String> = row.unwrap().iter().map(|value| value.as_sql(false)).collect();
+            let text = values.join(",");
+            rows.contents = rows.contents.wrapping_add(hash(&text));
+            digest.update(text);
         };
 
         let reading = async {
@@ -115,12 +130,19 @@ impl Unreplicated {
             }
             connection.query_drop(open).await?;
             let read = format!("HANDLER filled READ FIRST LIMIT {limit}");
-            connection.query_iter(read).await?.for_each_and_drop(add).await
+            let result = connection.query_iter(read).await?;
+            let columns: Vec<String> = result.columns_ref().iter().map(describe).collect();
+            result.for_each_and_drop(add).await?;
+            Ok(hash(&columns.join(",")))
         };
         let read = within(WRITE_TIMEOUT, reading).await;
         disconnect(connection).await;
         match read {
-            Ok(()) => Ok(Some(Rows { digest: hex::encode(digest.finalize()), ..rows })),
+            Ok(columns) => Ok(Some(Rows {
+                digest: hex::encode(digest.finalize()),
+                contents: rows.contents ^ columns,
+                ..rows
+            })),
             Err(SqlError::Server(Error::Server(error))) if NO_TABLE.contains(&error.code) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -139,4 +161,18 @@ impl Unreplicated {
             }
         }
     }
+}
+
+fn describe(column: &Column) -> String {
+    format!(
+        "{} {} {} {}",
+        column.name_str(),
+        column.column_type() as u8,
+        column.column_length(),
+        column.flags().bits()
+    )
+}
+
+fn hash(text: &str) -> u64 {
+    Sha256::digest(text).first_chunk().copied().map_or(0, u64::from_le_bytes)
 }

@@ -2,6 +2,9 @@
 //!
 //! MariaDB has no interface with which a plugin reads them. So `audit.c` reports each successful `SET` that names one,
 //! also in stored code and prepared statements. The other members get the values with `SET STATEMENT`.
+//!
+//! `SET STATEMENT … FOR CALL` *encloses* other statements, whose own text does not show the values. The server does not
+//! report exactly when they apply, so DDL that needs them is refused for the rest of the client's request.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,8 +13,8 @@ use mysql_async::prelude::Queryable;
 
 use super::Client;
 use super::statement::Statement;
-use super::tokens::{Quoting, Token};
 use crate::schema::repeatable::is_among;
+use crate::schema::tokens::{Quoting, Token, tokens};
 use crate::server::sql::{Sql, SqlError, disconnect, within};
 use crate::unreplicated::READ_TIMEOUT;
 
@@ -38,6 +41,11 @@ const OLD_PASSWORDS: &str = "old_passwords";
 const FORGET_EVERY: usize = 1024;
 /// The parser reads this name before `SET STATEMENT` takes effect.
 const AMBIGUOUS_UTF8: &str = "This session has set old_mode, so utf8 could mean another character set on other members. Write utf8mb3 or utf8mb4";
+const ENCLOSED: &str = "The other members do not get the values of SET STATEMENT ... FOR CALL, EXECUTE or a block. \
+    Use SET, or put SET STATEMENT directly before the DDL";
+/// Statements that cannot run other DDL: it is not allowed in functions and triggers.
+const SIMPLE: &str = "( SELECT WITH VALUES INSERT REPLACE UPDATE DELETE LOAD DO SHOW EXPLAIN ANALYZE CHECK CHECKSUM \
+    CREATE ALTER DROP RENAME TRUNCATE OPTIMIZE REPAIR GRANT REVOKE SET";
 
 /// The settings that one session has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,9 +53,11 @@ pub(crate) struct Settings(BTreeMap<&'static str, Value>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Value {
-    /// As SQL that means the same with every character set and `sql_mode`.
+    /// The value as SQL that means the same with every character set and `sql_mode`.
     Literal(String),
     Computed,
+    /// An enclosing `SET STATEMENT` may have changed it.
+    Enclosed,
 }
 
 /// The settings of all sessions, by their IDs.
@@ -56,6 +66,14 @@ pub(crate) struct Sessions(Arc<Mutex<HashMap<u64, Settings>>>);
 
 impl Sessions {
     pub(crate) fn settings(&self, client: Client) -> Settings {
+        let mut settings = self.stored(client);
+        if client.is_enclosed {
+            settings.0.extend(NAMES.map(|name| (name, Value::Enclosed)));
+        }
+        settings
+    }
+
+    fn stored(&self, client: Client) -> Settings {
         if !client.has_settings {
             return Settings::default();
         }
@@ -65,8 +83,13 @@ impl Sessions {
 
     /// Returns whether it is time to forget ended sessions.
     pub(crate) fn note_set(&self, client: Client, text: &[u8]) -> bool {
-        let mut settings = self.settings(client);
-        settings.read(text);
+        let mut settings = self.stored(client);
+        if client.is_enclosed {
+            // The end of the enclosing statement may undo the change.
+            settings.0.extend(changes(text, true).into_iter().map(|(name, _)| (name, Value::Computed)));
+        } else {
+            settings.read(text);
+        }
 
         let mut all = self.lock();
         all.insert(client.id, settings).is_none() && all.len().is_multiple_of(FORGET_EVERY)
@@ -96,6 +119,9 @@ impl Settings {
 
     /// Whether [`Self::assignments`] are enough for the other members.
     pub(super) fn check(&self, statement: &Statement, text: &[u8]) -> Result<(), String> {
+        if self.needed_by(statement).any(|(_, value)| *value == Value::Enclosed) {
+            return Err(ENCLOSED.into());
+        }
         if let Some((name, _)) = self.needed_by(statement).find(|(_, value)| **value == Value::Computed) {
             return Err(format!(
                 "The other members do not know this session's {name}. Set it to a number, a quoted value or DEFAULT"
@@ -117,7 +143,7 @@ impl Settings {
     pub(super) fn assignments(&self, statement: &Statement) -> Vec<String> {
         let assignment = |(name, value): (&str, &Value)| match value {
             Value::Literal(literal) => Some(format!("{name} = {literal}")),
-            Value::Computed => None,
+            Value::Computed | Value::Enclosed => None,
         };
         self.needed_by(statement).filter_map(assignment).collect()
     }
@@ -156,6 +182,37 @@ impl Settings {
             };
         }
     }
+}
+
+/// Whether the text has a `SET STATEMENT` that changes one of the settings for other statements than its own.
+pub(super) fn encloses(text: &[u8]) -> bool {
+    let is_setting = |word: &String| word != TIME_LIMIT && NAMES.contains(&word.as_str());
+    let begins_with_one = |words: &[String]| {
+        let [set, statement, rest @ ..] = words else { return false };
+        if set != "set" || statement != "statement" {
+            return false;
+        }
+        let end = rest.iter().position(|word| word == "for").unwrap_or(rest.len());
+        let is_simple = rest.get(end + 1).is_some_and(|verb| is_among(&verb.to_ascii_uppercase(), SIMPLE));
+        rest[..end].iter().any(is_setting) && !is_simple
+    };
+
+    [true, false].into_iter().any(|backslash_escapes| {
+        let words = words_with_strings(text, Quoting { backslash_escapes, double_quotes_name: false });
+        (0..words.len()).any(|at| begins_with_one(&words[at..]))
+    })
+}
+
+/// The words in lower case. Those inside of strings count too, because the server does not report stored code's dynamic SQL.
+fn words_with_strings(text: &[u8], quoting: Quoting) -> Vec<String> {
+    let mut all = Vec::new();
+    for token in tokens(text, quoting) {
+        match token.text {
+            [b'\'' | b'"', inside @ .., _] => all.extend(tokens(inside, quoting)),
+            _ => all.push(token),
+        }
+    }
+    lower_names(&all)
 }
 
 /// What a `SET` statement assigns to the session. None is the server's value.
@@ -221,6 +278,18 @@ mod tests {
         let source = include_str!("../../server/audit.c");
         for name in NAMES {
             assert!(source.contains(&format!("\"{name}\"")), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_statement_that_can_run_ddl_encloses() {
+        for (text, wanted) in [
+            ("DO 1; SET STATEMENT `Old_Mode` = '' FOR /* select */ CALL p()", true),
+            ("SET @s = CONCAT('SET STATEMENT max_sort_length = ', n, ' FOR ', rest)", true),
+            ("SET STATEMENT old_mode = '' FOR ALTER TABLE t COMMENT '`'", false),
+            ("SET STATEMENT max_statement_time = 1 FOR CALL p(@@old_mode)", false),
+        ] {
+            assert_eq!(encloses(text.as_bytes()), wanted, "{text}");
         }
     }
 

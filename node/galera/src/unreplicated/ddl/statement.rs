@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::tokens::{Quoting, Token, tokens};
 use crate::schema::repeatable::{is_among, is_name};
+use crate::schema::tokens::{Quoting, Token, tokens};
 
 /// Functions whose value depends on the member or the session. No stored function is allowed in a column's default.
 const VOLATILE: &str = "UUID UUID_SHORT UUID_V4 UUID_V7 SYS_GUID RAND RANDOM_BYTES ENCRYPT SYSDATE NEXTVAL LASTVAL SETVAL \
@@ -96,6 +96,10 @@ impl<'a> Statement<'a> {
     /// The parts of a `SET`.
     pub(super) fn assignments(&self) -> Vec<&[Token<'a>]> {
         clauses(&self.tokens[usize::from(self.command().0 == "SET")..])
+    }
+
+    pub(super) fn deletes_history(&self) -> bool {
+        words(&self.tokens).starts_with(&["DELETE", "HISTORY"])
     }
 
     pub(super) fn changes_tablespace(&self) -> bool {
@@ -291,7 +295,7 @@ fn length_of_value(words: &[&str]) -> usize {
     words.len()
 }
 
-/// Looks at the beginning.
+/// Whether the words begin with a value that depends on the member or the session.
 fn is_volatile(words: &[&str]) -> bool {
     match words {
         ["@", ..] | ["NEXT" | "PREVIOUS", "VALUE", ..] | [".", "NEXTVAL" | "CURRVAL", ..] => true,

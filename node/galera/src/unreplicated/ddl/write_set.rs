@@ -5,7 +5,7 @@
 
 use crc_fast::{CrcAlgorithm, checksum};
 
-use super::tokens::Quoting;
+use crate::schema::tokens::Quoting;
 
 const QUERY: u8 = 2;
 const FORMAT: u8 = 15;

@@ -14,9 +14,9 @@ pub(crate) struct Quoting {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Token<'a> {
-    /// In upper case.
+    /// The text in upper case.
     pub(crate) word: String,
-    pub(super) text: &'a [u8],
+    pub(crate) text: &'a [u8],
     /// The offset after it.
     pub(crate) end: usize,
 }
@@ -26,7 +26,7 @@ impl Token<'_> {
         self.end - self.text.len()
     }
 
-    /// Without quotes. None if it is not UTF-8.
+    /// The text without its quotes. None if it is not UTF-8.
     pub(crate) fn name(&self) -> Option<String> {
         let text = str::from_utf8(self.text).ok()?;
         if self.word != NAME {
