@@ -6,7 +6,8 @@ use quartet_client::preview::MoveOptions;
 use quartet_router::inputs::Requests;
 use serde::Deserialize;
 
-use super::{Document, SecretKey, Spec, Time, secret_value};
+use super::manifest::{Document, secret_value};
+use super::{SecretKey, Spec, Time};
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -40,33 +41,35 @@ impl Spec {
     pub(super) fn read_requests(&self, documents: &[Document]) -> anyhow::Result<Requests> {
         let moves = MoveOptions {
             preview: None,
-            max_pause_ms: self.moves.max_pause.map(|it| it.ms),
-            give_up_after_ms: self.moves.give_up_after.map(|it| it.ms),
+            max_pause_ms: self.moves.max_pause.map(|time| time.ms),
+            give_up_after_ms: self.moves.give_up_after.map(|time| time.ms),
             allow_refused_code: self.moves.allow_refused_code,
         };
         moves.check().map_err(|(field, why)| anyhow!("{field} {why}"))?;
-        let Some(ImportSpec { uri_secret_ref: UriRef { name, key }, finish, max_source_wal, .. }) =
-            &self.import
-        else {
-            return Ok(Requests { moves, import: None });
-        };
-        let key = key.as_deref().unwrap_or("uri");
-        let value = |key: &str| {
-            secret_value(documents, &SecretKey { name: name.clone(), key: key.to_owned() })
-                .context("spec.import.uriSecretRef")
-        };
-        let mut secrets = documents.iter().filter(|it| it.metadata.name == *name);
-        let has_ca =
-            secrets.any(|it| it.data.contains_key("ca.crt") || it.string_data.contains_key("ca.crt"));
-        let source = Source::postgres(&value(key)?, has_ca.then(|| value("ca.crt")).transpose()?.as_deref())
+
+        let import = self.import.as_ref().map(|import| self.read_import(import, documents)).transpose()?;
+        Ok(Requests { moves, import })
+    }
+
+    fn read_import(&self, import: &ImportSpec, documents: &[Document]) -> anyhow::Result<Request> {
+        let name = &import.uri_secret_ref.name;
+        let key = import.uri_secret_ref.key.as_deref().unwrap_or("uri");
+        let value = |key: &SecretKey| secret_value(documents, key).context("spec.import.uriSecretRef");
+        let uri = value(&SecretKey { name: name.clone(), key: key.to_owned() })?;
+
+        let ca_key = SecretKey { name: name.clone(), key: "ca.crt".into() };
+        let has_ca = documents.iter().any(|document| document.has_key(&ca_key));
+        let ca = if has_ca { Some(value(&ca_key)?) } else { None };
+        let source = Source::postgres(&uri, ca.as_deref())
             .map_err(|why| anyhow!("spec.import.uriSecretRef: \"{key}\" in Secret \"{name}\" {why}"))?;
-        let names: Vec<_> = self.databases.iter().map(|it| it.name.as_str()).collect();
+
+        let names: Vec<_> = self.databases.iter().map(|database| database.name.as_str()).collect();
         let database = source.target(&names).map_err(|why| anyhow!("spec.databases {why}"))?.to_owned();
-        let limit = max_source_wal.as_deref().map_or(Ok(SOURCE_WAL_BYTES), quartet_input::amount::size);
+
+        let limit =
+            import.max_source_wal.as_deref().map_or(Ok(SOURCE_WAL_BYTES), quartet_input::amount::size);
         let max_source_wal_bytes = limit.map_err(|why| anyhow!("spec.import.maxSourceWal: {why}"))?;
-        let import =
-            Request { source, database, finish: *finish, max_source_wal_bytes, ..Request::default() };
-        Ok(Requests { moves, import: Some(import) })
+        Ok(Request { source, database, finish: import.finish, max_source_wal_bytes, ..Request::default() })
     }
 
     /// Checks that an import which is not done yet can fill this database.
@@ -74,7 +77,8 @@ impl Spec {
         let owners = self.settings().users;
         let has_owner =
             self.users.iter().any(|user| user.database() == database && owners.contains(&user.name));
-        let has_init_sql = self.databases.iter().any(|it| it.name == database && it.init_sql.is_some());
+        let has_init_sql =
+            self.databases.iter().any(|known| known.name == database && known.init_sql.is_some());
         Request::check_target(self.shards, has_owner, has_init_sql)
             .map_err(|(field, why)| anyhow!("{field} {why}"))
     }
