@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use super::settings::{DEFAULTS, OLD_DEFAULTS};
 use super::{Bank, Cluster, Layout, Move, Oracle, first, shards};
 use crate::bucket::{Server, back_up, set_target};
 use crate::shard::backups::{KIND, archive, begin, next_point, version, waiting};
@@ -242,6 +243,7 @@ async fn a_move_that_falls_behind_gives_up_before_a_small_volume_is_full() {
 async fn times_during_and_after_a_move_can_be_restored() {
     let (server, mut cluster) = tokio::join!(Server::start(), Cluster::start(single()));
     let (target, version) = (server.target(KIND, "old"), version(&cluster).await);
+    cluster.shards[0][0].superuser().await.unwrap().batch_execute(OLD_DEFAULTS).await.unwrap();
     set_target(cluster.folder.path(), &target);
     back_up(&cluster.routers[0].admin(), &target).await.unwrap();
     let (moving, open) = copied(&mut cluster, 1).await;
@@ -263,6 +265,7 @@ async fn times_during_and_after_a_move_can_be_restored() {
         begin(&mut new, &restore).await.unwrap();
         let client = until("it is restored", async || connect_as("app", "new", &new.ports()).await).await;
         assert_eq!(client.query("TABLE data", &[]).await.unwrap().len(), rows);
+        assert_eq!(client.query_one(DEFAULTS, &[]).await.unwrap().get::<_, &str>(0), "pg_catalog.simple");
         client.batch_execute("ALTER TABLE data ADD more int; TRUNCATE data").await.unwrap();
     }
 }

@@ -1,5 +1,6 @@
 //! An import from a plain PostgreSQL ends equal to it, or with a clear failure, and leaves nothing there.
 
+mod definitions;
 mod generated;
 mod inputs;
 mod large;

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quartet_client::moves;
+use quartet_client::{import, moves};
 use quartet_test_support::{sized, until};
 use serde_json::json;
 use tokio_postgres::Client;
@@ -20,7 +20,15 @@ const OWN_SEARCH_PATH: &str = "ALTER DATABASE app SET search_path = public, pg_c
     CREATE FUNCTION round_pi() RETURNS float8 IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN pi(); END'; \
     CREATE MATERIALIZED VIEW circle AS SELECT round_pi(); \
     CREATE TABLE wheels (id int PRIMARY KEY, size float8 GENERATED ALWAYS AS (id * round_pi()) STORED); INSERT INTO wheels VALUES (1)";
-const RESULTS: &str = "TABLE circle; TABLE wheels; TABLE apps.totals; TABLE apps.scratch";
+/// The same function gives another result for an owner with another path.
+const BOBS_VIEW: &str = "ALTER ROLE bob SET search_path = pg_catalog; SET SESSION AUTHORIZATION bob; SET search_path = pg_catalog; \
+    CREATE MATERIALIZED VIEW bobs.circle AS SELECT public.round_pi(); GRANT USAGE ON SCHEMA bobs TO app; \
+    GRANT SELECT ON bobs.circle TO app; RESET SESSION AUTHORIZATION";
+/// With the owner's path, this index would call the owner's `current_setting`.
+const SUPERUSERS_INDEX: &str = "CREATE FUNCTION public.zone(int) RETURNS text IMMUTABLE LANGUAGE plpgsql \
+    AS $$ BEGIN RETURN current_setting('block_size', true); END $$; CREATE TABLE public.zones (id int PRIMARY KEY); \
+    CREATE INDEX ON public.zones (public.zone(id)); INSERT INTO public.zones VALUES (1)";
+const RESULTS: &str = "TABLE circle; TABLE bobs.circle; TABLE wheels; TABLE apps.totals; TABLE apps.scratch";
 
 /// Gives `app` and `bob` a schema each, with code of their own.
 async fn create_probes(superuser: &Client) {
@@ -56,6 +64,7 @@ async fn a_move_runs_code_with_the_rights_of_its_owner() {
     session.batch_execute("INSERT INTO items VALUES (1), (40)").await.unwrap();
     let superuser = cluster.shards[0][0].superuser().await.unwrap();
     create_probes(&superuser).await;
+    superuser.batch_execute(SUPERUSERS_INDEX).await.unwrap();
 
     let own_trigger = "CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; \
         CREATE TRIGGER own BEFORE UPDATE ON items FOR EACH ROW WHEN (NEW.id = ANY ('{1}'::apps.probed[])) EXECUTE FUNCTION nothing(); \
@@ -63,6 +72,7 @@ async fn a_move_runs_code_with_the_rights_of_its_owner() {
     for sql in [include_str!("rights.sql"), own_trigger, OWN_SEARCH_PATH] {
         session.batch_execute(sql).await.unwrap();
     }
+    superuser.batch_execute(BOBS_VIEW).await.unwrap();
     let foreign_key =
         "SET SESSION AUTHORIZATION bob; CREATE TABLE bobs.things (kind int REFERENCES apps.kinds)";
     superuser.batch_execute(foreign_key).await.unwrap();
@@ -99,6 +109,7 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
     create_probes(&superuser).await;
     let source = import.on_source().await;
     source.batch_execute(OWN_SEARCH_PATH).await.unwrap();
+    superuser.batch_execute(BOBS_VIEW).await.unwrap();
     let settings = format!(
         "ALTER DATABASE app SET app.token = '{TOKEN}'; ALTER DATABASE app SET plpgsql.variable_conflict = use_column"
     );
@@ -114,6 +125,10 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
         });
     });
     import.cluster.start_all().await;
+    import.until(|it| it.phase == import::Phase::Following).await;
+    // Parsing this view runs the owner's code.
+    source.batch_execute("CREATE VIEW later AS SELECT '{1}'::apps.probed[]").await.unwrap();
+
     let named = import.finish_accepting_all().await;
     for name in ["setting/plpgsql.variable_conflict", "setting/role"] {
         assert!(named.iter().any(|difference| difference.name == name), "{name}: {named:#?}");
@@ -131,7 +146,7 @@ async fn an_import_by_a_superuser_lends_no_rights_and_logs_no_secret() {
         }
     }
 
-    let results = format!("{RESULTS}; SHOW app.token");
+    let results = format!("{RESULTS}; TABLE later; SHOW app.token");
     assert_eq!(
         rows(&import.cluster.session().await, &results).await.unwrap(),
         rows(&import.on_source().await, &results).await.unwrap()

@@ -7,7 +7,11 @@ use super::oracle::rows;
 use super::{Cluster, Layout, Move};
 use crate::shard::users::edit;
 
-const DEFAULTS: &str = "SELECT current_setting('default_text_search_config'), current_setting('TimeZone')";
+pub(super) const DEFAULTS: &str =
+    "SELECT current_setting('default_text_search_config'), current_setting('TimeZone')";
+/// A database of version 0.3.0 has none of these settings.
+pub(super) const OLD_DEFAULTS: &str =
+    "ALTER DATABASE app RESET quartet.defaults; ALTER DATABASE app RESET default_text_search_config";
 /// With these settings, the printed definitions would mean something else.
 const SCHEMA: &str = "CREATE TABLE items (id int PRIMARY KEY, tags text[] DEFAULT '{NULL}', known boolean DEFAULT (1 = NULL)); \
     ALTER DATABASE app SET array_nulls = off; ALTER DATABASE app SET transform_null_equals = on";
@@ -28,11 +32,9 @@ async fn a_move_keeps_old_defaults_definitions_and_the_rows_of_extensions() {
     edit(&cluster, "database-0.json", |settings| settings["parameters"]["timezone"] = json!("Asia/Tokyo"));
     until_defaults_are(&cluster, "pg_catalog.english", "Asia/Tokyo").await;
 
-    // A database of version 0.3.0 has none of these settings.
     let superuser = cluster.shards[0][0].superuser().await.unwrap();
-    let older =
-        "ALTER DATABASE app RESET quartet.defaults; ALTER DATABASE app RESET default_text_search_config";
-    for sql in [older, "CREATE EXTENSION postgis SCHEMA public; SET search_path = public", OWN_SYSTEM] {
+    for sql in [OLD_DEFAULTS, "CREATE EXTENSION postgis SCHEMA public; SET search_path = public", OWN_SYSTEM]
+    {
         superuser.batch_execute(sql).await.unwrap();
     }
     edit(&cluster, "database-0.json", |settings| settings["parameters"] = json!({"shared_buffers": "16MB"}));

@@ -121,6 +121,7 @@ impl Run<'_> {
                 "" => String::new(),
                 tables => format!("Not copied yet in {name}: {tables}."),
             };
+
             match finding.verdict {
                 Verdict::Ready => {}
                 Verdict::Copying | Verdict::Joining => unready.push((finding.verdict, missing)),

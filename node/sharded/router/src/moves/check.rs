@@ -33,7 +33,7 @@ const STRAY: &str = "SELECT format('Table %s is in the database postgres, which 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Move,
-    /// Also estimates the rows of each new shard.
+    /// A preview also estimates the rows of each new shard.
     Preview,
 }
 
@@ -68,11 +68,9 @@ pub(super) async fn check(
     let databases = names(&mut servers[0]).await?;
     let old = shards.settings.borrow().clone();
     all.obstacles = servers[0].query(STRAY).await?.concat();
-    if on_all(&mut servers, "SHOW max_wal_senders")
-        .await?
-        .iter()
-        .any(|senders| *senders != STREAMS.to_string())
-    {
+
+    let senders = on_all(&mut servers, "SHOW max_wal_senders").await?;
+    if senders.iter().any(|count| *count != STREAMS.to_string()) {
         all.obstacles.push("The instances run an earlier version of Quartet. Wait for their update.".into());
     }
 
@@ -238,8 +236,9 @@ impl Check {
             self.streams += usize::from(!relations.is_empty());
             for relation in relations {
                 let table = Table::new(relation, owner, catalog.placements.get(&relation.oid).cloned());
-                self.found.extend(identities.get(&table.path).and_then(|identity| identity.obstacle(&table)));
-                self.definition(relation, &table).await?;
+                if let Some(identity) = identities.get(&table.path) {
+                    self.definition(relation, &table, identity).await?;
+                }
 
                 let mut read = self.rows(&table).await;
                 if read.is_ok() && purpose == Purpose::Preview {
@@ -254,25 +253,30 @@ impl Check {
         Ok(())
     }
 
-    async fn definition(&mut self, relation: &Relation, table: &Table) -> Result<(), QueryError> {
+    async fn definition(
+        &mut self,
+        relation: &Relation,
+        table: &Table,
+        identity: &Identity,
+    ) -> Result<(), QueryError> {
+        self.found.extend(identity.obstacle(table));
+
         let path = &table.path;
         let first = &mut self.shards[0];
         if table.placement.is_some() {
-            for rule in first
-                .query(&format!("SELECT rulename FROM pg_rewrite WHERE ev_class = {}", relation.oid))
-                .await?
-                .concat()
-            {
+            let rules = format!("SELECT rulename FROM pg_rewrite WHERE ev_class = {}", relation.oid);
+            for rule in first.query(&rules).await?.concat() {
                 self.found
                     .insert(format!("Rule {rule} of {path} would not work on several shards. Drop it."));
             }
         }
 
         // That version refuses updates of a table that publishes whole rows without their generated columns.
-        if (table.is_sharded() || relation.primary.is_empty()) && subscriptions::version(first).await? >= 18 {
+        if identity.needs_whole_rows(table) && subscriptions::version(first).await? >= 18 {
             for column in relation.columns.iter().filter(|column| column.generated) {
                 self.found.insert(format!(
-                    "PostgreSQL 18 cannot move the generated column {} of {path}. Drop it for the time of the move.",
+                    "PostgreSQL 18 cannot move the generated column {} of {path}. Give the table a primary key as its replica \
+                     identity, or drop the column for the time of the move.",
                     column.name
                 ));
             }
@@ -308,22 +312,14 @@ impl Check {
         let path = &table.path;
         let rule = table.rule();
         let size = format!("SELECT pg_total_relation_size({})", escape_literal(path));
+
         for at in 0..self.readers.len() {
             let shard = &mut self.readers[at];
             if table.comes_from(shard) {
                 let bytes: u64 = number(&self.shards[at].value(&size).await?)?;
                 self.bytes += bytes / rule.map_or(1, |rule| rule.shards.into());
 
-                let Some(rule) = rule.filter(|rule| !matches!(rule.method, Method::Hash(_))) else {
-                    continue;
-                };
-                let any: Vec<_> = (0..rule.shards).map(|shard| rule.condition(shard)).collect();
-                let key = escape_identifier(&rule.column);
-                let sql = format!(
-                    "SELECT left({key}::text, 60) FROM ONLY {path} WHERE NOT ({}) LIMIT 1",
-                    any.join(" OR ")
-                );
-                for key in shard.query(&sql).await?.concat() {
+                if let Some(key) = key_without_shard(shard, table).await? {
                     self.found.insert(format!(
                         "The new rule of {path} has no shard for the key {key:?}. Extend the rule."
                     ));
@@ -340,4 +336,18 @@ impl Check {
         }
         Ok(())
     }
+}
+
+/// The start of a key in the table that its new ranges or lists do not cover.
+async fn key_without_shard(reader: &mut Instance, table: &Table) -> Result<Option<String>, QueryError> {
+    let Some(rule) = table.rule().filter(|rule| !matches!(rule.method, Method::Hash(_))) else {
+        return Ok(None);
+    };
+
+    let conditions: Vec<_> = (0..rule.shards).map(|shard| rule.condition(shard)).collect();
+    let has_shard = conditions.join(" OR ");
+    let key = escape_identifier(&rule.column);
+    let sql =
+        format!("SELECT left({key}::text, 60) FROM ONLY {} WHERE NOT ({has_shard}) LIMIT 1", table.path);
+    Ok(reader.query(&sql).await?.concat().pop())
 }

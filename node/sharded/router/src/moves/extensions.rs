@@ -13,7 +13,7 @@ use crate::instance::{Instance, QueryError};
 /// The OIDs of all relations of extensions.
 pub(super) const MEMBERS: &str =
     "SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e'";
-/// Only a superuser's table has no code of users.
+/// The tables of extensions whose rows a dump has. Only a superuser's table has no code of users.
 pub(super) const TABLES: &str = "SELECT extname AS extension, t.oid::regclass AS path, relkind = 'S' AS is_sequence, \
     coalesce(condition, '') AS condition, pg_relation_size(t.oid) > 0 AND relkind = 'r' AS has_rows, \
     ARRAY(SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped \

@@ -42,29 +42,34 @@ impl Mover {
         let mut failed_at = None;
         loop {
             let moves = self.moves();
-            let mut closed = None;
-            if moves.held && last_hold.replace(moves.holds) != Some(moves.holds) {
+            let is_new_hold = moves.held && last_hold != Some(moves.holds);
+            if is_new_hold {
+                last_hold = Some(moves.holds);
+                let mut closed = None;
                 let close = async {
                     closed = Some(pause.begin().await);
                     self.lock_after(moves.holds, &mut lock).await;
                     std::future::pending::<()>().await;
                 };
+
                 let has_ended = |now: &Seen| !now.moves.held || now.moves.holds != moves.holds;
                 tokio::select! {
                     () = close => {}
                     _ = timeout(self.max_pause() + TAKEOVER, seen.wait_for(has_ended)) => {}
                 }
+
                 failed_at = closed.is_none().then(Instant::now);
-            } else {
-                // Another hold would stop clients in vain while the same transaction is open.
-                failed_at = failed_at
-                    .filter(|at| moves.may_hold() && self.router.shared().sessions.any_from_before(*at));
-                if failed_at.is_none() {
-                    self.lock_after(moves.holds, &mut lock).await;
-                }
-                let _ = timeout(INTERVAL, seen.wait_for(|now| now.moves.holds != moves.holds)).await;
+                drop(closed);
+                continue;
             }
-            drop(closed);
+
+            // Another hold would stop clients in vain while the same transaction is open.
+            failed_at =
+                failed_at.filter(|at| moves.may_hold() && self.router.shared().sessions.any_from_before(*at));
+            if failed_at.is_none() {
+                self.lock_after(moves.holds, &mut lock).await;
+            }
+            let _ = timeout(INTERVAL, seen.wait_for(|now| now.moves.holds != moves.holds)).await;
         }
     }
 

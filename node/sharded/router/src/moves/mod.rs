@@ -22,7 +22,7 @@
 //! | `check`, `rules`, `refused_code`, `schema`, `publications`, `streams`, `bulk`, `catch_up`, `compare`, `unlogged`, `switch` | the steps |
 //! | `database`, `run`, `waiting` | the tables of a database on both sides; the driver's lease and connections; waiting for clients |
 //! | `supervisor`, `progress` | for imports too: the health of the copy; the end of a phase that has stalled |
-//! | `roles`, `user_code` | for imports too: who runs users' code, and with which settings |
+//! | `roles`, `user_code`, `views` | for imports too: who runs users' code, and with which settings; materialized views |
 //! | `programs`, `restore`, `subscriptions`, `extensions` | other parts of the steps that an import uses, too |
 //! | `preview` | reports what a move would do |
 //! | `import` | fills a new database from a server outside |
@@ -52,6 +52,7 @@ mod supervisor;
 mod switch;
 mod unlogged;
 mod user_code;
+mod views;
 mod waiting;
 
 use std::sync::Arc;
@@ -207,6 +208,7 @@ impl Mover {
             let serving =
                 seen.moves.serving.max(inputs.generations.generation).max(current.shards.generation);
             let settings = inputs.settings_of(serving);
+
             if serving == current.shards.generation {
                 current.update(&seen);
                 if let Some(settings) = settings {

@@ -35,9 +35,9 @@ pub(super) struct Identity {
     oid: u32,
     path: String,
     kind: char,
-    /// For [`USING_INDEX`].
+    /// The identity's index, if its kind is [`USING_INDEX`].
     index: Option<u32>,
-    /// Empty if the identity is no key.
+    /// The identity's columns. Empty if it is no key.
     key_columns: Vec<String>,
     /// An index that would be a key.
     any_key: Option<u32>,
@@ -69,7 +69,8 @@ impl Identity {
         ))
     }
 
-    fn needs_whole_rows(&self, table: &Table) -> bool {
+    /// Whether the table gets the identity `FULL` on the old shards.
+    pub(super) fn needs_whole_rows(&self, table: &Table) -> bool {
         match table.sharding_column() {
             Some(column) => {
                 let has_later_trigger = self.last_trigger.as_deref() >= Some(LAST_TRIGGER);
@@ -136,7 +137,7 @@ impl Identity {
 pub(super) async fn changes_for_receiving(admin: &mut Instance) -> Result<Vec<Change>, QueryError> {
     let identities = Identity::all(admin).await?;
     let mut changes: Vec<_> = identities.values().filter_map(Identity::change_for_receiving).collect();
-    changes.extend(super::user_code::search_paths(admin).await?);
+    changes.push(super::user_code::lend_search_path(admin).await?);
     Ok(changes)
 }
 

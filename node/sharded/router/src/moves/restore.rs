@@ -29,7 +29,7 @@ pub(super) const EVENT_TRIGGERS: &str = "3466";
 pub(super) const EXTENSIONS: &str = "3079";
 pub(super) const PUBLICATIONS: &str = "6104";
 pub(super) const SCHEMAS: &str = "2615";
-/// Comments, privileges and the like have none.
+/// The catalog of comments, privileges and the like.
 pub(super) const NO_CATALOG: &str = "0";
 
 /// Who restores an entry of a dump, and when.
@@ -46,7 +46,7 @@ pub(super) enum Turn {
 
 /// The schema of one database.
 pub(super) struct Dump {
-    /// In Base64.
+    /// The output of `pg_dump`, in Base64.
     archive: String,
     /// The names of all roles, the longest first.
     roles: Vec<String>,

@@ -23,7 +23,7 @@ pub(super) const RELATIONS: &str = "SELECT *, pg_get_userbyid(relowner)::text AS
     WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm') AND relpersistence <> 't' AND relnamespace <> 'quartet'::regnamespace \
     AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = t.oid AND deptype = 'e')";
 
-/// For both ends of a stream. They override what is meant for applications and for replicas.
+/// The settings for both ends of a stream. They override what is meant for applications and for replicas.
 const STREAM_SETTINGS: [&str; 11] = [
     "role = none",
     "statement_timeout = 0",

@@ -10,15 +10,15 @@ use quartet_plan::{Hash, Method};
 
 /// The new settings, with the rules of distributed tables that no spec lists: renamed ones, and detached partitions.
 pub(super) fn with_unlisted(first: &Snapshot, old: &Settings, new: &Settings) -> Settings {
+    let is_unlisted =
+        |relation: &&Relation| !relation.inherits_rule() && first.listed(relation, old).is_none();
+
     let mut all = new.clone();
-    for table in first
-        .relations
-        .iter()
-        .filter(|relation| !relation.inherits_rule() && first.listed(relation, old).is_none())
-    {
+    for table in first.relations.iter().filter(is_unlisted) {
         let Some(placement) = table.placement() else { continue };
         let mut more = all.clone();
         let table = table.name.clone();
+
         if let Some(quartet_plan::Sharding { column, method, .. }) = placement.sharding {
             let (range, list, hash) = match method {
                 Method::Range(ranges) => (Some(ranges), None, None),
@@ -29,7 +29,8 @@ pub(super) fn with_unlisted(first: &Snapshot, old: &Settings, new: &Settings) ->
         } else {
             more.reference_tables.push(table);
         }
-        // Unless the new spec has a rule for it, or lacks a shard of its rule.
+
+        // The check fails if the new spec has a rule for the table, or lacks a shard of its rule.
         if more.check().is_ok() {
             all = more;
         }
@@ -46,6 +47,7 @@ pub(super) fn new_catalog(
     first.hash = Some(Hash::Md5);
     let mut found = BTreeSet::new();
     let placements = placements(&mut found, &first, old, &with_unlisted(&first, old, new));
+
     let mut catalog = Catalog::new(Arc::new(first), placements, new.shards);
     catalog.schema.tables.iter_mut().for_each(|table| table.is_guarded = true);
     (catalog, found)
@@ -58,6 +60,7 @@ fn placements(found: &mut BTreeSet<String>, first: &Snapshot, old: &Settings, ne
         let path = &table.path;
         let stored = table.placement();
         let root = root(first, table);
+
         match first.listed(root, new) {
             Some(Ok(placement)) if root.oid == table.oid || placement.sharding.is_some() => {
                 placements.insert(table.oid, placement);
@@ -73,6 +76,7 @@ fn placements(found: &mut BTreeSet<String>, first: &Snapshot, old: &Settings, ne
             }
             _ => {}
         }
+
         if stored.is_some_and(|stored| stored.misplaced && stored.sharding.is_none()) {
             found.insert(format!(
                 "The copies of the reference table {path} differ. Truncate it and insert its rows again."

@@ -120,6 +120,7 @@ impl<'a> Run<'a> {
                 }
             }
         };
+
         let lease = async {
             let mut was_broken = self.found.broken;
             while let Ok(moves) = self.renew().await {
@@ -131,6 +132,7 @@ impl<'a> Run<'a> {
                 sleep(RENEW_INTERVAL).await;
             }
         };
+
         tokio::select! {
             () = views => {}
             () = lease => {}

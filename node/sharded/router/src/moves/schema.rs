@@ -16,9 +16,9 @@ use super::database::{Database, names};
 use super::programs::copy_step;
 use super::restore::Dump;
 use super::roles::is_frozen;
-use super::run::{Run, Stop, all_return, on_all, rows};
+use super::run::{Run, Stop, all_return, on_all, typed_rows};
 use super::waiting::open_transactions;
-use super::{bulk, extensions, user_code};
+use super::{bulk, extensions, subscriptions, user_code, views};
 use crate::guard::{self, Effort};
 use crate::instance::Instance;
 
@@ -66,6 +66,14 @@ pub(super) struct Change {
     pub(super) subject: String,
     pub(super) apply: String,
     pub(super) undo: String,
+}
+
+/// A row of `quartet.move_undo`.
+#[derive(Deserialize)]
+struct Undo {
+    number: u32,
+    subject: String,
+    change: String,
 }
 
 impl Run<'_> {
@@ -178,9 +186,9 @@ impl Run<'_> {
     /// Undoes the changes in all databases of a server, one at a time, so that no table stays locked.
     pub(super) async fn thaw(&self, side: &Generation, server: &mut Instance) -> Result<(), Stop> {
         for mut admin in self.frozen_databases(side, server).await? {
-            for [number, subject, undo] in rows(&mut admin, "TABLE quartet.move_undo ORDER BY 1 DESC").await?
-            {
-                let sql = format!("{undo}; DELETE FROM quartet.move_undo WHERE number = {number}");
+            let changes = typed_rows(&mut admin, "TABLE quartet.move_undo ORDER BY number DESC").await?;
+            for Undo { number, subject, change } in changes {
+                let sql = format!("{change}; DELETE FROM quartet.move_undo WHERE number = {number}");
                 self.with_lock(&mut admin, &subject, &sql).await?;
             }
             admin.query(THAW).await?;
@@ -249,10 +257,17 @@ impl Run<'_> {
             self.copier(database).await?.copy(&database.unlogged).await?;
             self.clock.note_work();
 
-            let views = database.old[0].query(user_code::FILLED_VIEWS).await?.concat();
             try_join_all(database.new.iter_mut().map(|new| user_code::analyze(shards, new))).await?;
             self.clock.note_work();
-            try_join_all(database.new.iter_mut().map(|new| user_code::refresh(shards, new, &views))).await?;
+
+            let filled = database.old[0].query(views::FILLED).await?.concat();
+            let version = subscriptions::version(&mut database.old[0]).await?;
+            let refreshes = database.new.iter_mut().map(|new| views::refresh(shards, new, &filled, version));
+            let changed = try_join_all(refreshes).await?;
+            if let Some(paths) = changed.iter().find(|paths| !paths.is_empty()) {
+                let sentences: Vec<_> = paths.iter().map(|path| views::describe_change(path)).collect();
+                return Err(Stop::Failed(format!("Database {}: {}", database.name, sentences.join(" "))));
+            }
         }
         Ok(())
     }

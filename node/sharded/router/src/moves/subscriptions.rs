@@ -10,7 +10,7 @@ use super::run::{Stop, number};
 use crate::instance::{Instance, QueryError};
 
 pub(super) struct Subscription {
-    /// Also the name of its slot.
+    /// The name of the subscription and of its slot.
     pub(super) name: String,
     pub(super) connection: String,
     pub(super) publication: String,

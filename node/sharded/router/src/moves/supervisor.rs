@@ -23,7 +23,7 @@ pub(super) const LOST_SLOT: &str = "the source no longer has the slot of a table
 /// A subscription has failed if it has errors for this long, with no longer pause than [`ERROR_GAP`].
 const ERRORS_LAST: Duration = Duration::from_secs(30);
 const ERROR_GAP: Duration = Duration::from_secs(5);
-/// It has also failed after this many errors, which may each have repeated the copy of a large table.
+/// A subscription has also failed after this many errors, which may each have repeated the copy of a large table.
 const ERRORS_MAX: u64 = 20;
 /// A healthy table is without its slot for a moment.
 const SLOT_LOST_AFTER: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub(super) struct Finding {
 
 pub(super) struct Supervisor<'a> {
     clock: &'a Clock,
-    /// By database and shard.
+    /// The receiving side of each database and shard.
     receivers: HashMap<(String, u16), Receiver>,
     /// The times of the first and the last error of the current series.
     errors: Option<(Instant, Instant)>,
@@ -58,7 +58,7 @@ pub(super) struct Supervisor<'a> {
 struct Receiver {
     first_errors: u64,
     last: State,
-    /// Since when each slot is missing.
+    /// The time when each slot was first missing.
     missing_slots: HashMap<String, Instant>,
 }
 

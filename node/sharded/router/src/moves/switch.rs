@@ -54,7 +54,7 @@ enum Reached {
 struct Replicas {
     count: usize,
     arrived: usize,
-    /// Changes while one of the others advances.
+    /// A value that changes while a replica that has not arrived advances.
     positions: Option<String>,
 }
 

@@ -13,14 +13,9 @@ use super::schema::Change;
 use crate::instance::{Instance, QueryError};
 use crate::shards::Shards;
 
-/// The materialized views that have rows, each after those that it reads.
-pub(super) const FILLED_VIEWS: &str = "WITH RECURSIVE reads (name, source, depth) AS ( \
-    SELECT oid, oid, 0 FROM pg_class WHERE relkind = 'm' AND relispopulated \
-    UNION SELECT name, refobjid, depth + 1 FROM reads JOIN pg_rewrite ON ev_class = source \
-    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_rewrite'::regclass, pg_rewrite.oid, 'pg_class'::regclass) \
-    WHERE refobjid <> source AND depth < 100) \
-    SELECT name::regclass FROM reads GROUP BY name ORDER BY max(depth), name";
-
+/// The function that lends the search path, or takes it back.
+pub(super) const LEND_PATH: &str = "quartet.lend_path";
+pub(super) const ROW_FUNCTIONS: &str = include_str!("row_functions.sql");
 /// The name of the database's owner.
 pub(super) const DATABASE_OWNER: &str =
     "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()";
@@ -38,21 +33,32 @@ pub(super) async fn setting(admin: &mut Instance, name: &str) -> Result<String, 
     Ok(settings(admin, &owner).await?.remove(name).unwrap_or_default())
 }
 
-/// Subscriptions have no search path. These changes give the database's path to each function that they may call.
-pub(super) async fn search_paths(admin: &mut Instance) -> Result<Vec<Change>, QueryError> {
+/// Subscriptions have no search path. This change lends the database's path to each function that they may call.
+pub(super) async fn lend_search_path(admin: &mut Instance) -> Result<Change, QueryError> {
+    let undo = format!(
+        "DO $$ BEGIN IF to_regproc('{LEND_PATH}') IS NOT NULL THEN PERFORM {LEND_PATH}(false); DROP FUNCTION {LEND_PATH}; END IF; END $$"
+    );
+    // The functions of extensions stay from an earlier copy.
+    admin.query(&undo).await?;
+
     let owner = admin.value(&format!("SELECT quote_ident(({DATABASE_OWNER}))")).await?;
     let path = setting(admin, "search_path").await?.replace("\"$user\"", &owner);
     let entry = escape_literal(&format!("search_path={path}"));
+    let functions = format!(
+        "SELECT ARRAY(SELECT oid FROM ({ROW_FUNCTIONS}) AS used WHERE NOT is_inlined AND NOT is_privileged)"
+    );
+    let functions = admin.value(&functions).await?;
 
     // `ALTER FUNCTION` takes a whole path only from its own session, and the superuser's must never have it.
-    let change = |[oid, function]: [String; 2]| Change {
-        subject: function,
-        apply: format!("UPDATE pg_proc SET proconfig = array_append(proconfig, {entry}) WHERE oid = {oid}"),
-        undo: format!(
-            "UPDATE pg_proc SET proconfig = nullif(array_remove(proconfig, {entry}), '{{}}') WHERE oid = {oid}"
-        ),
-    };
-    Ok(rows(admin, include_str!("row_functions.sql")).await?.into_iter().map(change).collect())
+    let body = escape_literal(&format!(
+        "UPDATE pg_proc SET proconfig = nullif(array_remove(proconfig, {entry}) || CASE WHEN $1 THEN ARRAY[{entry}] END, '{{}}') \
+         WHERE oid = ANY ('{functions}')"
+    ));
+    let apply = format!(
+        "CREATE FUNCTION {LEND_PATH}(boolean) RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body}; \
+         REVOKE ALL ON FUNCTION {LEND_PATH} FROM PUBLIC; SELECT {LEND_PATH}(true)"
+    );
+    Ok(Change { subject: "the functions".into(), apply, undo })
 }
 
 /// Collects the statistics of all tables.
@@ -62,26 +68,6 @@ pub(super) async fn analyze(shards: &Shards, admin: &mut Instance) -> Result<(),
     );
     let tables = rows(admin, &tables).await?.into_iter();
     let commands = tables.map(|[owner, table]| Command { owner, sql: format!("ANALYZE {table}") }).collect();
-    run_as_owners(shards, admin, commands).await
-}
-
-/// Computes the rows and statistics of these materialized views, in their order.
-pub(super) async fn refresh(
-    shards: &Shards,
-    admin: &mut Instance,
-    views: &[String],
-) -> Result<(), QueryError> {
-    let mut commands = Vec::new();
-    for view in views {
-        let own = format!(
-            "SELECT pg_get_userbyid(relowner), oid::regclass FROM pg_class WHERE oid = {}::regclass",
-            escape_literal(view)
-        );
-        for [owner, view] in rows(admin, &own).await? {
-            commands
-                .push(Command { owner, sql: format!("REFRESH MATERIALIZED VIEW {view}; ANALYZE {view}") });
-        }
-    }
     run_as_owners(shards, admin, commands).await
 }
 
@@ -105,7 +91,7 @@ pub(super) async fn run_as_owners(
 }
 
 /// A session with the rights and the settings of an owner. None if that is no user.
-async fn session_of(
+pub(super) async fn session_of(
     shards: &Shards,
     admin: &mut Instance,
     owner: &str,

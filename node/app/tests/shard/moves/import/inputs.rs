@@ -63,10 +63,10 @@ async fn an_application_behaves_as_before() {
     );
     assert!(names(&held, false).contains(&"database/collation"), "{held:#?}");
 
-    // Both are noticed while the writers still run. Only the index needs a new copy.
+    // Both are noticed while the writers still run. Only the unique index needs a new copy.
     let source = connect_as("shop", "secret", &[import.source.port]).await.unwrap();
     import.set_users(&[("web", Access::Granted)]);
-    source.batch_execute("CREATE INDEX ON films USING gin (fulltext) WHERE id > 0").await.unwrap();
+    source.batch_execute("CREATE UNIQUE INDEX ON films (id) WHERE id > 0").await.unwrap();
     import.until(|it| it.phase == Phase::Following && it.message.contains("started again")).await;
     source
         .batch_execute("ALTER TABLE films SET (autovacuum_enabled = off); INSERT INTO stock VALUES (1, 1)")
@@ -150,4 +150,24 @@ async fn what_a_dump_does_not_show_holds_finish_and_other_databases_keep_their_r
 
     let kept = "SELECT FROM pg_roles WHERE rolname = 'other' AND NOT rolinherit AND pg_has_role(oid, 'others', 'MEMBER')";
     assert_eq!(import.cluster.session().await.query(kept, &[]).await.unwrap().len(), 1);
+}
+
+/// The source is older if only `PATH` has the programs of a later version.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_materialized_view_keeps_its_rows_or_holds_finish() {
+    // Without a search path, `=` compares the values as text.
+    let schema = "CREATE EXTENSION citext; \
+        CREATE FUNCTION is_a(citext) RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RETURN $1 = 'a'; END $$; \
+        CREATE MATERIALIZED VIEW small AS SELECT is_a('a'), now() > 'epoch' AS is_late; CREATE MATERIALIZED VIEW capital AS SELECT is_a('A')";
+    let mut import = Import::start(schema, 1).await;
+    let named = import.finish_accepting_all().await;
+
+    for view in ["public.small", "public.capital"] {
+        let query = format!("TABLE {view}");
+        let theirs = rows(&import.on_source().await, &query).await.unwrap();
+        let ours = rows(&import.cluster.session().await, &query).await.unwrap();
+        let is_named = names(&named, true).contains(&format!("materialized-view/{view}").as_str());
+        println!("{view}: {theirs:?} there, {ours:?} here");
+        assert_eq!(is_named, theirs != ours, "{view}: {named:#?}");
+    }
 }

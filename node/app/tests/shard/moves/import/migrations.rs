@@ -5,8 +5,11 @@ use quartet_test_support::{random, sized};
 
 use super::{DATA, Import, dump};
 
-/// Ways to take a table's replica identity, each with the way back.
-const GAPS: [[&str; 2]; 4] = [
+/// Changes that PostgreSQL restricts for a published table, each with the way back.
+const GAPS: [[&str; 2]; 7] = [
+    ["ALTER TABLE data SET /* faster */ UNLOGGED", "ALTER TABLE data SET LOGGED"],
+    ["DO $$ BEGIN EXECUTE 'alter table data set un' || 'logged'; END $$", "ALTER TABLE data SET LOGGED"],
+    ["CALL unlog()", "ALTER TABLE data SET LOGGED"],
     ["ALTER TABLE data DROP CONSTRAINT data_pkey", "ALTER TABLE data ADD PRIMARY KEY (id)"],
     ["ALTER TABLE data DROP id", "ALTER TABLE data ADD id serial PRIMARY KEY"],
     ["ALTER TABLE data REPLICA IDENTITY NOTHING", "ALTER TABLE data REPLICA IDENTITY DEFAULT"],
@@ -17,8 +20,9 @@ const GAPS: [[&str; 2]; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_can_replace_a_key_and_update_rows_in_one_transaction() {
-    let mut import = Import::new(DATA, 1).await;
+async fn a_migration_can_replace_a_key_or_stop_logging_and_update_rows_in_one_transaction() {
+    let unlog = "CREATE PROCEDURE unlog() LANGUAGE sql AS 'ALTER TABLE data SET UNLOGGED'";
+    let mut import = Import::new(&format!("{DATA}; {unlog}"), 1).await;
     import.as_superuser().await;
     import.cluster.start_all().await;
     import.until(|it| it.phase == Phase::Following).await;
@@ -32,7 +36,8 @@ async fn a_migration_can_replace_a_key_and_update_rows_in_one_transaction() {
 
     random().shuffle(&mut migrations);
     let mut copies = 1;
-    for migration in migrations.iter().take(sized(1, GAPS.len())) {
+    // The long test needs more copies than may be incomplete in a row.
+    for migration in migrations.iter().cycle().take(sized(1, 11)) {
         source.batch_execute(migration).await.unwrap();
         copies += 1;
         import.has_same("TABLE data").await;
@@ -49,6 +54,22 @@ async fn a_migration_can_replace_a_key_and_update_rows_in_one_transaction() {
     assert_eq!(import.copies().await, copies);
     import.leaves_nothing().await;
     assert_eq!(dump(import.source.port, &[]), dump(import.cluster.ports()[0], &[]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_superuser_the_status_warns_before_a_table_is_published() {
+    let mut import = Import::new(DATA, 1).await;
+    // Publishing the table waits for this lock.
+    let source = import.on_source().await;
+    source.batch_execute("BEGIN; LOCK data IN SHARE MODE").await.unwrap();
+    import.cluster.start_all().await;
+
+    let warns = |message: &str| message.contains("drop a primary key or use SET UNLOGGED");
+    import.until(|it| it.phase == Phase::Preparing && warns(&it.message)).await;
+    assert!(source.query("SELECT FROM pg_publication_rel", &[]).await.unwrap().is_empty());
+
+    source.batch_execute("ROLLBACK").await.unwrap();
+    import.until(|it| it.phase == Phase::Following && warns(&it.message)).await;
 }
 
 #[cfg(feature = "long")]

@@ -1,4 +1,4 @@
-//! Carries over what can change without a new copy: memberships, privileges, some owners, and storage parameters.
+//! Carries over what can change without a new copy: memberships, privileges, some owners, storage parameters and comments.
 //!
 //! `carried.sql` describes either side as a set of statements. Those that only the source has are run here, and those that
 //! only we have are undone. Whatever is still missing afterwards is a difference.
@@ -17,12 +17,12 @@ const ROUNDS: usize = 2;
 
 /// A row of `carried.sql`.
 #[derive(Deserialize)]
-struct Fact {
+pub(super) struct Fact {
     kind: String,
     object: String,
     statement: String,
     undo: Option<String>,
-    /// False if it is only compared.
+    /// False if the fact is only compared.
     is_carried: bool,
 }
 
@@ -32,16 +32,19 @@ pub(super) struct Carried {
 }
 
 impl Import<'_> {
-    pub(super) async fn carry(&mut self, names: &Names) -> Result<Carried, Stop> {
-        let theirs: Vec<Fact> = self.ask_typed(&self.facts_query(names, Side::Source)).await?;
+    pub(super) async fn source_facts(&mut self, names: &Names) -> Result<Vec<Fact>, Stop> {
+        self.ask_typed(&self.facts_query(names, Side::Source)).await
+    }
+
+    pub(super) async fn carry(&mut self, names: &Names, theirs: &[Fact]) -> Result<Carried, Stop> {
         let mut ours = self.our_facts(names).await?;
         let mut has_changed = false;
 
         for _ in 0..ROUNDS {
             let undoing =
-                lacking(&ours, &theirs).filter(|fact| fact.is_carried).filter_map(|fact| fact.undo.clone());
+                lacking(&ours, theirs).filter(|fact| fact.is_carried).filter_map(|fact| fact.undo.clone());
             let doing =
-                lacking(&theirs, &ours).filter(|fact| fact.is_carried).map(|fact| fact.statement.clone());
+                lacking(theirs, &ours).filter(|fact| fact.is_carried).map(|fact| fact.statement.clone());
             let statements: Vec<_> = undoing.chain(doing).collect();
             if !self.attempt_all(&statements).await? {
                 break;
@@ -51,7 +54,7 @@ impl Import<'_> {
         }
 
         let mut missing: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for Fact { kind, object, statement, .. } in lacking(&theirs, &ours) {
+        for Fact { kind, object, statement, .. } in lacking(theirs, &ours) {
             missing.entry((kind, object)).or_default().push(statement.as_str());
         }
         let differences = missing.into_iter().map(|((kind, object), statements)| {

@@ -55,6 +55,17 @@ grantees AS (
     FROM roles AS admin, roles AS owner WHERE admin.was_superuser AND admin.is_actor AND owner.owns_objects AND admin.oid <> owner.oid
     AND (NOT owner.was_superuser OR admin.name = (SELECT owner FROM database))
     AND NOT EXISTS (SELECT FROM pg_auth_members WHERE (roleid, member) IN ((owner.oid, admin.oid), (admin.oid, owner.oid)))
+), comments AS (
+    SELECT identity, description, CASE WHEN objsubid > 0 THEN 'column ' || identity
+        WHEN type = 'domain constraint' THEN (SELECT format('constraint %I on domain %s', conname, contypid::regtype) FROM pg_constraint WHERE oid = objoid)
+        WHEN type = 'aggregate' THEN 'routine ' || identity
+        ELSE translate(regexp_replace(type, '^table | object$', ''), '-', ' ') || ' ' || identity END AS target
+    FROM (
+        SELECT * FROM pg_description WHERE (objoid >= 16384 OR (classoid, objoid) = ('pg_namespace'::regclass, to_regnamespace('public')))
+        AND classoid <> ALL ('{pg_extension,pg_event_trigger,pg_largeobject,pg_subscription}'::regclass[])
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (classoid, objoid, 'e')) OFFSET 0
+    ) AS own, pg_identify_object(classoid, objoid, objsubid)
+    WHERE identity !~ '^(quartet$|quartet[.]|quartet_shard on )|\mpg_temp'
 ), facts (step, kind, object, statement, undo, is_carried) AS (
     SELECT 1, 'role', roles.name, format('ALTER ROLE %I %s', roles.name, attribute), CASE attribute WHEN 'NOINHERIT'
         THEN format('ALTER ROLE %I INHERIT', roles.name) END, attribute = 'NOINHERIT' AND NOT is_limited
@@ -96,5 +107,6 @@ grantees AS (
         AS parts (prefix, options), pg_options_to_table(options)
     WHERE relkind = 'r'
     UNION ALL SELECT 7, 'extension', extname, format('CREATE EXTENSION %I VERSION %L', extname, extversion), NULL, false FROM pg_extension
+    UNION ALL SELECT 8, 'comment', identity, format('COMMENT ON %s IS %L', target, description), format('COMMENT ON %s IS NULL', target), true FROM comments
 )
 SELECT * FROM facts ORDER BY step

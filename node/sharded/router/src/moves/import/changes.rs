@@ -59,7 +59,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// By the table's OID. A table without entries has none.
+    /// The backlog of each table, by its OID. A table without entries has none.
     pub(super) async fn all(admin: &mut Instance, large: &[Large]) -> Result<HashMap<u32, Self>, QueryError> {
         // The first large table creates the log.
         let all: Vec<Self> = if large.is_empty() { Vec::new() } else { typed_rows(admin, BACKLOGS).await? };

@@ -12,7 +12,7 @@ use crate::moves::progress::Clock;
 use crate::moves::run::{SETTINGS, Stop, number, shortened, until_none};
 use crate::moves::{Mover, switch};
 
-/// Each copy is a load on the source.
+/// The import fails after this many incomplete copies in a row, because each is a load on the source.
 const COPIES_MAX: u32 = 10;
 const CANCELED: &str = "spec.import was removed before the import was done. The data may be incomplete, and stays read-only. \
     Create the resource again.";
@@ -34,7 +34,8 @@ impl<'a> Import<'a> {
         let system = number::<i64>(&admin.value("SELECT system_identifier FROM pg_control_system()").await?)?;
         let system = system.cast_unsigned().to_string();
         let record = Record { id: request.id.clone(), ..Record::default() };
-        let mut import = Self { mover, clock, request, database, admin, system, record };
+        let mut import =
+            Self { mover, clock, request, database, admin, system, record, advice: String::new() };
 
         match read_record(&mut import.admin).await? {
             Some((_, record)) => {
@@ -84,6 +85,7 @@ impl<'a> Import<'a> {
             self.record = Record { id: self.request.id.clone(), ..Record::default() };
             self.enter(Phase::Checking).await?;
         }
+
         if self.record.phase == Phase::Finishing {
             self.mover.import_differences.send_replace(self.record.differences.clone());
             self.unsubscribe().await?;
@@ -128,7 +130,7 @@ impl<'a> Import<'a> {
         self.end().await
     }
 
-    /// This form has no password.
+    /// The request as text, without its password.
     fn request_text(&self) -> String {
         format!("{:?}", self.request)
     }
@@ -170,9 +172,9 @@ impl<'a> Import<'a> {
 
     /// The copy cannot become equal to the source any more. Its data stays until the source passes the checks again.
     pub(super) async fn start_again(&mut self, why: &str) -> Result<(), Stop> {
-        if self.record.copies >= COPIES_MAX {
+        if self.record.copies >= self.record.complete_copy + COPIES_MAX {
             return Err(Stop::Failed(format!(
-                "The copy had to start {COPIES_MAX} times. The last cause: {why}. To try again, change spec.import, \
+                "The copy had to start {COPIES_MAX} times in a row. The last cause: {why}. To try again, change spec.import, \
                  for example its maxSourceWal."
             )));
         }
@@ -214,6 +216,9 @@ impl<'a> Import<'a> {
     }
 
     pub(super) fn show(&self, phase: Phase, message: String) {
+        let advice =
+            if (Phase::Preparing..=Phase::Following).contains(&phase) { &self.advice[..] } else { "" };
+        let message = format!("{message} {advice}").trim().to_owned();
         self.mover.show_import(phase, message, self.record.bytes);
     }
 }

@@ -80,6 +80,9 @@ impl Import<'_> {
         if schema == Schema::Changed || self.has_other_tables(&after).await? {
             return self.start_again(SCHEMA_CHANGED).await.map(|()| None);
         }
+        if schema == Schema::Followed {
+            return Ok(Some("The source's schema has changed. Comparing again.".into()));
+        }
         if let Some(why) = self.holds_finish() {
             return Ok(Some(why));
         }

@@ -25,7 +25,7 @@ use crate::moves::database::owners_of;
 use crate::moves::roles::Job;
 use crate::moves::run::{Stop, number};
 use crate::moves::supervisor::{LOST_SLOT, Supervisor, Verdict};
-use crate::moves::user_code;
+use crate::moves::{user_code, views};
 
 pub(super) const SCHEMA_CHANGED: &str = "the source's schema has changed";
 /// With a longer lag, rows that are compared would rarely be equal.
@@ -36,8 +36,9 @@ pub(super) const RECEIVED: &str = "SELECT coalesce(min(coalesce(received_lsn - '
 /// Notes for the status. A restart of the source ends the watchdog, but keeps the slots. For the second, see `unpublish.sql`.
 const ADVICE: &str = "SELECT 'Set max_slot_wal_keep_size on the source, in case it restarts while this database is down. ' \
     FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1' \
-    UNION ALL SELECT 'Postpone migrations that drop a primary key, or import as a superuser. ' \
-    WHERE NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{NAME}')";
+    UNION ALL SELECT 'Postpone migrations that drop a primary key or use SET UNLOGGED: they can fail on the source during the \
+    import, unless its user is a superuser. ' \
+    WHERE current_setting('is_superuser') = 'off' AND NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{NAME}')";
 
 /// How far the subscription is behind the source.
 #[derive(Default)]
@@ -76,7 +77,6 @@ struct Rounds<'a> {
     /// What the end of the import waits for, and when it is tried next.
     waiting: String,
     next_attempt: Instant,
-    advice: String,
 }
 
 impl Import<'_> {
@@ -93,11 +93,13 @@ impl Import<'_> {
             return self.start_again("the shard has another primary").await;
         }
 
+        self.update_advice().await?;
         let waiting = if self.request.finish {
             "Checking that the source is no longer written."
         } else {
             "Stop the source's writers, and set spec.import.finish."
         };
+
         let mut rounds = Rounds {
             supervisor: Supervisor::new(self.clock),
             lag: Lag { received: number(&self.admin.value(RECEIVED).await?)?, ..Lag::default() },
@@ -107,11 +109,15 @@ impl Import<'_> {
             is_analyzed: self.record.phase == Phase::Following,
             waiting: waiting.to_owned(),
             next_attempt: Instant::now(),
-            advice: self.list(&self.sql(ADVICE)).await?.concat(),
         };
         while matches!(self.record.phase, Phase::Copying | Phase::Following) {
             Box::pin(self.round(&mut rounds)).await?;
         }
+        Ok(())
+    }
+
+    pub(super) async fn update_advice(&mut self) -> Result<(), Stop> {
+        self.advice = self.list(&self.sql(ADVICE)).await?.concat();
         Ok(())
     }
 
@@ -122,6 +128,7 @@ impl Import<'_> {
         let needs_watchdog = !source.is_watched || rounds.kept_from.is_none();
         rounds.kept_from = source.kept_from.or(rounds.kept_from);
         let wal_bytes = rounds.kept_from.map(|from| source.position.saturating_sub(from));
+
         if let Some(why) = self.cause_to_start_again(&source, wal_bytes).await? {
             return self.start_again(why).await;
         }
@@ -138,11 +145,7 @@ impl Import<'_> {
         let missing = if is_copied { String::new() } else { format!("Not copied yet: {}.", finding.tables) };
         match finding.verdict {
             Verdict::LostSlot => return self.start_again(LOST_SLOT).await,
-            Verdict::Failed => {
-                let unknown = "The rows cannot be received or stored. The log of the primary says why.";
-                let why = self.find_invalid_text().await?.unwrap_or_else(|| unknown.into());
-                return Err(Stop::Failed(format!("{why} {missing}")));
-            }
+            Verdict::Failed => return Box::pin(self.handle_failure(&missing)).await,
             Verdict::Copying | Verdict::Joining | Verdict::Ready => {}
         }
 
@@ -156,7 +159,7 @@ impl Import<'_> {
 
         let held = self.holds_finish();
         let state = unfinished.as_ref().or(held.as_ref()).unwrap_or(&rounds.waiting);
-        let message = format!("{state} {}{}", self.record.cause, rounds.advice);
+        let message = format!("{state} {}{}", self.record.cause, self.advice);
         self.report(message, &source, wal_bytes, lag).await?;
 
         let may_finish = self.record.phase == Phase::Following && is_copied && held.is_none();
@@ -169,6 +172,17 @@ impl Import<'_> {
             sleep(INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Fails the import, unless the subscription may have failed for a change of the schema since the last review.
+    async fn handle_failure(&mut self, missing: &str) -> Result<(), Stop> {
+        if self.review().await? != Schema::Same {
+            return self.start_again(SCHEMA_CHANGED).await;
+        }
+
+        let unknown = "The rows cannot be received or stored. The log of the primary says why.";
+        let why = self.find_invalid_text().await?.unwrap_or_else(|| unknown.into());
+        Err(Stop::Failed(format!("{why} {missing}")))
     }
 
     /// Ends the phase `Copying` when the large tables are compared. Returns a message while one is not.
@@ -186,6 +200,7 @@ impl Import<'_> {
         let uncompared =
             Box::pin(self.compare_some(&mut rounds.comparisons, &source.senders, is_close)).await?;
         if self.record.phase == Phase::Copying && uncompared.as_ref().is_none_or(|table| !table.is_awaited) {
+            self.record.complete_copy = self.record.copies;
             self.save(Phase::Following).await?;
         }
         Ok(uncompared.map(|table| format!("Not compared yet: {}.", table.path)))
@@ -230,8 +245,11 @@ impl Import<'_> {
     }
 
     pub(super) async fn refresh_views(&mut self) -> Result<(), Stop> {
-        let views = self.list(user_code::FILLED_VIEWS).await?;
-        Ok(user_code::refresh(&self.mover.router.shards(), &mut self.admin, &views).await?)
+        let filled = self.list(views::FILLED).await?;
+        let version = self.source_version().await?;
+        let shards = self.mover.router.shards();
+        self.record.changed_views = views::refresh(&shards, &mut self.admin, &filled, version).await?;
+        Ok(())
     }
 
     /// `ALTER TYPE` can change rows and leave the definition as it was. It gives a column a new version and its table a new
@@ -264,13 +282,11 @@ impl Import<'_> {
                 limit >> 20
             )));
         }
-        if self
-            .mover
-            .router
-            .shards()
-            .topology
-            .shard(0, |shard| shard.primary.as_ref().is_some_and(|primary| primary.full))
-        {
+
+        let shards = self.mover.router.shards();
+        let is_full =
+            shards.topology.shard(0, |shard| shard.primary.as_ref().is_some_and(|primary| primary.full));
+        if is_full {
             return Err(Stop::Failed("The volume is nearly full. Increase spec.storage.size.".into()));
         }
 

@@ -28,7 +28,7 @@ struct Undumped {
 }
 
 pub(super) struct ExtensionTables {
-    /// As our side describes them.
+    /// The tables whose rows are copied, as our side describes them.
     pub(super) copied: Vec<ExtensionTable>,
     pub(super) differences: Vec<Difference>,
 }

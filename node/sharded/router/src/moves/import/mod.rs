@@ -22,12 +22,13 @@
 //! | `prepare`, `follow`, `finish` | obstacles and the subscriptions; the copy and its progress; the end |
 //! | `compare`, `changes` | the comparison of the rows; the log of those that it still needs |
 //! | `names`, `schema`, `late` | the source's roles; its schema; rows that no subscription brings |
-//! | `review` | carries over or names all else, by `carried`, `settings`, `objects` and `access` |
+//! | `review` | carries over or names all else, by `definitions`, `carried`, `settings`, `objects` and `access` |
 
 mod access;
 mod carried;
 mod changes;
 mod compare;
+mod definitions;
 mod driver;
 mod finish;
 mod follow;
@@ -66,14 +67,18 @@ const CHECK_PAUSE: Duration = Duration::from_secs(3);
 struct Record {
     /// The ID of the request.
     id: String,
-    /// Never `Blocked` or `Comparing`.
+    /// The stored phase is never `Blocked` or `Comparing`.
     phase: Phase,
     /// Why the import has failed, and with which request. Another request starts it again.
     failure: String,
     failed_request: String,
+
     /// How many copies have begun, and why the last one had to.
     copies: u32,
     cause: String,
+    /// The number of the last copy that has reached `Following`.
+    complete_copy: u32,
+
     /// Our timeline and two digests of the source's schema, from when the copy began.
     timeline: String,
     catalog: String,
@@ -81,14 +86,18 @@ struct Record {
     /// More digests of the source, from when one of them has last changed.
     columns: String,
     files: String,
+
     /// The owner of each stream's tables.
     owners: Vec<String>,
     /// The source's senders during the comparisons so far.
     senders: String,
+
     /// The source's barriers before the first copy.
     barriers: Vec<access::Barrier>,
     /// The objects of the source's schema that our server has refused.
     refused: Vec<Difference>,
+    /// The materialized views that our version of PostgreSQL computes differently.
+    changed_views: Vec<String>,
     /// What differed from the source at the end. Version 0.3.0 has written `notes` instead.
     differences: Option<Vec<Difference>>,
     notes: String,
@@ -108,6 +117,8 @@ struct Import<'a> {
     /// The system identifier of our server.
     system: String,
     record: Record,
+    /// What the user must know while the source's tables are published. Each message of that time ends with it.
+    advice: String,
 }
 
 impl Mover {
@@ -136,6 +147,7 @@ impl Mover {
                     sleep(INTERVAL).await;
                 }
             };
+
             tokio::select! {
                 () = work => {}
                 Ok(_) = requests.wait_for(|now| now.import != request) => {}

@@ -37,7 +37,7 @@ struct SourceRole {
     owns_database: bool,
     owns_objects: bool,
     tables: u64,
-    /// It owns views, or functions with `SECURITY DEFINER`.
+    /// The role owns views, or functions with `SECURITY DEFINER`.
     lends_rights: bool,
 }
 
@@ -155,6 +155,7 @@ impl Names {
             })
         });
         let mut listed: Vec<_> = imported.collect();
+
         if matches!(side, Side::Here) {
             let imported: BTreeMap<_, _> = listed.iter().map(|role| (role.name, role.is_actor)).collect();
             let own = self.ours.values().map(|OurRole { name, is_user, .. }| Listed {

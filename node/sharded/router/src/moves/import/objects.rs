@@ -89,32 +89,22 @@ impl Import<'_> {
         let ours: TextRules = typed_row(&mut self.admin, query).await?;
 
         let mut found = Vec::new();
-        for theirs in theirs {
-            let rules = [
-                (
-                    "collation",
-                    theirs.collation,
-                    &ours.collation,
-                    "ORDER BY and comparisons of text can give other results",
-                ),
-                (
-                    "letters",
-                    theirs.letters,
-                    &ours.letters,
-                    "upper(), lower() and patterns can treat letters outside of ASCII differently",
-                ),
-                (
-                    "encoding",
-                    theirs.encoding,
-                    &ours.encoding,
-                    "Clients that do not set client_encoding get text in another encoding",
-                ),
-            ];
-            for (name, there, here, effect) in rules.into_iter().filter(|(_, there, here, _)| there != *here)
-            {
+        let mut compare = |name: &str, there: &str, here: &str, effect: &str| {
+            if there != here {
                 let message = format!("{effect}: the source uses {there}, and this database {here}.");
                 found.push(Difference::new("database", name, &message, false));
             }
+        };
+
+        for theirs in theirs {
+            let order = "ORDER BY and comparisons of text can give other results";
+            compare("collation", &theirs.collation, &ours.collation, order);
+
+            let case = "upper(), lower() and patterns can treat letters outside of ASCII differently";
+            compare("letters", &theirs.letters, &ours.letters, case);
+
+            let clients = "Clients that do not set client_encoding get text in another encoding";
+            compare("encoding", &theirs.encoding, &ours.encoding, clients);
         }
         Ok(found)
     }

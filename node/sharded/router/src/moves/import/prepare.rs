@@ -9,6 +9,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use quartet_client::database::INTERNAL_USER;
 use quartet_client::import::Phase;
 
+use super::carried::Fact;
 use super::names::Names;
 use super::source::{CONNECTION, OPTIONS};
 use super::{CHECK_PAUSE, Import};
@@ -22,12 +23,12 @@ const OLDEST_VERSION: u32 = 12;
 pub(super) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 /// A setting that servers have since August 2024.
 const RESTRICT_KINDS: &str = "restrict_nonsystem_relation_kind";
-/// Each attempt dumps the source's schema, and restores it.
+/// The pause after a refused schema. Each attempt dumps the source's schema, and restores it.
 const REHEARSAL_PAUSE: Duration = Duration::from_mins(1);
 /// Our tables that a subscription can fill, with their owners.
 const TABLES: &str = "SELECT pg_get_userbyid(relowner), name FROM ({RELATIONS}) AS own WHERE relkind = 'r' \
     AND relpersistence = 'p' AND relnamespace <> 'quartet'::regnamespace AND name NOT IN (SELECT name FROM ({INCOMPARABLE}) AS columns)";
-/// One table in each transaction, so that none of the source's transactions can get into a deadlock with it.
+/// Publishes one table in each transaction, so that none of the source's transactions can get into a deadlock with it.
 const PUBLISH: &str = "DECLARE one regclass; BEGIN FOR one IN SELECT name FROM ({RELATIONS}) AS tables \
     WHERE relkind = 'r' AND relpersistence = 'p' AND identified AND oid = ANY ({TABLES}::regclass[]) LOOP \
     EXECUTE format('ALTER PUBLICATION {STREAM} ADD TABLE ONLY %s', one); COMMIT; END LOOP; END";
@@ -47,7 +48,9 @@ impl Import<'_> {
         if self.record.owners.is_empty() {
             self.record.barriers = self.barriers().await?;
         }
+        self.update_advice().await?;
         self.enter(Phase::Preparing).await?;
+
         let source = self.source_state().await?;
         self.record.catalog = source.catalog;
         self.record.columns = source.columns;
@@ -55,8 +58,10 @@ impl Import<'_> {
 
         // The schema may have changed before its digest was taken.
         let mut names = self.check().await?;
-        self.record.dump = self.dump(&names).await?;
-        Box::pin(self.copy_schema(&mut names)).await?;
+        let dumped = self.dump(&names).await?;
+        self.record.dump = dumped.digest;
+        Box::pin(self.copy_schema(&mut names, &dumped.facts)).await?;
+        self.note_definitions(&dumped.definitions).await?;
 
         let streams = self.streams().await?;
         let mut changes = publications::changes_for_receiving(&mut self.admin).await?;
@@ -76,15 +81,16 @@ impl Import<'_> {
         self.enter(Phase::Copying).await
     }
 
-    async fn copy_schema(&mut self, names: &mut Names) -> Result<(), Stop> {
+    async fn copy_schema(&mut self, names: &mut Names, facts: &[Fact]) -> Result<(), Stop> {
         self.record.owners.clear();
+        self.record.changed_views.clear();
         self.clear().await?;
         self.undo_carried(names).await?;
 
         self.create_roles(names).await?;
         self.record.refused = Box::pin(self.restore(names)).await?;
         self.copy_extension_tables().await?;
-        Box::pin(self.carry_and_compare(names)).await?;
+        Box::pin(self.carry_and_compare(names, facts)).await?;
         if let Some(old) = &names.renamed
             && names.is_free(old)
         {
@@ -152,7 +158,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// An owner may have lost privileges on its own tables.
+    /// Grants the receivers what they lack. An owner may have lost privileges on its own tables.
     pub(super) async fn renew_receivers(&mut self) -> Result<(), Stop> {
         for (stream, owner) in self.record.owners.clone().iter().enumerate() {
             let receiver = format!(

@@ -50,6 +50,9 @@ ALTER EVENT TRIGGER quartet_import_start ENABLE ALWAYS;
 ALTER EVENT TRIGGER quartet_import_drop ENABLE ALWAYS;
 ALTER EVENT TRIGGER quartet_import_end ENABLE ALWAYS;
 
+-- See `definitions.rs`.
+CREATE TABLE IF NOT EXISTS quartet.import_objects (key text PRIMARY KEY, definition json NOT NULL);
+
 -- Version 0.3.0 gave its roles the rights to read and write all data.
 DO $$
 DECLARE

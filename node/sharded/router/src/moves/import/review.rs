@@ -10,11 +10,13 @@ use quartet_client::import::{Accepted, Difference, Report};
 use serde::Deserialize;
 use tokio::time::sleep;
 
+use super::carried::Fact;
 use super::names::Names;
 use super::objects::Catalogs;
 use super::{INTERVAL, Import};
 use crate::moves::Mover;
 use crate::moves::run::{Stop, rows};
+use crate::moves::views;
 
 /// Reviews take at most one part in this many of the time.
 const PAUSE_FACTOR: u32 = 4;
@@ -40,7 +42,9 @@ pub(super) struct Reviews {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Schema {
     Same,
-    /// Only a new copy can follow it.
+    /// The source's schema has changed, and our side has the same change now.
+    Followed,
+    /// Only a new copy can follow the change.
     Changed,
 }
 
@@ -94,15 +98,28 @@ impl Import<'_> {
 
     pub(super) async fn review(&mut self) -> Result<Schema, Stop> {
         let mut names = self.names().await?;
-        if self.dump(&names).await? != self.record.dump || !names.obstacles().is_empty() {
+        let dumped = self.dump(&names).await?;
+        if dumped.digest != self.record.dump || !names.obstacles().is_empty() {
             return Ok(Schema::Changed);
         }
-        Box::pin(self.carry_and_compare(&mut names)).await.map(|()| Schema::Same)
+
+        self.create_roles(&mut names).await?;
+        let schema = Box::pin(self.follow_definitions(&dumped.definitions, &names)).await?;
+        if schema == Schema::Changed {
+            return Ok(schema);
+        }
+        Box::pin(self.carry_and_compare(&names, &dumped.facts)).await?;
+
+        // The change may have given a function its own search path. Saving the record leads to another review.
+        if schema == Schema::Followed && !self.record.changed_views.is_empty() {
+            self.refresh_views().await?;
+            self.save(self.record.phase).await?;
+        }
+        Ok(schema)
     }
 
-    pub(super) async fn carry_and_compare(&mut self, names: &mut Names) -> Result<(), Stop> {
-        self.create_roles(names).await?;
-        let carried = self.carry(names).await?;
+    pub(super) async fn carry_and_compare(&mut self, names: &Names, facts: &[Fact]) -> Result<(), Stop> {
+        let carried = self.carry(names, facts).await?;
         if carried.has_changed {
             self.renew_receivers().await?;
             self.mover.router.shared().catalogs.announce_change(&self.database).await;
@@ -110,6 +127,9 @@ impl Import<'_> {
 
         // Of two with the same name, the first is shown.
         let mut all = self.record.refused.clone();
+        let changed_view =
+            |path: &String| Difference::new("materialized-view", path, &views::describe_change(path), true);
+        all.extend(self.record.changed_views.iter().map(changed_view));
         all.extend(self.left_out().await?);
         all.extend(self.extension_tables().await?.differences);
         all.extend(self.undumped_tables().await?);
@@ -127,14 +147,14 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// What needs no look at our side. The copy waits for those that are blocking.
+    /// The differences that the source alone shows. The copy waits for those that are blocking.
     pub(super) async fn left_out(&mut self) -> Result<Vec<Difference>, Stop> {
         let found: Vec<LeftOut> = self.ask_typed(&self.sql(include_str!("left_out.sql"))).await?;
         let difference = |row: LeftOut| Difference::new(&row.kind, &row.object, &row.message, row.blocking);
         Ok(found.into_iter().map(difference).collect())
     }
 
-    /// The copy waits for these too.
+    /// The owners whose code could bypass row security. The copy waits until they are accepted.
     pub(super) async fn bypassing_code(&mut self) -> Result<Vec<Difference>, Stop> {
         let query = self.sql(include_str!("bypass.sql"));
         let difference = |[owner, table]: [String; 2]| {

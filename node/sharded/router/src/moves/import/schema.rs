@@ -2,7 +2,7 @@
 //!
 //! The restore is also a rehearsal: it goes on after an error, so that it can name all objects that our server refuses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use base64::Engine;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -11,6 +11,8 @@ use quartet_client::import::Difference;
 use sha2::{Digest, Sha256};
 
 use super::Import;
+use super::carried::Fact;
+use super::definitions::Definition;
 use super::names::Names;
 use super::source::{CONNECTION, OPTIONS};
 use crate::moves::programs::{NEUTRAL_OPTIONS, copy_step, decoded, encoded, quoted};
@@ -19,9 +21,9 @@ use crate::moves::restore::{
 };
 use crate::moves::run::Stop;
 
-/// They would also publish our own tables.
+/// The publications that are left out, because they would also publish our own tables.
 const OF_ALL_TABLES: &str = "SELECT oid FROM pg_publication WHERE puballtables";
-/// The record has each of these messages.
+/// The limit for a refusal's message. The record stores all of them.
 const ERROR_CHARS_MAX: usize = 300;
 
 /// An entry of the dump that our server has refused.
@@ -34,22 +36,44 @@ struct Refusal {
     error: String,
 }
 
+/// The source's schema at the time of a dump.
+pub(super) struct Dumped {
+    /// A digest of all that only a new copy can change.
+    pub(super) digest: String,
+    pub(super) definitions: Vec<Definition>,
+    pub(super) facts: Vec<Fact>,
+}
+
 impl Import<'_> {
-    /// Writes the source's schema to `move.dump`, and returns a digest of all that only a new copy can change.
-    pub(super) async fn dump(&mut self, names: &Names) -> Result<String, Stop> {
+    /// Writes the source's schema to `move.dump`.
+    pub(super) async fn dump(&mut self, names: &Names) -> Result<Dumped, Stop> {
+        let definitions = self.source_definitions().await?;
         let neutral = self.list(NEUTRAL_OPTIONS).await?.concat();
         let connection = quoted(&format!("{CONNECTION} options='{neutral} {OPTIONS}'"));
         // It gives up a lock before the source would look for a deadlock, and perhaps end one of its own transactions.
         let command = format!(
             "cat; pg_dump -w --format=custom --schema-only --no-privileges --no-subscriptions --no-security-labels \
              --exclude-schema='quartet_import_* trigger' --encoding=UTF8 --lock-wait-timeout=500 --file=move.dump {connection} \
-             && pg_restore --list move.dump | grep -v '^[0-9]*; {EVENT_TRIGGERS} ' | pg_restore --use-list=/dev/stdin --file=- move.dump"
+             && pg_restore --list move.dump"
         );
         let clock = self.clock;
-        let text = clock.during(self.on_source(&command, "")).await?;
+        let list = clock.during(self.on_source(&command, "")).await?;
 
-        let all = format!("{} {:?}\n{}", names.owner, names.renamed, definitions(&text));
-        Ok(base64::engine::general_purpose::STANDARD.encode(Sha256::digest(all)))
+        // The privileges of a later version of a view or function must not be granted on this one.
+        let facts = self.source_facts(names).await?;
+        if self.source_definitions().await? != definitions {
+            return Err(Stop::Interrupted("The source's schema is changing. Reading it again.".into()));
+        }
+
+        let followed =
+            definitions.iter().map(|object| format!("{} {}", object.catalog, object.oid)).collect();
+        let entries: Vec<_> = list.lines().filter(|line| needs_copy(line, &followed)).collect();
+        let print = "pg_restore --no-comments --use-list=/dev/stdin --file=- move.dump";
+        let text = self.on_source(print, &entries.join("\n")).await?;
+
+        let all = format!("{} {:?}\n{}", names.owner, names.renamed, stable_text(&text));
+        let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(all));
+        Ok(Dumped { digest, definitions, facts })
     }
 
     /// Restores `move.dump`. Returns the objects that our server has refused.
@@ -114,7 +138,7 @@ impl Import<'_> {
         Ok(found)
     }
 
-    /// Gives them the names that they have in the comparison of all objects.
+    /// Gives the refused objects the names that they have in the comparison of all objects.
     async fn name_refusals(&mut self, refusals: &[Refusal]) -> Result<Vec<Difference>, Stop> {
         // Comments fail with their objects. A schema may exist already, for an extension in the spec.
         let refusals: Vec<_> = refusals
@@ -153,12 +177,22 @@ fn is_imported(line: &str, of_all_tables: &[String]) -> bool {
     }
 }
 
+/// Whether a change of this entry needs a new copy. `followed`: `CATALOG OID` of each [`Definition`].
+fn needs_copy(line: &str, followed: &HashSet<String>) -> bool {
+    match line.split(' ').skip(1).collect::<Vec<_>>()[..] {
+        [catalog, oid, ..] => catalog != EVENT_TRIGGERS && !followed.contains(&format!("{catalog} {oid}")),
+        _ => true,
+    }
+}
+
 /// A dump without what varies, without the import's own publications, and without the storage parameters of tables.
-fn definitions(dump: &str) -> String {
+fn stable_text(dump: &str) -> String {
     let ignored = [
         "--",
         "\\restrict ",
         "\\unrestrict ",
+        // A comment on this schema adds the line. `carried.sql` has its owner.
+        "ALTER SCHEMA public OWNER TO ",
         "CREATE PUBLICATION quartet_import_",
         "ALTER PUBLICATION quartet_import_",
     ];
@@ -198,11 +232,11 @@ mod tests {
 
     #[test]
     fn only_the_storage_parameters_of_tables_are_left_out_of_the_digest() {
-        let table = |end: &str| definitions(&format!("CREATE TABLE public.t (\n    id integer\n){end}\n"));
+        let table = |end: &str| stable_text(&format!("CREATE TABLE public.t (\n    id integer\n){end}\n"));
         assert_eq!(table(";"), table("\nWITH (fillfactor='70');"));
 
         let view =
-            |end: &str| definitions(&format!("CREATE TABLE public.t (\n);\nCREATE VIEW public.v\n{end}\n"));
+            |end: &str| stable_text(&format!("CREATE TABLE public.t (\n);\nCREATE VIEW public.v\n{end}\n"));
         assert_ne!(view("WITH (security_invoker='on');"), view("WITH (security_invoker='off');"));
     }
 }

@@ -92,7 +92,7 @@ struct Stored {
     role: Option<String>,
     name: String,
     value: String,
-    /// It is a setting of the session's user.
+    /// The setting belongs to the session's user.
     is_own: bool,
 }
 
@@ -194,6 +194,7 @@ impl Sides {
             {
                 continue;
             }
+
             let has_own =
                 |user: &str| wanted.contains_key(&Key { role: Some(user.to_owned()), name: name.clone() });
             if let Some(user) = names.users().find(|user| !has_own(user)) {
@@ -284,6 +285,7 @@ impl Import<'_> {
              SELECT name, setting, source, context, category FROM pg_catalog.pg_settings;",
             custom.join(", ")
         );
+
         let rows = self.ask_with(&format!("{connection} {PLAIN_LOGIN}"), &query).await?;
         let entry = |[name, value, source, context, category]: [String; 5]| {
             (name.to_lowercase(), AtLogin { value, is_default: source == "default", context, category })

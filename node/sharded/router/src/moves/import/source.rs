@@ -14,11 +14,11 @@ use crate::instance::QueryError;
 use crate::moves::programs::{quoted, run_with_text};
 use crate::moves::publications::KEYS;
 use crate::moves::run::{Stop, as_json, boolean, from_json, number};
-use crate::moves::{check, subscriptions};
+use crate::moves::{check, subscriptions, user_code};
 
 /// The connection string for all programs and for the subscription.
 pub(super) const CONNECTION: &str = "service=import";
-/// They override what the database's owner has set. With row security, a query fails instead of leaving out rows.
+/// The options of each connection. They override what the database's owner has set. With row security, a query fails instead of leaving out rows.
 pub(super) const OPTIONS: &str = "-c role=none -c search_path=pg_catalog,pg_temp -c local_preload_libraries= -c row_security=off \
     -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off \
     -c lc_monetary=C -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3";
@@ -70,7 +70,7 @@ pub(super) struct SourceState {
     /// The watchdog runs.
     pub(super) is_watched: bool,
     pub(super) bytes: u64,
-    /// A digest of the schema.
+    /// A digest of the tables' definitions. Reviews find the other changes of the schema.
     pub(super) catalog: String,
     /// Digests of the versions of all columns, and of the files of all tables.
     pub(super) columns: String,
@@ -126,6 +126,7 @@ impl Import<'_> {
         template
             .replace("{HAS_OTHER_OWNERS}", HAS_OTHER_OWNERS)
             .replace("{CODE}", include_str!("code.sql"))
+            .replace("{ROW_FUNCTIONS}", user_code::ROW_FUNCTIONS)
             .replace("{FUNCTIONS}", FUNCTIONS)
             .replace("{TRIGGER_SCHEMAS}", TRIGGER_SCHEMAS)
             .replace("{UNIDENTIFIED}", UNIDENTIFIED)

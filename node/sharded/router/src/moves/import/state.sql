@@ -1,6 +1,6 @@
 -- The source's state. See `SourceState` for the columns.
 
-WITH relations AS ({RELATIONS})
+WITH relations AS (SELECT * FROM ({RELATIONS}) AS own WHERE relkind <> 'v')
 SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn - '0/0') FROM {SLOTS}) AS kept_from,
     ARRAY(SELECT slot_name FROM {SLOTS}) AS slots,
     ARRAY(SELECT pubname FROM pg_replication_slots JOIN pg_publication ON pubname = slot_name WHERE restart_lsn IS NOT NULL) AS published,
@@ -16,9 +16,7 @@ SELECT pg_current_wal_flush_lsn() - '0/0' AS position, (SELECT min(restart_lsn -
 FROM (
     SELECT (oid, name, relpersistence, relreplident, identified, relrowsecurity, relforcerowsecurity, relispartition)::text FROM relations
     UNION ALL SELECT (attrelid, attnum, attname, atttypid, atttypmod, attnotnull)::text FROM pg_attribute JOIN relations ON oid = attrelid WHERE attnum > 0
-    UNION ALL SELECT DISTINCT (indrelid, indkey, indisunique)::text FROM pg_index JOIN relations ON oid = indrelid WHERE indisvalid
+    UNION ALL SELECT DISTINCT (indrelid, indkey)::text FROM pg_index JOIN relations ON oid = indrelid WHERE indisvalid AND indisunique
     UNION ALL SELECT (c.oid, conname)::text FROM pg_constraint AS c JOIN relations ON relations.oid = conrelid
-    UNION ALL SELECT (t.oid, tgenabled)::text FROM pg_trigger AS t JOIN relations ON relations.oid = tgrelid
-    UNION ALL SELECT (oid, prosrc)::text FROM ({FUNCTIONS}) AS functions
     UNION ALL SELECT (oid, enumlabel)::text FROM pg_enum
 ) AS items (item)

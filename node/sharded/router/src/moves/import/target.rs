@@ -50,7 +50,7 @@ pub(super) async fn end_blockers(shards: &Shards) {
 }
 
 impl Import<'_> {
-    /// Also stores the first record.
+    /// Makes the database read-only, and stores the first record in the same transaction.
     pub(super) async fn make_read_only(&mut self) -> Result<(), Stop> {
         self.admin.query(&format!("BEGIN; {READ_ONLY} {END_TRANSACTIONS}")).await?;
         if let Some(why) = obstacle(&mut self.admin, 1).await? {
@@ -111,6 +111,8 @@ impl Import<'_> {
         }
         self.record.undo.clear();
         self.save(Phase::Finishing).await?;
+
+        self.change("DROP TABLE IF EXISTS quartet.import_objects").await?;
         self.change_each(changes::REMOVE).await?;
         self.change_each(TRIGGERS).await?;
         self.change("DROP FUNCTION IF EXISTS quartet.import_definitions, quartet.import_rows, quartet.import_refuses CASCADE").await?;

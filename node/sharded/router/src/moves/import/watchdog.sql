@@ -1,4 +1,4 @@
--- Runs on the source, without a client, and removes the import's publications, slots and trigger when they could do harm or are
+-- Runs on the source, without a client, and removes the import's publications, slots and triggers when they could do harm or are
 -- no longer used. So the source is safe while the importing side is down, and after it was deleted.
 DO $watchdog$
 DECLARE
@@ -32,7 +32,7 @@ BEGIN
                 EXECUTE format('DROP PUBLICATION IF EXISTS %I', publication);
             END LOOP;
             IF EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{NAME}') THEN
-                DROP EVENT TRIGGER {NAME};
+                DROP EVENT TRIGGER IF EXISTS {NAME}_start, {NAME};
             END IF;
             is_unpublished := true;
         EXCEPTION WHEN lock_not_available THEN NULL;
