@@ -75,7 +75,7 @@ async fn without_a_superuser_the_status_warns_before_a_table_is_published() {
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn migrations_of_the_source_arrive_also_during_the_comparison() {
-    let mut import = Import::start(DATA, 1).await;
+    let mut import = Import::start(&format!("{DATA}; CREATE MATERIALIZED VIEW held AS SELECT 1"), 1).await;
     import.until(|it| it.phase == Phase::Following).await;
     let source = import.on_source().await;
     source.batch_execute("ALTER TABLE data DROP CONSTRAINT data_pkey").await.unwrap();
@@ -94,8 +94,9 @@ async fn migrations_of_the_source_arrive_also_during_the_comparison() {
     import.has_same("TABLE old").await;
     import.until(|it| it.phase == Phase::Following).await;
 
+    // Only the refresh of the view waits for this reader. A lock on a table would also stop the rounds before it.
     let blocker = import.cluster.shards[0][0].superuser().await.unwrap();
-    blocker.batch_execute("BEGIN; LOCK old").await.unwrap();
+    blocker.batch_execute("BEGIN; TABLE held").await.unwrap();
     import.ask(|it| it.finish = true);
     import.until(|it| it.phase == Phase::Comparing).await;
     source.batch_execute("ALTER TABLE data ALTER value TYPE text USING value || '!'").await.unwrap();

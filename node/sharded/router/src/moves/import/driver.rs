@@ -218,7 +218,7 @@ impl<'a> Import<'a> {
     pub(super) fn show(&self, phase: Phase, message: String) {
         let advice =
             if (Phase::Preparing..=Phase::Following).contains(&phase) { &self.advice[..] } else { "" };
-        let message = format!("{message} {advice}").trim().to_owned();
+        let message = (message + " " + advice).trim().to_owned();
         self.mover.show_import(phase, message, self.record.bytes);
     }
 }
