@@ -58,6 +58,15 @@ impl Status {
         self.text("cluster_status").eq_ignore_ascii_case("disconnected") || self.text("connected") == "OFF"
     }
 
+    pub(crate) fn is_forming_group(&self) -> bool {
+        matches!(self.text("evs_state"), "GATHER" | "INSTALL")
+    }
+
+    /// The group has another size now. The server learns that after the statement that it is running.
+    pub(crate) fn has_new_group(&self) -> bool {
+        self.text("cluster_weight") != self.text("cluster_size")
+    }
+
     pub fn is_synced(&self) -> bool {
         self.is_primary() && self.number("local_state") == Some(4) && self.is_ready()
     }

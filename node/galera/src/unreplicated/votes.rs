@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use quartet_client::galera::Position;
 use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
 
 use super::majority::UNCONFIRMED;
-use super::{READ_TIMEOUT, Unreplicated};
+use super::{READ_TIMEOUT, TICK, Unreplicated};
 use crate::decide::Join;
 use crate::peers::requests::{Failure, PeerClient};
 use crate::server::config::IGNORED_ERRORS;
+use crate::server::status::Status;
 pub(super) use crate::server::votes::error_codes;
 use crate::volume::{Volume, VolumeError};
 
@@ -26,6 +28,8 @@ const FILE: &str = "skipped.json";
 const JOIN_FILE: &str = "unchecked-join.json";
 /// A member that does not answer must not delay a start. The others know the same votes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The group removes a silent member in less time.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Stays on the volume until the second check, because the data's own position may pass a skipped statement.
 #[derive(Serialize, Deserialize)]
@@ -124,6 +128,37 @@ impl Unreplicated {
                 .inspect_err(|error| tracing::warn!(%error, "cannot record a statement"))
         };
         matches!(tokio::task::spawn_blocking(noting).await, Ok(Ok(())))
+    }
+
+    /// Delays this member's vote while the group changes, or has a dead member. Galera 26.4 forgets a vote that arrives
+    /// while a new group exchanges its states, and all writes then wait for it.
+    pub(super) async fn await_stable_group(&self) {
+        let waiting = async {
+            while !self.is_group_stable().await {
+                sleep(TICK).await;
+            }
+        };
+        let _ = timeout(CHANGE_TIMEOUT, waiting).await;
+
+        // The new group exchanges its states a moment after it has formed.
+        if self.published.borrow().status.as_ref().is_some_and(Status::has_new_group) {
+            sleep(TICK).await;
+        }
+    }
+
+    async fn is_group_stable(&self) -> bool {
+        let Some(status) = self.published.borrow().status.clone() else { return true };
+        let peers = self.client.peers.now();
+        let running =
+            peers.iter().filter(|peer| peer.report.as_ref().is_some_and(|report| report.server_runs));
+
+        // The last report of a member outlives it for a moment.
+        let mut alive = 1;
+        for address in running.filter_map(|peer| peer.address).collect::<Vec<_>>() {
+            let answer = timeout(TICK, self.client.get::<Option<Position>>(address, PATH)).await;
+            alive += usize::from(matches!(answer, Ok(Ok(_))));
+        }
+        !status.is_forming_group() && status.number("cluster_weight") <= Some(alive)
     }
 
     pub(super) async fn can_all_vote(&self) -> bool {

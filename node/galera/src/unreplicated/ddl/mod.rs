@@ -217,7 +217,9 @@ impl Unreplicated {
             }
             Question::Apply(id) => Some(self.error_of_origin(id).await.unwrap_or_default()),
             Question::Failed { id, history, events, error } => {
-                self.note_failure(id, history, &events, error).await.then(Vec::new)
+                let is_recorded = self.note_failure(id, history, &events, error).await;
+                self.await_stable_group().await;
+                is_recorded.then(Vec::new)
             }
             Question::Confirm(id) => {
                 self.outcomes.note(id, None);
