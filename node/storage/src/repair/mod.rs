@@ -17,9 +17,10 @@ use futures::StreamExt;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use futures::stream;
 use quartet_client::storage::Recovered;
-use tokio::sync::{Mutex, MutexGuard, Notify};
+use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
 use uuid::Uuid;
 
+use crate::blocks::batch::SMALL_BYTES;
 use crate::blocks::{BlockError, Incoming, blocking};
 use crate::exchange::Transfer;
 use crate::names::{self, NamingError, failed, now_ms, unexpected_answer};
@@ -31,6 +32,8 @@ use crate::{backup, scrub};
 
 /// Copies fetched at the same time.
 const PARALLEL_COPIES: usize = 8;
+/// Only so many of them receive a large block. More streams overflow the queue of a slow link, which then drops Raft's heartbeats.
+const PARALLEL_STREAMS: usize = 2;
 /// Size of a request for work, and of the confirmation.
 const BATCH_SIZE: u32 = 128;
 /// Waits so long for more work, to do it in one batch.
@@ -160,8 +163,9 @@ impl Repair {
         storage: &Arc<Storage>,
         batch: Vec<(AbortRegistration, File)>,
     ) -> Vec<(Uuid, Made)> {
+        let streams = &Semaphore::new(PARALLEL_STREAMS);
         let copies = batch.into_iter().map(|(registration, file)| async move {
-            let made = Abortable::new(self.make_copy(storage, &file), registration).await;
+            let made = Abortable::new(self.make_copy(storage, &file, streams), registration).await;
             if !matches!(made, Ok(Ok(_))) {
                 self.begun().remove(&file.key);
             }
@@ -206,7 +210,7 @@ impl Repair {
 
     /// Fetches the copy from other members, and returns its source. A good block that exists here already is used: it is
     /// from an upload that did not wait for it, or the queue only asks for a check.
-    async fn make_copy(&self, storage: &Arc<Storage>, file: &File) -> Made {
+    async fn make_copy(&self, storage: &Arc<Storage>, file: &File, streams: &Semaphore) -> Made {
         self.begun().insert(file.key, None);
         if scrub::read_whole(storage, file).await.is_ok() {
             // The upload may still be waiting for its last sync.
@@ -216,23 +220,27 @@ impl Repair {
             return blocking(sync).await.map(|()| None).map_err(|error| error.to_string());
         }
         if !storage.view.layout().restoring {
-            return self.copy_from_members(storage, file).await;
+            return self.copy_from_members(storage, file, streams).await;
         }
         if file.held.count() > 0
-            && let Ok(source) = self.copy_from_members(storage, file).await
+            && let Ok(source) = self.copy_from_members(storage, file, streams).await
         {
             return Ok(source);
         }
         storage.backup.restore.fetch(storage, file).await.map(|()| None)
     }
 
-    async fn copy_from_members(&self, storage: &Arc<Storage>, file: &File) -> Made {
+    async fn copy_from_members(&self, storage: &Arc<Storage>, file: &File, streams: &Semaphore) -> Made {
+        let is_large = file.size_bytes > SMALL_BYTES as u64;
+        let stream = if is_large { streams.acquire().await.ok() } else { None };
         let mut reader = Reader::new(storage, file, 0);
         let mut incoming = Incoming::new(storage.store.clone(), file.key, true);
         while let Some(chunk) = reader.next().await? {
             self.begun().insert(file.key, reader.source());
             incoming.write(chunk).await.map_err(|error| error.to_string())?;
         }
+        drop(stream);
+
         incoming.finish().await.map_err(|error| error.to_string())?;
         Ok(reader.source())
     }
