@@ -33,6 +33,11 @@ impl Readings {
     }
 }
 
+/// The time for a new file. Nothing expires by it, so it waits for no other member.
+pub(crate) fn known_ms(storage: &Storage) -> u64 {
+    corrected(now_ms(), storage.peers.readings.of(&storage.view.nodes()))
+}
+
 /// The time for a new object or upload. Sends requests only while no other clock is known.
 pub(crate) async fn current_ms(storage: &Storage) -> u64 {
     let mut others = storage.peers.readings.of(&storage.view.nodes());

@@ -17,8 +17,9 @@ use uuid::Uuid;
 
 use super::files::{registered, stored};
 use super::request;
+use crate::clock;
 use crate::exchange::{Checksum, checksum_of, receive};
-use crate::names::{copy_on, failed, now_ms};
+use crate::names::{copy_on, failed};
 use crate::naming::message::{Register, command};
 use crate::naming::{File, KnownNode};
 use crate::refusals::no_such_node;
@@ -92,7 +93,7 @@ pub(super) async fn register(
         size_bytes: asked.size_bytes,
         sha256,
         digest,
-        created_ms: now_ms(),
+        created_ms: clock::known_ms(&storage),
         copies: storage.copies(),
         ..File::default()
     };

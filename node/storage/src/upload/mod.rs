@@ -17,8 +17,9 @@ use uuid::Uuid;
 
 use crate::blocks::batch::{SMALL_BYTES, SmallBlock};
 use crate::blocks::{Chunks, Digests, Written};
+use crate::clock;
 use crate::exchange::Piece;
-use crate::names::{NamingError, copy_on, failed, now_ms};
+use crate::names::{NamingError, copy_on, failed};
 use crate::naming::message::{Copy, Failed, Register, answer, command};
 use crate::naming::{File, KnownNode, majority};
 use crate::placement::owners;
@@ -168,7 +169,7 @@ impl Received {
                 key: copies.key,
                 size_bytes,
                 digest,
-                created_ms: now_ms(),
+                created_ms: clock::known_ms(&copies.storage),
                 copies: copies.wanted,
                 ..about
             };

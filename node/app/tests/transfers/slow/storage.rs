@@ -21,7 +21,7 @@ const SECRET: &str = "the-secret-of-the-test";
 struct Files {
     cluster: Cluster,
     hosts: Vec<Host>,
-    /// In front of each member's port for blocks.
+    /// The relay in front of each member's port for blocks.
     links: Vec<Link>,
 }
 
@@ -231,5 +231,14 @@ async fn one_wrong_clock_aborts_no_upload_early() {
         let age = began.elapsed();
         println!("clocks shifted by {leader_shift} s and {own_shift} s: aborted after {age:.1?}");
         assert!(age > EXPIRY * 3 / 4);
+
+        let client = files.cluster.storage(own);
+        until("a file is stored", async || client.put("dated", vec![1]).await.ok()).await;
+        for file in
+            until("the files are listed", async || client.list("dated", None, 100).await.ok()).await.files
+        {
+            let off = jiff::Timestamp::now().duration_since(file.created_at).abs();
+            assert!(off.as_secs() < WRONG_BY_SECONDS / 2, "a file was created at {}", file.created_at);
+        }
     }
 }
