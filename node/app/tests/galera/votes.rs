@@ -7,7 +7,7 @@ use quartet_client::galera::MemberState;
 use quartet_galera::server::Children;
 use quartet_galera::trial;
 use quartet_security::Mode;
-use quartet_test_support::{Signal, server_folder, signal, sized, until, until_true};
+use quartet_test_support::{Signal, random, server_folder, signal, sized, until, until_true};
 
 use super::OLD;
 use super::member::{Cluster, Shape, Spec};
@@ -152,6 +152,41 @@ async fn ddl_that_fails_during_a_join_stops_nobody_and_costs_a_copy_only_after_a
         println!("{mistake}: an applier has failed: {}", log.contains("Failed to process action"));
         assert_eq!(log.contains(FULL_COPY), has_effect, "{mistake}");
         assert!(!log.contains("remedy=Restart"), "the member has waited for its time limit");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_that_fails_while_a_member_dies_stops_nobody() {
+    let mut cluster = start(3).await;
+    let mut random = random();
+
+    for order in 1..=sized(1, 5) {
+        let victim = random.usize(..3);
+        let survivor = (victim + random.usize(1..3)) % 3;
+        let mut session = cluster.connect_as_manager(survivor).await;
+        let (count, mut counted) = tokio::sync::watch::channel(0);
+        let failing = tokio::spawn(async move {
+            for done in 1..=30 {
+                session.query_drop("CREATE TABLE shop.orders (n INT)").await.unwrap_err();
+                count.send_replace(done);
+            }
+        });
+
+        let before_kill = random.u32(1..10);
+        counted.wait_for(|done| *done >= before_kill).await.unwrap();
+        cluster.kill(victim);
+        until_true("all statements have an answer", async || failing.is_finished()).await;
+        failing.await.unwrap();
+
+        cluster.start(victim);
+        cluster.recover().await;
+        run(&cluster, survivor, &format!("INSERT INTO orders VALUES ({order})")).await.unwrap();
+        for member in 0..3 {
+            assert_eq!(cluster.rows(member, "SELECT COUNT(*) FROM shop.orders").await, [order.to_string()]);
+        }
+        let lost: usize =
+            (0..3).map(|member| cluster.log(member).matches("lost this member's vote").count()).sum();
+        println!("{lost} votes were lost in {order} rounds");
     }
 }
 

@@ -57,6 +57,13 @@ impl Manager {
             self.kill_server(now);
             return;
         }
+        if running.server.has_lost_vote(now) && running.stop_requested.is_none() {
+            let why = "Galera lost this member's vote on a failed statement, so the server was restarted";
+            tracing::error!("{why}");
+            self.last_error = Some(why.to_owned());
+            self.kill_server(now);
+            return;
+        }
         if running.may_remove_markers() {
             running.cleanup = StartCleanup::RemovingMarkers;
             let volume = Arc::clone(&self.volume);

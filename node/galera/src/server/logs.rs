@@ -12,6 +12,7 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::task::coop::consume_budget;
 use uuid::Uuid;
 
+use super::lost_vote::LostVote;
 use super::votes::Votes;
 
 const LINES_MAX: usize = 200;
@@ -90,6 +91,7 @@ pub(super) struct Log {
     /// It has logged [`APPLIER_FAILED`]. The group may still call it Synced afterwards.
     has_lost_applier: bool,
     pub(super) votes: Votes,
+    pub(super) lost_vote: LostVote,
     catch_up: CatchUp,
     /// Its node UUID in the group.
     pub(super) node: Option<Uuid>,
@@ -162,6 +164,7 @@ impl Tail {
             }
             log.has_lost_applier |= text.starts_with(APPLIER_FAILED);
             log.votes.read(text);
+            log.lost_vote.read(text);
             if SST_SCRIPT.iter().any(|start| text.starts_with(start)) {
                 log.donates = true;
                 log.donates_ist |= text.contains(BYPASS);
@@ -173,6 +176,7 @@ impl Tail {
             log.node = node(text).or(log.node);
         }
         log.votes.read_result(&line);
+        log.lost_vote.read_result(&line);
         if log.lines.len() == LINES_MAX {
             log.lines.pop_front();
         }

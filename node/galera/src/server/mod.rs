@@ -5,6 +5,7 @@ pub mod config;
 pub(crate) mod install;
 pub mod installed;
 mod logs;
+mod lost_vote;
 pub mod notified;
 mod process;
 pub(crate) mod provider;

@@ -137,6 +137,11 @@ impl Server {
         self.tail.read(Log::catch_up)
     }
 
+    /// Whether the group waits for a vote of this server that Galera has lost.
+    pub(crate) fn has_lost_vote(&self, now: Instant) -> bool {
+        self.tail.read(|log| log.lost_vote.blocks_group(now))
+    }
+
     /// Requests a graceful shutdown.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
