@@ -3,10 +3,12 @@
 use std::io::{ErrorKind, Write};
 
 use anyhow::Result;
+use k8s_openapi::api::core::v1::Pod;
 use quartet_input::terminal;
 use serde_json::Value;
 
 use crate::kubectl::list;
+use crate::objects;
 use crate::resource::Resource;
 
 const MEMBER_FIELDS: [&str; 10] = [
@@ -35,8 +37,11 @@ pub(crate) async fn print(resource: &Resource) -> Result<()> {
 pub(crate) async fn describe(resource: &Resource) -> Result<String> {
     let conditions = list(&resource.object["status"]["conditions"]);
     let children = resource.kubectl.run(&["get", "pods,pvc", &resource.selector()]).await;
+    // If the pods cannot be read, the last part says so.
+    let pods = if resource.is_ready() { resource.members().await.ok() } else { None };
     let parts = [
         headline(resource),
+        pods.as_deref().and_then(contradiction).unwrap_or_default(),
         table(conditions, &["type", "status", "reason", "message"]),
         members(resource),
         details(resource)?,
@@ -64,6 +69,15 @@ fn headline(resource: &Resource) -> String {
     } else {
         format!("{resource} is NOT Ready. {}", resource.explain("Ready"))
     }
+}
+
+/// A warning if the pods of a Ready resource are not all Ready. Only the operator updates the status.
+fn contradiction(pods: &[Pod]) -> Option<String> {
+    let unready = pods.iter().find(|pod| !objects::is_ready(pod))?;
+    Some(format!(
+        "Warning: pod {} is not Ready, so this status and its roles may be out of date. If that lasts, check that the operator runs.",
+        objects::name(unready)
+    ))
 }
 
 fn details(resource: &Resource) -> Result<String> {
@@ -116,6 +130,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_unready_pod_contradicts_a_ready_status() {
+        let pod = |name: &str, ready: &str| -> Pod {
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            serde_json::from_value(json!({"metadata": {"name": name}, "status": status})).unwrap()
+        };
+        assert_eq!(contradiction(&[pod("demo-0", "True")]), None);
+        assert!(contradiction(&[pod("demo-0", "True"), pod("demo-1", "False")]).unwrap().contains("demo-1"));
+    }
 
     #[test]
     fn a_cell_cannot_control_the_terminal_or_add_a_row() {

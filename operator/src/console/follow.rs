@@ -120,7 +120,7 @@ mod tests {
         names: Vec<&'static str>,
         refused: Vec<&'static str>,
         lists: usize,
-        /// With whether it is for SyncClusters.
+        /// The open watches. The flag is set for those of SyncClusters.
         watches: Vec<(bool, UnboundedSender<Result<String, Infallible>>)>,
     }
 

@@ -266,6 +266,8 @@ fn with_advice(error: String) -> String {
         "Put the CA of the bucket's certificate into the key ca.crt of the bucket's Secret"
     } else if error.contains("not valid for name") {
         "The certificate's subjectAltName must have the host of AWS_ENDPOINT_URL"
+    } else if error.contains("InvalidContentType") {
+        "This port does not use TLS. Check the port of AWS_ENDPOINT_URL, or begin it with http://"
     } else {
         return error;
     };

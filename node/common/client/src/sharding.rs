@@ -118,7 +118,11 @@ impl Settings {
         let sharded = self.tables.iter().map(|table| &table.table);
         for name in sharded.chain(&self.reference_tables) {
             if !names.insert(bare(name)) {
-                return Err(format!("table {name} is listed twice in sharding and referenceTables"));
+                return Err(format!(
+                    "table {} is listed twice in sharding and referenceTables; \
+                     these tables need different names, also in different schemas",
+                    bare(name)
+                ));
             }
         }
         Ok(())

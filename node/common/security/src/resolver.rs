@@ -34,13 +34,15 @@ const SHARED_FOR: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// By host name.
+/// What is known about each member, by its host name.
 static MEMBERS: Mutex<BTreeMap<String, Known>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone)]
 struct Known {
     /// The last answer of DNS.
     addresses: Vec<IpAddr>,
+    /// The last complete lookup has failed.
+    has_failed: bool,
     /// When the last lookup began.
     asked: Instant,
     /// None while that lookup runs.
@@ -124,6 +126,23 @@ async fn resolve_member(host: &str, expected: &str) -> io::Result<Vec<IpAddr>> {
 }
 
 impl Known {
+    /// Logs the start and the end of failures. Callers time out before a lookup does, so their errors do not name DNS.
+    fn record(&mut self, host: &str, found: &Result<Vec<IpAddr>, String>) {
+        let had_failed = std::mem::replace(&mut self.has_failed, found.is_err());
+        match found {
+            Ok(addresses) => {
+                self.addresses.clone_from(addresses);
+                if had_failed {
+                    tracing::info!("DNS resolves {host} now");
+                }
+            }
+            Err(_) if had_failed => {}
+            Err(error) => {
+                tracing::info!(last_addresses = ?self.addresses, "DNS does not resolve {host}: {error}");
+            }
+        }
+    }
+
     async fn answer(&self) -> io::Result<Vec<IpAddr>> {
         let mut answer = self.answer.clone();
         let answer = answer.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
@@ -141,7 +160,8 @@ fn start_lookup(host: &str) -> Known {
 
     let (sender, answer) = watch::channel(None);
     let addresses = all.get(host).map(|known| known.addresses.clone()).unwrap_or_default();
-    let known = Known { addresses, asked: Instant::now(), answer };
+    let has_failed = all.get(host).is_some_and(|known| known.has_failed);
+    let known = Known { addresses, has_failed, asked: Instant::now(), answer };
     all.insert(host.to_owned(), known.clone());
     drop(all);
 
@@ -149,8 +169,8 @@ fn start_lookup(host: &str) -> Known {
     // If this fails, the sender is dropped, and `Known::answer` reports it.
     let _ = std::thread::Builder::new().name("dns".into()).spawn(move || {
         let found = dns::lookup_blocking(&host).map_err(|error| error.to_string());
-        if let (Ok(addresses), Some(known)) = (&found, members().get_mut(&host)) {
-            known.addresses.clone_from(addresses);
+        if let Some(known) = members().get_mut(&host) {
+            known.record(&host, &found);
         }
         sender.send_replace(Some(found));
     });

@@ -15,6 +15,8 @@ use crate::member::Member;
 use crate::readiness::{self, Readiness};
 use crate::traffic::Traffic;
 
+const CATCHING_UP: &str = "the member is catching up with the others";
+
 #[derive(Clone, Debug)]
 pub struct About {
     /// Name of the cluster's resource.
@@ -120,7 +122,7 @@ impl Shell {
         self.serves(word).await?;
         readiness::votes(&**self, word).await?;
         if self.is_catching_up() {
-            return Err("the member is catching up with the others".into());
+            return Err(CATCHING_UP.into());
         }
         if self.0.awaits_share.load(Ordering::Relaxed) {
             return Err(format!("the member is taking over its share of the {word}s"));
@@ -131,7 +133,15 @@ impl Shell {
     /// The same for a member that is meant to stay a learner.
     pub async fn serves(&self, word: &str) -> Result<(), String> {
         let Err(why) = self.0.readiness.check(&**self, word).await else { return Ok(()) };
-        Err(self.report().await.damage.map_or(why, |damage| format!("the volume is damaged: {damage}")))
+
+        let report = self.report().await;
+        if let Some(damage) = report.damage {
+            return Err(format!("the volume is damaged: {damage}"));
+        }
+        // On a slow link, the check waits behind the log that the member receives.
+        let has_leaders =
+            !report.groups.is_empty() && report.groups.iter().all(|group| group.leader.is_some());
+        Err(if self.is_catching_up() && has_leaders { CATCHING_UP.into() } else { why })
     }
 
     /// The member is not ready until the future has ended. Leaderships do not move later, because requests wait

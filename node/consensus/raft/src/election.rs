@@ -28,9 +28,9 @@ type Votes = BTreeMap<MemberId, bool>;
 
 /// A running pre-vote or election, or both.
 pub(crate) struct Candidacy {
-    /// For the next term.
+    /// The pre-votes for the next term.
     pre_votes: Option<Votes>,
-    /// For the current term.
+    /// The votes in the current term.
     votes: Option<Votes>,
 }
 

@@ -103,7 +103,7 @@ impl Namespace {
         if at > 0 || (items.len() > 1 && table.shape.is_none() && table.range.schemaname.is_empty()) {
             for item in &items[at..] {
                 bound.relations[item.relation].uses.physical =
-                    Some(format!("{schema}.{alias} beside another {alias}"));
+                    Some(format!("{schema}.{alias} without an alias, beside another table named {alias},"));
             }
         }
         Some(items[at])

@@ -24,7 +24,7 @@ use super::{Executor, Planned};
 use crate::instance::{QueryError, on_each};
 use crate::session::connections::{Access, Connection};
 
-/// For each of the ways without a lock.
+/// How often each of the ways without a lock is tried.
 const ATTEMPTS: usize = 3;
 
 /// The versions of the target's rows on one shard.
