@@ -87,7 +87,9 @@ async fn in_zones<C: Client>(stage: &Stage, workers: &[String]) -> Result<()> {
 
 async fn create<C: Client>(stage: &Stage, workers: &[String], dns: &Dns) -> Result<Subject<C::Kind>> {
     let name = format!("{:x<NAME_LENGTH$}", C::Kind::title().to_lowercase());
-    let spread = json!({"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor"});
+    // The hosts get their zones one after the other. Without `minDomains`, the first would get all pods.
+    let spread =
+        json!({"topologyKey": ZONE, "maxSkew": 1, "minDomains": 3, "whenUnsatisfiable": "DoNotSchedule"});
     let mut spec = C::spec();
     spec["scheduling"] = json!({"topologySpread": [spread]});
 
