@@ -38,11 +38,11 @@ spec:
     keep: 7
   scheduling:
     # priorityClassName: databases
-    # Pods wait rather than share a node or a zone unevenly. Remove the second entry if your nodes have no zones.
-    # Have three nodes or zones before you apply this. Do not add minDomains: it keeps pods from their volumes while a zone is down.
+    # Have room in three zones before you apply this: a member stays in the zone of its volume. Remove the second entry
+    # if your nodes have no zones. DoNotSchedule could keep a pod from its volume when zones come or go.
     topologySpread:
-      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
-      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor}
+      - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, nodeTaintsPolicy: Honor}
+      - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, nodeTaintsPolicy: Honor}
   networkPolicy:
     clients:
       from:
