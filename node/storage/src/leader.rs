@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quartet_client::storage::admin::VOTERS_MAX;
-use quartet_raft::MemberId;
+use quartet_member::CommonVersion;
 use quartet_replica::engine::{GroupChange, MemberCommand};
 
 use crate::names::{GROUP, NamingError, now_ms};
@@ -26,32 +26,31 @@ const FORGET_AFTER: Duration = Duration::from_secs(5);
 pub(crate) async fn keep_leading(storage: &Storage) {
     let mut emptied_since = None;
     let mut upkeep = s3::Upkeep::default();
+    let mut common = CommonVersion::default();
     loop {
         tokio::time::sleep(POLL).await;
-        if !storage.shell.leads(GROUP) {
-            continue;
-        }
         // What fails is tried again in the next round.
-        if storage.view.layout().is_upgraded() {
+        if storage.view.layout().level < SPARSE_LEVEL {
+            let _ = raise_level(storage, &mut common).await;
+        }
+        if storage.shell.leads(GROUP) && storage.view.layout().is_upgraded() {
             limit_voters(storage).await;
             let _ = upkeep.run(storage).await;
             let _ = rebalance(storage, &mut emptied_since).await;
-        }
-        if storage.view.layout().level < SPARSE_LEVEL {
-            let _ = raise_level(storage).await;
         }
     }
 }
 
 /// A member of an older version would skip the commands of the level, and its state would diverge.
-async fn raise_level(storage: &Storage) -> Result<(), NamingError> {
+async fn raise_level(storage: &Storage, common: &mut CommonVersion) -> Result<(), NamingError> {
     let (report, versions) = (storage.shell.report().await, storage.shell.versions());
     let Some(members) = report.groups.first().map(|group| group.configuration.members()) else {
         return Ok(());
     };
-    let has = |id: &MemberId, version| *id == report.id || versions.get(id).is_some_and(|it| *it >= version);
+    let oldest = common.observe(report.id, members, &versions);
+
     for (level, version) in LEVELS {
-        if level > storage.view.layout().level && members.iter().all(|id| has(id, version)) {
+        if storage.shell.leads(GROUP) && level > storage.view.layout().level && version <= oldest {
             return storage.names.execute(command::Kind::Level(level)).await.map(drop);
         }
     }

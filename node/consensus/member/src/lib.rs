@@ -32,6 +32,7 @@ mod run;
 mod shell;
 mod status;
 mod traffic;
+mod versions;
 
 pub use backup::Snapshots;
 pub use draining::DrainStart;
@@ -41,3 +42,4 @@ pub use role::Role;
 pub use routes::router;
 pub use run::{AdminSettings, Ended, Running, Settings, StartError, start, start_tuned};
 pub use shell::{About, Shell};
+pub use versions::CommonVersion;

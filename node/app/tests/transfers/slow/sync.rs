@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use quartet_client::admin::GroupRole;
 use quartet_client::queue::Publish;
 use quartet_test_support::{Cluster, Founder, Link, MEMBERS, Speed, WAIT_TIMEOUT, sized, until, within};
 
@@ -14,7 +15,37 @@ const MESSAGE_BYTES: usize = 1_000_000;
 async fn publish(cluster: &Cluster, member: usize, queue: &str, bytes: usize) {
     let client = cluster.sync(member);
     let message = Publish::one(queue, "x".repeat(bytes));
-    until("a message is published", async || client.publish(&message).await.ok()).await;
+    let mut last_error = None;
+    let attempt = async || client.publish(&message).await.map_err(|error| last_error = Some(error)).ok();
+    assert!(within(2 * WAIT_TIMEOUT, attempt).await.is_some(), "cannot publish to {queue}: {last_error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_has_all_queues_although_a_member_fails_during_the_first_elections() {
+    // The first members, the first leader, and the level that allows queues.
+    const FIRST_ENTRIES: u64 = 3;
+    let mut cluster = Cluster::stopped(&["sync", "--partitions", "64"], MEMBERS, Founder::Peers);
+    let hosts = Host::of_each(&mut cluster);
+    for host in &hosts {
+        host.delay_syncs(200);
+    }
+    cluster.start_all();
+
+    for member in [0, 1] {
+        until("the member leads a partition that has queues", async || {
+            let mut groups = groups(&cluster, member).await?.into_iter();
+            groups.find(|group| group.role == GroupRole::Leader && group.commit_index >= FIRST_ENTRIES)
+        })
+        .await;
+    }
+    cluster.kill(FAR);
+    for host in &hosts {
+        host.delay_syncs(0);
+    }
+
+    for number in 0..256 {
+        publish(&cluster, 0, &format!("jobs-{number}"), 1).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quartet_member::CommonVersion;
 use quartet_raft::Role;
-use quartet_replica::engine::GroupReport;
 
 use super::Service;
 use super::replicated::TIMEOUT;
@@ -38,19 +38,17 @@ impl Service {
 
     /// Returns when all partitions have reached the level. Each leader raises its own partitions.
     pub(super) async fn raise_levels(&self) {
+        let mut common = BTreeMap::<_, CommonVersion>::new();
         while !self.are_levels_raised() {
             tokio::time::sleep(POLL).await;
             let (report, versions) = (self.replicated.shell.report().await, self.replicated.shell.versions());
-            let supported = |group: &GroupReport| {
-                let others = group.configuration.members().into_iter().filter(|id| *id != report.id);
-                let oldest =
-                    others.map(|id| versions.get(&id).copied().unwrap_or(0)).min().unwrap_or(u16::MAX);
+            for group in &report.groups {
+                let common = common.entry(group.group).or_default();
+                let oldest = common.observe(report.id, group.configuration.members(), &versions);
                 let mut levels = LEVEL_VERSIONS.iter().chain(&LATER_LEVEL_VERSIONS);
-                levels.rfind(|(_, version)| *version <= oldest).map_or(0, |(level, _)| *level)
-            };
-            for group in report.groups.iter().filter(|group| group.role == Role::Leader) {
-                let level = supported(group);
-                if self.level(group.group.0) < u64::from(level) {
+                let level = levels.rfind(|(_, version)| *version <= oldest).map_or(0, |(level, _)| *level);
+
+                if group.role == Role::Leader && self.level(group.group.0) < u64::from(level) {
                     // Retried in the next round if it fails.
                     let _ = self
                         .replicated
