@@ -1,5 +1,6 @@
 //! The shared state of a member, and its implementation of [`Role`].
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ pub(crate) struct Storage {
     pub(crate) journal: Journal,
     pub(crate) mysql: mysql::Status,
     pub(crate) created_buckets: s3::CreatedBuckets,
+    was_ready: AtomicBool,
     /// Taken when they are served.
     members_port: Mutex<Option<Bounded>>,
     s3_port: Mutex<Option<(Bounded, s3::Exposure)>>,
@@ -87,6 +89,7 @@ impl Storage {
             journal,
             mysql: mysql::Status::default(),
             created_buckets: s3::CreatedBuckets::default(),
+            was_ready: AtomicBool::new(false),
             members_port: Mutex::new(Some(members_port)),
             s3_port: Mutex::new(s3_port),
         })
@@ -149,6 +152,17 @@ impl Storage {
             let nodes = self.view.nodes();
             nodes.iter().any(|node| node.ordinal == self.view.node && node.incarnation == own.incarnation)
         })
+    }
+
+    /// Raft also works over connections that the other members open. Uploads need connections from this one.
+    fn reaches_nobody(&self) -> bool {
+        let nodes = self.view.nodes();
+        let connected = self.shell.versions().into_keys().map(|id| id.ordinal);
+        let others: Vec<_> =
+            connected.filter(|other| nodes.iter().any(|node| node.ordinal == *other)).collect();
+
+        let was_reached = |other: &u16| self.peers.health.of(*other).is_some_and(|health| health.was_reached);
+        !others.is_empty() && !others.iter().any(was_reached)
     }
 
     /// A new member checks the others at once, so that they know of each other.
@@ -214,10 +228,18 @@ impl Role for Storage {
             return Err("the cluster is being restored from a backup".into());
         }
         if self.view.node < VOTERS_MAX {
-            shell.serves_and_votes(self.group_word()).await
+            shell.serves_and_votes(self.group_word()).await?;
         } else {
-            shell.serves(self.group_word()).await
+            shell.serves(self.group_word()).await?;
         }
+
+        if !self.was_ready.load(Ordering::Relaxed) && self.reaches_nobody() {
+            return Err(
+                "the member cannot connect to the other members; check DNS and network policies".into()
+            );
+        }
+        self.was_ready.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Copies that keep failing do not block a rolling restart, because a restart may fix them.

@@ -75,6 +75,29 @@ async fn members_connect_again_without_dns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_restarts_without_dns_is_ready_only_when_it_can_store_uploads() {
+    let mut files = Files::start().await;
+    let ip = files.members[2].ip;
+    files.network.set_dns(Dns::KnowsNothing);
+    files.members[2].process.kill();
+    until("the member has ended", async || TcpListener::bind((ip, files.raft)).ok()).await;
+    files.members[2].process.start();
+
+    let client = quartet_client::http().build().unwrap();
+    let url = format!("http://{ip}:{}/readyz", files.network.http);
+    until("the member names the cause", async || {
+        let answer = client.get(&url).send().await.ok()?;
+        assert_ne!(answer.status(), StatusCode::OK);
+        answer.text().await.ok().filter(|why| why.contains("check DNS"))
+    })
+    .await;
+
+    files.network.set_dns(Dns::Works);
+    until("the member is ready", async || client.get(&url).send().await.ok()?.error_for_status().ok()).await;
+    files.stores_all_copies(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_pod_at_a_remembered_address_gets_no_connection() {
     let mut files = Files::start().await;
     files.network.set_dns(Dns::KnowsNothing);

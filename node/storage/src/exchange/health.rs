@@ -15,6 +15,8 @@ pub(crate) struct NodeHealth {
     pub(crate) space: DiskSpace,
     /// Moving average of the time of a health check.
     pub(crate) latency: Duration,
+    /// It has answered a health check since this member started.
+    pub(crate) was_reached: bool,
     /// It has come back by a request of its own, and has not answered a health check since.
     is_unconfirmed: bool,
 }
@@ -46,7 +48,14 @@ impl Health {
         let was_down = self.is_down(node);
         self.change(node, |seen| {
             let latency = if seen.latency.is_zero() { took } else { (seen.latency * 3 + took) / 4 };
-            *seen = NodeHealth { up: true, last_heartbeat_ms: now_ms, space, latency, is_unconfirmed: false };
+            *seen = NodeHealth {
+                up: true,
+                last_heartbeat_ms: now_ms,
+                space,
+                latency,
+                was_reached: true,
+                is_unconfirmed: false,
+            };
         });
         self.returned.fetch_or(was_down, Ordering::SeqCst);
         was_down
