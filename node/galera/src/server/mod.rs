@@ -7,6 +7,7 @@ pub mod installed;
 mod logs;
 mod lost_vote;
 pub mod notified;
+mod output;
 mod process;
 pub(crate) mod provider;
 pub mod recovered;

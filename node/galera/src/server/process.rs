@@ -12,7 +12,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use super::logs::{CatchUp, Log, Output, Tail, pipe};
+use super::logs::{CatchUp, Log, Tail};
+use super::output::{Output, pipe};
 use super::recovered;
 use super::votes::Votes;
 use super::{CONFIG, Children, PROGRAM, scripts};
