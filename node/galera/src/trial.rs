@@ -24,7 +24,7 @@ use crate::peers::requests::Failure;
 use crate::server::config::SOCKET;
 use crate::server::install::end_of;
 use crate::server::provider::{link_plugins, plugin_arguments};
-use crate::server::{Children, PROGRAM, installed};
+use crate::server::{Children, PROGRAM, id, installed};
 use crate::unreplicated::ddl::settings::Sessions;
 use crate::unreplicated::ddl::{self, Question, proposal};
 use crate::unreplicated::majority::UNCONFIRMED;
@@ -282,6 +282,7 @@ impl Server {
             .args([format!("--datadir={}/data", folder.display()), format!("--tmpdir={}", folder.display())])
             .arg(format!("--socket={}", folder.join(SOCKET).display()))
             .args(plugin_arguments(folder))
+            .arg(id::argument(HISTORY))
             .arg(format!("--wsrep-start-position={HISTORY}:1"))
             .arg(format!("--wsrep-provider={}", provider.display()))
             .args([

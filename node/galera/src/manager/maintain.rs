@@ -9,6 +9,7 @@ use crate::error::chain;
 use crate::schema::accounts::Account;
 use crate::server::CatchUp;
 use crate::server::config::SOCKET;
+use crate::server::id;
 use crate::server::sql::Sql;
 use crate::server::upgrade::upgrade;
 use crate::streams;
@@ -74,6 +75,7 @@ impl Manager {
         {
             running.cleanup = StartCleanup::Upgrading;
             let founding = running.founding;
+            let history = running.last_position().map(|position| position.cluster);
             let (volume, children) = (Arc::clone(&self.volume), self.children.clone());
             let socket = self.options.run_dir.join(SOCKET);
             let (options, run) = (Arc::clone(&self.options), self.run);
@@ -86,9 +88,16 @@ impl Manager {
                     return Event::StartFailed(run);
                 }
 
+                let sql = Sql::new(&socket);
+                if let Some(history) = history.filter(|_| id::is_needed(&options.server_config))
+                    && let checked @ (Ok(false) | Err(_)) = id::fits(&sql, history).await
+                {
+                    tracing::warn!(?checked, "restarting the server: its ID may be that of another history");
+                    return Event::StartFailed(run);
+                }
+
                 let upgraded = upgrade(&children, volume.data(), &socket, version, founding).await;
 
-                let sql = Sql::new(&socket);
                 // The member that applies the schema does this too, but it may still run an earlier release.
                 if let Err(error) = Account::Reader.create(&sql).await {
                     tracing::warn!(

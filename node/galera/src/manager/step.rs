@@ -151,6 +151,7 @@ pub(super) async fn start(
     options: &Options,
     inputs: &Inputs,
     start: Start,
+    group_history: Option<Uuid>,
     more_arguments: Vec<String>,
 ) -> Result<(Box<RunningServer>, oneshot::Receiver<Ended>), StepError> {
     end_orphans(children).await?;
@@ -182,6 +183,14 @@ pub(super) async fn start(
     tokio::task::spawn_blocking(preparing).await.map_err(|_| StepError::Interrupted)??;
     let mut arguments = [arguments(&effective), more_arguments].concat();
     arguments.extend(import::arguments(options));
+    if server::id::is_needed(&options.server_config) {
+        let history = match effective {
+            Start::Bootstrap(position) => Some(position.cluster),
+            Start::NewHistory { history, .. } => Some(history),
+            Start::Join(_) | Start::Found => group_history,
+        };
+        arguments.extend(history.map(server::id::argument));
+    }
     arguments.extend(server::provider::arguments(options));
     if events::is_scheduler_configured(&options.server_config) {
         // It is turned on when no other member runs this member's events.
@@ -205,6 +214,11 @@ async fn found(
     }
     volume.begin_founding()?;
     server::install(children, volume.data(), &options.run_dir).await?;
+
+    // Galera would choose the history only after the start.
+    if server::id::is_needed(&options.server_config) {
+        return Ok(Start::Bootstrap(Position { cluster: Uuid::new_v4(), seqno: 1 }));
+    }
     Ok(Start::Found)
 }
 

@@ -186,6 +186,16 @@ impl Config<'_> {
     }
 }
 
+/// Whether these lines of my.cnf turn an option on.
+pub(crate) fn is_on(lines: &str, option: &str) -> bool {
+    let lines = lines.to_lowercase().replace('-', "_").replace([' ', '\t', '"', '\''], "");
+    let mut settings =
+        lines.lines().rev().filter_map(|line| line.trim_start_matches("loose_").split('#').next());
+
+    let last = settings.find(|setting| setting.contains(option));
+    matches!(last.and_then(|setting| setting.strip_prefix(option)), Some("" | "=on" | "=1" | "=true"))
+}
+
 /// The port on which a server that starts now receives an SST. It changes every 0.5 s: the donor of a joiner that
 /// crashed may still be sending, and must not reach the next server.
 pub fn transfer_port(now: SystemTime) -> u16 {

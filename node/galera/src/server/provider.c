@@ -324,6 +324,7 @@ Client client_of(Session *session) {
 }
 
 // The server increments the counter next. Another history gets another domain, so that its GTIDs are not mistaken.
+// id.rs gives the server the same ID.
 static void prepare_gtid(const Position *position) {
     if (!wsrep_gtid_mode || position->seqno <= 0) return;
     wsrep_gtid_server.domain = wsrep_gtid_server.server = position->uuid[0] % INT32_MAX + 1;
@@ -429,11 +430,6 @@ static Renamed renamed_tables(Session *session, const Key *keys, size_t count) {
             refuse("A temporary table with the new name already exists");
             return REFUSED;
         }
-    }
-    // The server's ID is part of a temporary table's key, and this mode changes it during a replicated statement.
-    if (temporary && wsrep_gtid_mode) {
-        refuse("MariaDB would lose this temporary table. Use ALTER TABLE ... RENAME TO");
-        return REFUSED;
     }
     return temporary ? TEMPORARY : REAL;
 }

@@ -12,6 +12,7 @@ use mysql_async::{Conn, Error};
 use super::{READ_TIMEOUT, Unreplicated, WRITE_TIMEOUT};
 use crate::peers::requests::Failure;
 use crate::schema::events::{EVENTS, RECORDS, ScheduledEvent, alter, select};
+use crate::server::config;
 use crate::server::sql::{NO_SUCH_TABLE, Sql, SqlError, disconnect, within};
 
 pub(super) const PATH: &str = "/events";
@@ -37,14 +38,7 @@ enum Repair {
 
 /// Whether the user's lines of my.cnf turn the scheduler on.
 pub(crate) fn is_scheduler_configured(config: &str) -> bool {
-    let config = config.to_lowercase().replace('-', "_").replace([' ', '\t', '"', '\''], "");
-    let mut settings =
-        config.lines().rev().filter_map(|line| line.trim_start_matches("loose_").split('#').next());
-    let last = settings.find(|setting| setting.contains("event_scheduler"));
-    matches!(
-        last.and_then(|setting| setting.strip_prefix("event_scheduler")),
-        Some("" | "=on" | "=1" | "=true")
-    )
+    config::is_on(config, "event_scheduler")
 }
 
 pub(super) async fn read(sql: &Sql) -> Result<Vec<ScheduledEvent>, SqlError> {
