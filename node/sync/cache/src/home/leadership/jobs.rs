@@ -154,7 +154,6 @@ impl Leadership {
         if !job.must_load && done.change == Change::None && !is_rebuilt {
             return;
         }
-        step.values.remove(self.partition, &job.key);
         if let Some(Value { bytes: value, expires_at, revision }) = done.value.clone() {
             let (used_at_us, version) = (micros(step.now), job.version_after(done.shared.len()));
             step.values.put(
@@ -162,6 +161,8 @@ impl Leadership {
                 &job.key,
                 Stored { value, structure: job.structure.clone(), version, expires_at, revision, used_at_us },
             );
+        } else {
+            step.values.remove(self.partition, &job.key);
         }
     }
 

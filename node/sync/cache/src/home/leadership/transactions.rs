@@ -7,6 +7,8 @@
 //! 3. With all locks, its update runs as one [job](crate::job), after which the locks end. A transaction without an
 //!    update keeps them, for later updates.
 //!
+//! An update of keys that nobody else uses skips the first two steps, because its job holds back other requests as a lock does.
+//!
 //! A transaction's time runs from step 1. So those of a member that has crashed end together, whether they wait or not.
 
 use std::collections::BTreeSet;
@@ -62,6 +64,11 @@ impl Leadership {
     fn claim(&mut self, step: &mut Step, id: &str, request: Request, transaction: Transaction) {
         // An earlier attempt may have left locks.
         self.unlock(step, id);
+
+        let is_unused = |key: &String| !self.directory.contains_key(key) && !self.claims.contains_key(key);
+        if transaction.update.is_some() && transaction.keys.iter().all(is_unused) {
+            return self.start_parts(step, id, &request, transaction);
+        }
 
         let keys: BTreeSet<String> = transaction.keys.iter().cloned().collect();
         let mut behind = 0;
