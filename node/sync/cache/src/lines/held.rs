@@ -10,6 +10,9 @@ use crate::pending::{Leader, Pending};
 use crate::shared_lease::Coverage;
 use crate::{Found, LEASE_MAX, State};
 
+/// How long a line stays after its own lease. Meanwhile, a read of the same version needs no new copy of the value.
+const KEPT_AFTER_LEASE: Duration = Duration::from_mins(5);
+
 pub(super) struct Line {
     partition: u32,
     /// The term of the home that granted the line.
@@ -112,5 +115,15 @@ impl Lines {
             listed_in: None,
         };
         self.held.insert(&pending.key, line, bytes);
+        self.drop_unused(now);
+    }
+
+    /// Nobody recalls a line whose key has expired, so such lines would fill the memory. Two go for each new one.
+    fn drop_unused(&mut self, now: Duration) {
+        for _ in 0..2 {
+            if self.held.oldest().is_some_and(|line| line.until + KEPT_AFTER_LEASE < now) {
+                self.held.pop_oldest();
+            }
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The home keeps the values that one exact LRU list would keep.
+//! The home keeps the values that one exact LRU list would keep, and members drop unused lines.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
-use super::cluster::{TIMEOUT, member};
+use super::cluster::{Cluster, TIMEOUT, member};
 use crate::{Cache, Effect, Limits, NewValue};
 
 const PARTITIONS: u32 = 3;
@@ -87,4 +87,20 @@ fn reads_of_copies_count_as_uses_and_a_handover_keeps_their_order() {
             assert_eq!(stored.collect::<BTreeSet<_>>(), newest_first.iter().map(String::as_str).collect());
         }
     }
+}
+
+#[test]
+fn copies_of_expired_keys_do_not_pile_up() {
+    let mut cluster = Cluster::with_home(3);
+    let bytes_after_each_hour = [0, 1].map(|hour| {
+        for minute in 0..60 {
+            let id = cluster.write(1, &format!("{hour}:{minute:02}"), Some("value"), Some(10_000));
+            cluster.outcome(1, id);
+            cluster.run_for(60_000_000);
+        }
+        cluster.nodes[1].cache.bytes()
+    });
+
+    assert!(bytes_after_each_hour[0] > 0);
+    assert_eq!(bytes_after_each_hour[1], bytes_after_each_hour[0]);
 }
