@@ -65,6 +65,29 @@ async fn the_only_donor_serves_again_after_its_joiner_was_killed() {
     transfers::audit(&galera, writer).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_left_during_the_copy_of_another_one_joins_again() {
+    let (mut galera, writer) = Galera::found().await;
+    galera.start(1);
+    galera.reach_synced(&[0, 1]).await;
+
+    galera.link.set(transfers::SLOW);
+    galera.start(2);
+    galera.link.carries_a_transfer().await;
+    let donor = galera.sender(2).await;
+    galera.kill(1 - donor);
+    until("the group has removed the member", async || {
+        galera.cluster.report(donor).await?.server.filter(|server| server.cluster_size == 2)
+    })
+    .await;
+    galera.link.set(Speed::Full);
+    galera.reach_synced(&[donor, 2]).await;
+
+    galera.start(1 - donor);
+    galera.recover().await;
+    transfers::audit(&galera, writer).await;
+}
+
 #[cfg(feature = "long")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transfer_is_ended_only_when_it_stops_advancing() {

@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::component;
 use super::config::SST_USER;
+use super::first_group::FirstGroup;
 use super::status::{QUERY, Status};
 
 #[derive(Debug, thiserror::Error)]
@@ -308,11 +309,12 @@ fn kill_if_idle(id: u64, last: u64) -> String {
 pub struct Probe {
     sql: Sql,
     connection: Option<Conn>,
+    first_group: Option<FirstGroup>,
 }
 
 impl Probe {
     pub fn new(sql: Sql) -> Self {
-        Self { sql, connection: None }
+        Self { sql, connection: None, first_group: None }
     }
 
     /// Returns the server's status and version.
@@ -326,15 +328,26 @@ impl Probe {
         let mut status = Status::new(rows);
         let (major, minor, patch) = connection.server_version();
         let version = format!("{major}.{minor}.{patch}");
+
+        // A lock can block the next queries, and the status is valid without them. A slow server gets more time.
+        let limit = QUICK + 4 * asked.elapsed();
         if !status.is_primary() {
-            // A lock can block this query, and the status is valid without it. A slow server gets more time.
-            let limit = QUICK + 4 * asked.elapsed();
             match within(limit, connection.query::<(String, String), _>(component::QUERY)).await {
                 Ok(rows) => status.last_component = component::read(rows),
                 Err(error) if error.code().is_some() => {}
                 Err(_) => return Ok((status, version)),
             }
+        } else if status.is_synced() && self.first_group.is_none() {
+            match within(limit, FirstGroup::read(&mut connection, &status)).await {
+                Ok(group) => self.first_group = group,
+                Err(error) if error.code().is_some() => {}
+                Err(_) => return Ok((status, version)),
+            }
         }
+        if let Some(group) = &self.first_group {
+            group.correct(&mut status);
+        }
+
         // After an error the connection is dropped, and the next call opens a new one.
         self.connection = Some(connection);
         Ok((status, version))

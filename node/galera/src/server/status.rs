@@ -101,6 +101,15 @@ impl Status {
         addresses.filter_map(|address| Some(address.trim().parse::<SocketAddr>().ok()?.ip()))
     }
 
+    pub(super) fn set_members(&mut self, addresses: &str) {
+        Arc::make_mut(&mut self.variables).insert("incoming_addresses".to_owned(), addresses.to_owned());
+    }
+
+    /// A number that increases with each change of the Primary component.
+    pub(crate) fn view(&self) -> Option<u64> {
+        self.number("cluster_conf_id")
+    }
+
     /// The number of members, including those whose addresses are not known yet.
     pub fn group_size(&self) -> Option<usize> {
         self.number("cluster_size")

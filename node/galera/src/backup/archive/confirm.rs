@@ -25,7 +25,12 @@ pub(super) async fn confirm(members: &Unreplicated, connection: &mut Conn) -> Re
                 && peer.position.is_some_and(|it| it.cluster == own.cluster && it.seqno >= own.seqno)
     };
     loop {
-        let (group, peers) = (status(connection).await?, members.client.peers.now());
+        // The published status has the right members also after a full copy.
+        let current = status(connection).await?;
+        let published = members.published.borrow().status.clone();
+        let group = published.filter(|group| group.view() == current.view()).unwrap_or(current);
+
+        let peers = members.client.peers.now();
         let is_member = |address| group.members().any(|member| Some(member) == address);
         let done =
             peers.iter().filter(|peer| is_member(peer.address) && peer.report.as_ref().is_some_and(is_done));
