@@ -26,6 +26,9 @@ pub(super) fn compare(path: &str, old: &Value, new: &Value, breaks: &mut Vec<Str
                 compare_values(path, was, is, breaks);
                 true
             }
+            "pattern" => {
+                was == is || was.as_str().zip(is.as_str()).is_some_and(|(was, is)| matches_more(was, is))
+            }
             "nullable" => is == true || was != true,
             "required" => list(is).iter().all(|name| list(was).contains(name)),
             "enum" => is.is_null() || (!was.is_null() && list(was).iter().all(|it| list(is).contains(it))),
@@ -49,21 +52,45 @@ pub(super) fn compare(path: &str, old: &Value, new: &Value, breaks: &mut Vec<Str
     }
 }
 
-/// Whether the new rule is the old one, perhaps with more alternatives. Only `?:` binds less than `||`.
+/// Whether the new rule is the old one, perhaps with more alternatives.
 fn implies(old: &str, new: &str) -> bool {
-    new.strip_prefix(old)
-        .is_some_and(|more| more.is_empty() || (more.starts_with(" || ") && !more.contains('?')))
+    // Only `?:` binds less than `||`.
+    let alternatives = new
+        .strip_prefix(&format!("{old} || "))
+        .or_else(|| new.strip_suffix(&format!(" || {old}")).map(|_| new));
+    let between = |start, end| inner(old, start, end).zip(inner(new, start, end));
+
+    old == new
+        || alternatives.is_some_and(|text| !text.contains('?'))
+        || between("self.matches('", "')").is_some_and(|(old, new)| matches_more(old, new))
+        || between("self.lowerAscii() in [", "]")
+            .is_some_and(|(old, new)| new.starts_with(&format!("{old}, ")) && !new.contains(']'))
 }
 
-/// Defaults may only get new fields.
+/// Whether the pattern `^OLD$` has become `^(OLD|MORE)$`.
+fn matches_more(old: &str, new: &str) -> bool {
+    let more = inner(old, "^", "$").and_then(|old| inner(new, &format!("^({old}|"), ")$"));
+    more.is_some_and(|more| !more.contains(')'))
+}
+
+fn inner<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    text.strip_prefix(start)?.strip_suffix(end)
+}
+
+/// Defaults may only get new fields, and a higher limit of memory.
 pub(super) fn compare_values(path: &str, old: &Value, new: &Value, breaks: &mut Vec<String>) {
-    match old.as_object().filter(|_| new.is_object()) {
-        Some(fields) => {
-            for (name, value) in fields {
-                compare_values(&format!("{path}.{name}"), value, &new[name], breaks);
-            }
+    if let Some(fields) = old.as_object().filter(|_| new.is_object()) {
+        for (name, value) in fields {
+            compare_values(&format!("{path}.{name}"), value, &new[name], breaks);
         }
-        None => breaks.extend((old != new).then(|| format!("{path}: the default was {old}, and is {new}"))),
+        return;
+    }
+
+    let mebibytes = |value: &Value| value.as_str()?.strip_suffix("Mi")?.parse::<u64>().ok();
+    let is_higher_limit = path.ends_with(".limits.memory")
+        && mebibytes(old).zip(mebibytes(new)).is_some_and(|(old, new)| new > old);
+    if old != new && !is_higher_limit {
+        breaks.push(format!("{path}: the default was {old}, and is {new}"));
     }
 }
 
@@ -95,6 +122,8 @@ mod tests {
 
     #[test]
     fn a_schema_may_accept_more_but_not_less() {
+        let rule = |rule: &str| json!({"x-kubernetes-validations": [{"rule": rule}]});
+        let limit = |memory: &str| json!({"default": {"limits": {"memory": memory}}});
         for (narrow, wide) in [
             (json!({"properties": {}}), json!({"properties": {"a": {}}})),
             (json!({"required": ["a"]}), json!({})),
@@ -103,12 +132,14 @@ mod tests {
             (json!({"maxItems": 1}), json!({"maxItems": 2})),
             (json!({"maxLength": 1}), json!({})),
             (json!({"minimum": 1}), json!({})),
-            (
-                json!({"x-kubernetes-validations": [{"rule": "a"}]}),
-                json!({"x-kubernetes-validations": [{"rule": "a || b"}]}),
-            ),
+            (json!({"pattern": "^a$"}), json!({"pattern": "^(a|b)$"})),
+            (rule("a"), rule("a || b")),
+            (rule("a"), rule("b || a")),
+            (rule("self.matches('^a$')"), rule("self.matches('^(a|b)$')")),
+            (rule("self.lowerAscii() in ['a']"), rule("self.lowerAscii() in ['a', 'b']")),
+            (limit("64Mi"), limit("128Mi")),
             (json!({"default": {"a": 1}}), json!({"default": {"a": 1, "b": 2}})),
-            (json!({"x-kubernetes-validations": [{"rule": "self > 1"}]}), json!({})),
+            (rule("self > 1"), json!({})),
         ] {
             assert_eq!(breaks(&narrow, &wide), [""; 0]);
             assert!(breaks(&wide, &narrow)[0].starts_with("spec.list[]"), "{narrow}");
