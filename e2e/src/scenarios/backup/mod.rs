@@ -2,6 +2,7 @@
 //!
 //! A kind implements [`Saved`] in its own file and has an entry in [`SCENARIOS`].
 
+pub(super) mod across_versions;
 mod bucket;
 mod galera_cluster;
 mod life;

@@ -40,5 +40,5 @@ pub(super) const SCENARIOS: &[Scenario] = scenarios! {
     "outages-galera" = outages::run::<outages::GaleraRows>, series(outages::SERIES), on_kind, exclusive, within_mins(25), never_in_turn:
         "a GaleraCluster serves without the operator, DNS and the API server, also when a member restarts";
     "upgrade-release" = upgrade::under_load, on_kind, exclusive, within_mins(120), never_in_turn:
-        "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write";
+        "helm upgrade from an earlier commit (QUARTET_UPGRADE_FROM) under load: all kinds keep every acknowledged write, and its backups are restored";
 };

@@ -1,4 +1,4 @@
-//! `helm upgrade` from an earlier commit: CRDs, operator, and then every pod of every kind.
+//! `helm upgrade` from an earlier commit: CRDs, operator, and then every pod of every kind. The backups of that commit are restored.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,8 @@ use crate::cluster::install;
 use crate::earlier::{self, Earlier};
 use crate::paths::Paths;
 use crate::progress::Progress;
+use crate::scenarios::backup::Bucket;
+use crate::scenarios::backup::across_versions::DatabaseBackups;
 use crate::stage::Stage;
 use crate::wait::until;
 
@@ -27,15 +29,20 @@ pub(super) async fn under_load(stage: Stage) -> Result<()> {
     let old_images = Images { operator, node, ..images.clone() };
     let install_current =
         async || install::operator(&paths, &Progress::default(), &stage.client, images).await;
+    // The earlier operator does not watch its namespace.
+    let (bucket, server) = Bucket::beside(&stage, false).await?;
+
     let filled = async {
         install_earlier(&paths, &stage, &earlier, &old_images).await?;
+        let backups = DatabaseBackups::take(&stage, &bucket).await?;
         let all = AllKinds::apply(&stage, &json!({})).await?;
         let data = Data::fill(&all).await?;
         all_pods_run(&stage, &old_images.node.to_string()).await?;
-        anyhow::Ok((all, data))
+        anyhow::Ok((all, data, backups))
     };
     let upgraded = async {
-        let (all, mut data) = Box::pin(filled).await.with_context(|| format!("with commit {from}"))?;
+        let (all, mut data, backups) =
+            Box::pin(filled).await.with_context(|| format!("with commit {from}"))?;
         let upgrade = async {
             let started = Instant::now();
             install_current().await?;
@@ -49,8 +56,12 @@ pub(super) async fn under_load(stage: Stage) -> Result<()> {
         data.write_during(upgrade).await?;
         data.check().await?;
         // Routers report rows on wrong shards in the status.
-        all.ready().await
+        all.ready().await?;
+
+        backups.restore(&stage, &bucket).await?;
+        server.stage.clear().await
     };
+
     let upgraded = Box::pin(upgraded).await;
     if upgraded.is_err() {
         // Later scenarios need it.
